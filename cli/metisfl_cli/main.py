@@ -20,6 +20,7 @@ _SECTIONS = {
         "partitions": "partitions",
         "run": "run",
         "simulate": "simulate",
+        "data": "data",
         "submit": "submit",
         "compare": "compare",
         "track": "track",

@@ -124,7 +124,8 @@ def restore(
     with connected_cluster(kube_context, namespace) as cluster:
         from metisfl_driver.cluster.federations import retry
         from metisfl_driver.cluster.install import default_image
-        from metisfl_driver.cluster.restoring import Archive, Claim, lost_claim, restore
+        from metisfl_driver.cluster.restoring import Archive, lost_claim, restore
+        from metisfl_driver.cluster.volume_pods import Claim
 
         needed_gibibytes = math.ceil(3 * archive_bytes / 2**30)
         default_size = f"{needed_gibibytes}Gi"

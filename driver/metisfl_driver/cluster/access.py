@@ -87,9 +87,17 @@ class Cluster:
         headers = {"Content-Type": "application/apply-patch+yaml"}
         return self._read_json(self._call("PATCH", path, headers, query, yaml_text(manifest).encode()))
 
-    def delete(self, path: str, uid: str) -> None:
-        """Delete the object if it has this uid. Raises as `get`."""
-        options = {"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": uid}}
+    def delete(self, path: str, uid: str, *, dependents_first: bool = False) -> None:
+        """Delete the object if it has this uid, and the objects that it owns. Raises as `get`.
+
+        With `dependents_first`, the object stays until those are gone.
+        """
+        options = {
+            "apiVersion": "v1",
+            "kind": "DeleteOptions",
+            "preconditions": {"uid": uid},
+            "propagationPolicy": "Foreground" if dependents_first else "Background",
+        }
         self._read_json(self._call("DELETE", path, {"Content-Type": "application/json"}, {}, options))
 
     def send(self, path: str, content: BinaryIO, size: int) -> Any:
@@ -110,22 +118,25 @@ class Cluster:
 
         Raises ForwardingError if the server is not reached, and RefusedError if it responds with an error.
         """
-        if self._forbidden:
-            raise ForwardingError(str(self._forbidden[0]), forbidden=True)
-        pod_path = f"/api/v1/namespaces/{self.namespace}/pods/{pod}"
-        try:
-            forwarded = ForwardedPort(self.api.configuration, self._credentials(), pod_path, port)
-        except ForwardingError as error:
-            if error.forbidden:
-                self._forbidden.append(error)
-            raise
-
+        forwarded = self.forward(pod, port)
         response = forwarded.get(_request_target(path, query), headers, _READ_SECONDS)
         stream = Stream(response, self, forwarded.close)
         if response.status >= 400:
             with stream:
                 raise _refusal_error(response.status, str(response.reason), b"".join(stream.chunks()))
         return stream
+
+    def forward(self, pod: str, port: int) -> ForwardedPort:
+        """Connect to a port of a pod. Raises ForwardingError."""
+        if self._forbidden:
+            raise ForwardingError(str(self._forbidden[0]), forbidden=True)
+        pod_path = f"/api/v1/namespaces/{self.namespace}/pods/{pod}"
+        try:
+            return ForwardedPort(self.api.configuration, self._credentials(), pod_path, port)
+        except ForwardingError as error:
+            if error.forbidden:
+                self._forbidden.append(error)
+            raise
 
     def unreachable(self, error: HTTPError) -> ClusterError:
         return ClusterError(f"the cluster of context '{self.context}' cannot be reached: {error}")

@@ -1,4 +1,4 @@
-"""Sends one HTTP request to a port of a pod, as `kubectl port-forward` would.
+"""Connects to a port of a pod, as `kubectl port-forward` would.
 
 The connection is opened inside the pod's own network, so no NetworkPolicy applies to it. The API server's proxy instead
 connects from an address that depends on the cluster's network plugin, which a policy cannot know.
@@ -33,7 +33,7 @@ class ForwardingError(Exception):
 
 
 class ForwardedPort:
-    """A connection to a port of a pod, for one request. Close it after the response has been read.
+    """A connection to a port of a pod, for one HTTP request or another exchange. Close it afterwards.
 
     `pod` is the pod's path at the API server, and `credentials` are the headers that authenticate there. Raises
     ForwardingError.
@@ -44,14 +44,22 @@ class ForwardedPort:
         self._forward = _open(configuration, credentials, pod, port)
         self._socket = self._forward.socket(port)
 
+    def open_socket(self) -> socket.socket:
+        """Return a socket of the connection. The caller closes it, but the connection stays open until `close`."""
+        duplicate: socket.socket = self._socket.dup()
+        return duplicate
+
+    def error(self) -> str | None:
+        """Return what the pod's node has reported about the connection, such as that nothing listens on the port."""
+        return self._forward.error(self._port) or None
+
     def get(self, target: str, headers: Mapping[str, str], seconds: float) -> HTTPResponse:
         """Send a GET request, and return the response with its body unread.
 
         `seconds` limits each read. Raises ForwardingError.
         """
         connection = http.client.HTTPConnection("localhost", self._port)
-        # With a duplicate, the connection stays open until `close`, whenever http.client closes its socket.
-        connection.sock = self._socket.dup()
+        connection.sock = self.open_socket()
         connection.sock.settimeout(seconds)
         try:
             with connection.sock:
@@ -59,7 +67,7 @@ class ForwardedPort:
                 response = connection.getresponse()
         except (OSError, http.client.HTTPException) as error:
             self.close()
-            raise ForwardingError(self._forward.error(self._port) or str(error)) from error
+            raise ForwardingError(self.error() or str(error)) from error
         return HTTPResponse(
             body=response,
             headers=dict(response.getheaders()),

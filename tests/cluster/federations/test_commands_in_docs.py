@@ -116,11 +116,9 @@ def test_the_manuals_own_learner_trains_in_the_cluster(lab: Any, environment: di
 
 
 @pytest.mark.slow
-def test_the_tutorials_folder_trains_in_pods(images: Any, environment: dict[str, str], tmp_path: Path) -> None:
+def test_the_tutorials_folder_trains_in_pods(environment: dict[str, str], tmp_path: Path) -> None:
     project = shutil.copytree(ROOT / "examples" / "own-data", tmp_path / "own-data")
-    output = run(
-        commands("docs/start/tutorial.md", "In a cluster"), {**environment, "IMAGE": images["learner"]}, project
-    )
+    output = run(commands("docs/start/tutorial.md", "In a cluster"), environment, project)
     assert load_file(project / "tumours.safetensors")
     assert re.search(r"data/hospital-a.csv.* \(data", output), "the tables are listed as not sent"
     assert re.findall(r"Complete: MaxRoundsReached: all (\d+)", output) == ["20", "30"]

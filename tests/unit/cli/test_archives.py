@@ -223,7 +223,7 @@ def test_an_object_of_somebody_else_is_left_alone(
     server: ApiServer, metisfl: Metisfl, file: Path, answer: Answer | None
 ) -> None:
     """There under the same name, made by another run of the same command, when the answer is lost or is no refusal."""
-    labels = {"app.kubernetes.io/name": "metisfl-restore", "metisfl.dev/restore": "another"}
+    labels = {"app.kubernetes.io/name": "metisfl-restore", "metisfl.dev/command": "another"}
     theirs = {"metadata": {"name": "digits-restored", "uid": "theirs", "labels": labels}}
     server.answers = {CLAIM: (200, {}, json.dumps(theirs).encode())}
     if answer is None:

@@ -1,0 +1,153 @@
+"""`metisfl data put`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path, PurePosixPath
+from typing import TYPE_CHECKING
+
+import click
+
+from metisfl_cli.options import cluster_options, connected_cluster
+
+if TYPE_CHECKING:
+    from metisfl_driver.cluster.put.transfer import Outcome, Progress
+
+
+@click.group()
+def data() -> None:
+    """Put a site's data on a volume in a cluster."""
+
+
+@data.command(short_help="Copy a file or a folder to a volume claim.")
+@click.argument("source", metavar="FILE_OR_FOLDER", type=click.Path(path_type=Path, exists=True))
+@click.option("--claim", metavar="NAME", required=True, help="Name of the PersistentVolumeClaim.")
+@click.option("--create", "new_size", metavar="SIZE", help="If the claim does not exist, create it with this size.")
+@click.option("--storage-class", metavar="NAME", help="StorageClass of a new claim.  [default: the cluster's default]")
+@click.option("--to", "folder", metavar="FOLDER", default="", help="Folder on the volume.  [default: its root]")
+@click.option("--as", "name", metavar="NAME", help="Name of a single file on the volume.  [default: its name here]")
+@click.option("--overwrite", is_flag=True, help="Replace files on the volume that have other content.")
+@click.option(
+    "--node",
+    metavar="NAME",
+    help="Run the pod on this node, whatever its taints. A new local or zonal volume is then created there.",
+)
+@click.option("--image", help="Image of the pod.  [default: the operator's controller image]")
+@click.option("--pull-secret", metavar="NAME", help="Secret with which the pod pulls its image.")
+@click.option(
+    "--timeout",
+    metavar="SECONDS",
+    type=click.FloatRange(min=1),
+    default=300.0,
+    show_default=True,
+    help="How long to wait until the volume and the pod are ready.",
+)
+@cluster_options
+def put(
+    source: Path,
+    claim: str,
+    new_size: str | None,
+    storage_class: str | None,
+    folder: str,
+    name: str | None,
+    overwrite: bool,
+    node: str | None,
+    image: str | None,
+    pull_secret: str | None,
+    timeout: float,
+    namespace: str | None,
+    kube_context: str | None,
+) -> None:
+    """Copy a file, or the content of a folder, to the volume of a PersistentVolumeClaim.
+
+    A temporary pod receives the files through the API server, and verifies their checksums. The files only appear on
+    the volume after all have arrived, so a failed or interrupted transfer changes nothing. Files that are already there
+    with the same content are not sent again, and no file is deleted. Symbolic links are followed. Learners may use the
+    claim meanwhile.
+
+    You need the permissions of the role edit: to get, create and delete persistentvolumeclaims and jobs, to patch jobs,
+    to list pods and events, and to get and create pods/portforward.
+
+    \b
+    Examples:
+      metisfl data put data/table.csv --claim hospital-a --create 1Gi
+      metisfl data put export-2027.csv --as table.csv --claim hospital-a --overwrite
+      metisfl data put scans --to images --claim hospital-b -n lab
+    """
+    if name is not None and source.is_dir():
+        raise click.UsageError("--as renames a single file; to put a folder's content into a folder, use --to")
+    if name is not None and PurePosixPath(name).parts != (name,):
+        raise click.UsageError("--as takes a file's name without a folder; choose the folder with --to")
+    if storage_class and not new_size:
+        raise click.UsageError("--storage-class only applies to a new claim; add --create SIZE")
+    target = PurePosixPath(folder) if source.is_dir() else PurePosixPath(folder, name or source.name)
+
+    with connected_cluster(kube_context, namespace) as cluster:
+        from metisfl_driver.cluster.put import putting
+        from metisfl_driver.cluster.put.files import SourceError, list_files
+        from metisfl_driver.cluster.volume_pods import Claim
+
+        request = putting.Request(
+            claim=claim,
+            new_claim=Claim(claim, new_size, storage_class) if new_size else None,
+            overwrite=overwrite,
+            node=node,
+            image=image,
+            pull_secret=pull_secret,
+            start_seconds=timeout,
+        )
+        try:
+            listing = list_files(source, target)
+            with _progress() as progress:
+                outcome = putting.put(cluster, listing, request, progress)
+        except SourceError as error:
+            raise click.ClickException(str(error)) from error
+        except OSError as error:
+            raise click.ClickException(f"{error.filename or source} cannot be read: {error.strerror}") from error
+
+        click.echo(f"{claim} in {cluster.location}: {_summary(outcome)}")
+        click.echo(f"learners find the data at {'data' / target} if you add these lines to their group:")
+        click.echo(f'  volumes: [{{name: data, persistentVolumeClaim: {{claimName: "{claim}", readOnly: true}}}}]')
+        click.echo("  volumeMounts: [{name: data, mountPath: /workspace/data}]")
+
+
+def _summary(outcome: Outcome) -> str:
+    from metisfl.display.formatting import size
+    from metisfl.text import plural
+    from metisfl_driver.cluster.put.files import total_bytes
+
+    parts = []
+    if outcome.sent:
+        parts.append(f"{plural(len(outcome.sent), 'file')} ({size(total_bytes(outcome.sent))}) copied and verified")
+    if outcome.replaced:
+        parts.append(f"{outcome.replaced} replaced")
+    if outcome.unchanged:
+        parts.append(f"{plural(outcome.unchanged, 'file')} already there")
+    return ", ".join(parts)
+
+
+@contextmanager
+def _progress() -> Iterator[Progress]:
+    """Show a bar on a terminal. Elsewhere, print a line for each step, and for each tenth of a step."""
+    from rich import progress as bars
+    from rich.console import Console
+
+    from metisfl.display.formatting import size
+
+    console = Console(stderr=True)
+    columns = (bars.TextColumn("{task.description}"), bars.BarColumn(), bars.TimeElapsedColumn())
+    printed: set[tuple[str, int]] = set()
+
+    with bars.Progress(*columns, console=console, transient=True, disable=not console.is_terminal) as bar:
+        task = bar.add_task("", total=None)
+
+        def show(step: str, done: int, total: int) -> None:
+            line = f"{step}: {size(done)} of {size(total)}" if total else step
+            bar.update(task, description=line, completed=done, total=total or 1)
+            tenth = 10 * done // (total or 1)
+            if not console.is_terminal and (step, tenth) not in printed:
+                printed.add((step, tenth))
+                click.echo(line, err=True)
+
+        yield show

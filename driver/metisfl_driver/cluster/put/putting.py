@@ -1,0 +1,207 @@
+"""Starts the Job, sends the files to its pod, and removes the Job."""
+
+from __future__ import annotations
+
+import socket
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import dataclass, replace
+
+from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
+from metisfl_driver.cluster.forwarding import ForwardingError
+from metisfl_driver.cluster.install import CHART_NAMESPACE, default_image
+from metisfl_driver.cluster.put import job
+from metisfl_driver.cluster.put.files import Listing
+from metisfl_driver.cluster.put.transfer import Outcome, Progress, Receiver, transfer
+from metisfl_driver.cluster.volume_pods import Claim, collection, create_or_roll_back, default_user, why_not_ready
+
+_POLL_SECONDS = 0.5
+_GREETING_SECONDS = 20
+_REMOVAL_SECONDS = 60
+_IMAGE_FAILURES = ("ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName")
+_PERMISSIONS = "`metisfl data put --help` lists the permissions that you need, which the role edit has"
+
+
+@dataclass(frozen=True)
+class Request:
+    """The options of `metisfl data put`. `new_claim` is the claim to create if `claim` does not exist."""
+
+    claim: str
+    new_claim: Claim | None
+    overwrite: bool
+    node: str | None
+    image: str | None
+    pull_secret: str | None
+    start_seconds: float
+
+
+def put(cluster: Cluster, listing: Listing, request: Request, progress: Progress) -> Outcome:
+    """Put the files on the claim's volume. If this fails, a claim that it has created is deleted.
+
+    Raises ClusterError, and SourceError or OSError if the files cannot be read.
+    """
+    try:
+        return _put(cluster, listing, request, progress)
+    except RefusedError as error:
+        if error.code == 403:
+            raise ClusterError(f"{error}; {_PERMISSIONS}") from error
+        raise
+
+
+def _put(cluster: Cluster, listing: Listing, request: Request, progress: Progress) -> Outcome:
+    claims = collection(cluster, "persistentvolumeclaims")
+    existing = _find(cluster, f"{claims}/{request.claim}")
+    claim = existing or _new_claim(cluster, request)
+    pods = cluster.get(collection(cluster, "pods"))["items"]
+    place = job.placement(claim, pods, request.node)
+    manifest = job.job_manifest(request.claim, _runtime(cluster, pods, request), place, request.start_seconds)
+
+    progress("starting a pod", 0, 0)
+    # The Job comes first, so that a command that finds another one at work does not delete the claim that both need.
+    with _temporary_job(cluster, manifest) as uid, ExitStack() as stack:
+        if existing is None:
+            stack.enter_context(create_or_roll_back(cluster, claims, claim, {403: _PERMISSIONS}))
+        deadline = time.monotonic() + request.start_seconds
+        pod = _running_pod(cluster, request.claim, uid, deadline)
+        # From now on, the receiver ends by itself when the connection closes or is silent.
+        cluster.merge(f"{_jobs(cluster)}/{job.job_name(request.claim)}", {"spec": {"activeDeadlineSeconds": None}})
+        connection = stack.enter_context(_connection(cluster, pod))
+        return transfer(Receiver(connection), listing, progress, overwrite=request.overwrite)
+
+
+def _new_claim(cluster: Cluster, request: Request) -> Json:
+    """Return the manifest of the claim to create. Raises ClusterError if the user has not asked for one."""
+    if request.new_claim is None:
+        raise ClusterError(
+            f"there is no claim '{request.claim}' in {cluster.location}; to create it, add --create with its size, "
+            "such as --create 1Gi"
+        )
+    return request.new_claim.manifest(labels=job.LABELS)
+
+
+def _runtime(cluster: Cluster, pods: list[Json], request: Request) -> job.Runtime:
+    """Return the image and the user of the operator's pods, as far as they can be read, or what the options name."""
+    runtime = (
+        job.runtime_of_operator(_operators(cluster), cluster.namespace)
+        or job.runtime_of_controller(pods)
+        or job.Runtime(default_image("controller"), default_user(cluster))
+    )
+    pull_secrets = [request.pull_secret] if request.pull_secret else runtime.pull_secrets
+    return replace(runtime, image=request.image or runtime.image, pull_secrets=pull_secrets)
+
+
+def _operators(cluster: Cluster) -> list[Json]:
+    """Return the Deployments of operators that the user may list."""
+    selector = {"labelSelector": "app.kubernetes.io/name=metisfl-operator"}
+    for scope in ("", f"/namespaces/{cluster.namespace}", f"/namespaces/{CHART_NAMESPACE}"):
+        with suppress(RefusedError):
+            if found := cluster.get(f"/apis/apps/v1{scope}/deployments", selector)["items"]:
+                return list(found)
+    return []
+
+
+@contextmanager
+def _temporary_job(cluster: Cluster, manifest: Json) -> Iterator[str]:
+    """Create the Job and yield its uid. Afterwards, delete it, and wait until its pod has released the volume."""
+    name = manifest["metadata"]["name"]
+    path = f"{_jobs(cluster)}/{name}"
+    busy = (
+        "another `metisfl data put` is writing to this claim, or was killed a moment ago; wait for it, or stop it "
+        f"with: kubectl delete job {name} -n {cluster.namespace}"
+    )
+    with create_or_roll_back(cluster, _jobs(cluster), manifest, {403: _PERMISSIONS, 409: busy}) as uid:
+        try:
+            yield uid
+        finally:
+            # If this fails, Kubernetes removes the Job a little later.
+            with suppress(ClusterError):
+                cluster.delete(path, uid, dependents_first=True)
+                deadline = time.monotonic() + _REMOVAL_SECONDS
+                while _find(cluster, path) and time.monotonic() < deadline:
+                    time.sleep(_POLL_SECONDS)
+
+
+def _running_pod(cluster: Cluster, claim: str, job_uid: str, deadline: float) -> str:
+    """Wait until the Job's pod runs, and return its name. Raises ClusterError if it cannot start."""
+    while True:
+        pod = _pod_of_job(cluster, claim, job_uid)
+        if pod is None:
+            if rejection := _last_warning(cluster, job_uid):
+                raise ClusterError(f"the pod that receives the files cannot be created: {rejection}")
+        elif pod["status"].get("phase") == "Running":
+            return str(pod["metadata"]["name"])
+        elif pod["status"].get("phase") in ("Succeeded", "Failed"):
+            raise ClusterError(f"the pod that receives the files has ended: {why_not_ready(pod)}")
+        elif why_not_ready(pod).startswith(_IMAGE_FAILURES):
+            raise ClusterError(
+                f"the pod that receives the files cannot get its image: {why_not_ready(pod)}; name the operator's "
+                "controller image with --image, or a Secret for its registry with --pull-secret"
+            )
+        if time.monotonic() > deadline:
+            raise ClusterError(f"the pod that receives the files did not start in time: {_delay(cluster, claim, pod)}")
+        time.sleep(_POLL_SECONDS)
+
+
+def _pod_of_job(cluster: Cluster, claim: str, job_uid: str) -> Json | None:
+    pods = cluster.get(collection(cluster, "pods"), {"labelSelector": f"job-name={job.job_name(claim)}"})["items"]
+    for pod in pods:
+        if any(owner["uid"] == job_uid for owner in pod["metadata"].get("ownerReferences", [])):
+            return dict(pod)
+    return None
+
+
+def _delay(cluster: Cluster, claim: str, pod: Json | None) -> str:
+    """Explain why the pod has not started."""
+    if pod is None:
+        return "its Job has not created it"
+    cause = _last_warning(cluster, pod["metadata"]["uid"]) or why_not_ready(pod)
+    return f"{cause.rstrip('.')}; see also: kubectl describe pvc {claim} -n {cluster.namespace}"
+
+
+def _last_warning(cluster: Cluster, uid: str) -> str | None:
+    """Return the message of the last warning event about an object, or None."""
+    selector = {"fieldSelector": f"involvedObject.uid={uid},type=Warning"}
+    events = cluster.get(collection(cluster, "events"), selector)["items"]
+    return str(events[-1]["message"]) if events else None
+
+
+@contextmanager
+def _connection(cluster: Cluster, pod: str) -> Iterator[socket.socket]:
+    """Connect to the receiver, which only listens a moment after its pod has started. Raises ClusterError."""
+    deadline = time.monotonic() + _GREETING_SECONDS
+    while True:
+        try:
+            forwarded = cluster.forward(pod, job.PORT)
+        except ForwardingError as error:
+            advice = f"; {_PERMISSIONS}" if error.forbidden else ""
+            raise ClusterError(f"pod '{pod}' cannot be reached: {error}{advice}") from error
+        with closing(forwarded), forwarded.open_socket() as connection:
+            if _is_greeted(connection):
+                yield connection
+                return
+        if time.monotonic() > deadline:
+            raise ClusterError(f"pod '{pod}' does not answer on a forwarded port: {forwarded.error() or 'no greeting'}")
+        time.sleep(_POLL_SECONDS)
+
+
+def _is_greeted(connection: socket.socket) -> bool:
+    connection.settimeout(_GREETING_SECONDS)
+    try:
+        return connection.recv(1) == b"\n"
+    except OSError:
+        return False
+
+
+def _find(cluster: Cluster, path: str) -> Json | None:
+    """Return the object at `path`, or None if it does not exist."""
+    try:
+        return dict(cluster.get(path))
+    except RefusedError as error:
+        if error.code != 404:
+            raise
+        return None
+
+
+def _jobs(cluster: Cluster) -> str:
+    return collection(cluster, "jobs", "/apis/batch/v1")
