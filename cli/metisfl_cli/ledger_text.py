@@ -58,7 +58,7 @@ def _action_and_details(entry: Entry) -> tuple[str, list[str]]:
         case "similarRows":
             return "compared rows", [f"{entry['outcome']}: {entry['message']}"]
         case "ready":
-            sizes = _fields(entry, "trainExamples", "testExamples")
+            sizes = _fields(entry, "trainExamples", "testExamples", "usableRows", "partitions")
             return "sent sizes", [*sizes, _listed("names of", entry.get("inputNames", []), "kind")]
         case "evaluation":
             sums = _listed("sums for", entry.get("sums", []), "name")

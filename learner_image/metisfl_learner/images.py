@@ -96,6 +96,8 @@ def class_folders(context: LearnerContext, folder: Path, classes: Sequence[str])
             "classes in the learner's code, or rename their folders"
         )
 
+    context.row_tally.add_images(folder, sum(map(len, images_of_classes.values())))
+
     # Take each folder's name from the path of an image, because the name of the class has been normalised.
     return {
         folder / images[0].relative_to(folder).parts[0]: classes.index(name)

@@ -27,6 +27,7 @@ from metisfl.tables.threads import limit_threads
 from metisfl_learner.context.devices import Placement, automatic_device
 from metisfl_learner.context.parameters import with_prefix
 from metisfl_learner.context.persons import PersonIds
+from metisfl_learner.context.row_tally import RowTally
 from metisfl_learner.context.sources import SourcePartitions, parameters_naming
 from metisfl_learner.context.timeline import Timeline
 from metisfl_learner.context.usage import Usage
@@ -179,6 +180,7 @@ class LearnerContext:
     tables: TableAccess = field(default_factory=TableAccess, repr=False, compare=False, kw_only=True)
     sources: SourcePartitions = field(default_factory=SourcePartitions, repr=False, compare=False, kw_only=True)
     person_ids: PersonIds = field(default_factory=PersonIds, repr=False, compare=False, kw_only=True)
+    row_tally: RowTally = field(default_factory=RowTally, repr=False, compare=False, kw_only=True)
     ignored_settings: dict[str, str] = field(default_factory=dict, repr=False, compare=False, kw_only=True)
 
     def partition_of(self, source: Any) -> PartitionPlace:
@@ -203,7 +205,9 @@ class LearnerContext:
                 f"this by joining with -p {name}=PATH",
                 harmless=True,
             )
-        return PartitionPlace(*self.sources.place(name, planned))
+        place = PartitionPlace(*self.sources.place(name, planned))
+        self.row_tally.partitions.add(place.count)
+        return place
 
     def table(
         self,

@@ -20,6 +20,8 @@ from typing import Any
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
+from metisfl_learner.context.row_tally import note_division
+
 Indices = NDArray[np.int64]
 
 _DRAWS = 50
@@ -108,6 +110,7 @@ def by_column(column: ArrayLike, index: int, count: int) -> Indices:
     _check_partition(index, count, len(groups))
     start = len(groups) * index // count
     stop = len(groups) * (index + 1) // count
+    note_division(sum(map(len, groups[start:stop])), sum(map(len, groups)), (index, count))
     return np.sort(np.concatenate(groups[start:stop]))
 
 
@@ -166,7 +169,9 @@ class _Division:
         return cls(examples, np.concatenate(([0], np.cumsum(sizes))))
 
     def partition(self, index: int) -> Indices:
-        return np.sort(self.examples[self.borders[index] : self.borders[index + 1]])
+        own = self.examples[self.borders[index] : self.borders[index + 1]]
+        note_division(len(own), len(self.examples), (index, len(self.borders) - 1))
+        return np.sort(own)
 
 
 @dataclass(frozen=True)

@@ -50,6 +50,9 @@ class Terms:
     layout_flags: LayoutFlags = field(default_factory=LayoutFlags, kw_only=True)
     has_contributed: bool = field(default=False, compare=False, kw_only=True)
     """Whether an update of this learner is already in the model. Not compared, as it only decides on a warning."""
+    learners_add_noise: bool = field(default=False, compare=False, kw_only=True)
+    """Whether the federation's learners train with differential privacy. Unlike `differential_privacy`, it is also set
+    for evaluators. Not compared, as it only decides which counts are sent."""
     passes_attestations: bool = field(default=True, compare=False, kw_only=True)
     """Whether the controller passes attestations on. Not compared, as it only decides on a warning or a refusal."""
     statistics: str = ""
@@ -83,6 +86,7 @@ class Terms:
             possibly_shared=tuple(response.possibly_shared),
             layout_flags=LayoutFlags.of(response),
             has_contributed=response.has_contributed,
+            learners_add_noise=response.HasField("differential_privacy"),
             passes_attestations=pb.CAPABILITY_ATTESTATIONS in response.capabilities,
             seed=response.seed if response.HasField("seed") else None,
             evaluator=response.evaluator,

@@ -3493,6 +3493,51 @@ spec:
                 x-kubernetes-list-map-keys:
                 - name
                 x-kubernetes-list-type: map
+              rows:
+                description: How many rows the learners hold and use, as far as they report it.
+                properties:
+                  sources:
+                    description: The sources with the most unused rows come first.
+                    items:
+                      description: The data of one learner or evaluator, or of several that divide it.
+                      properties:
+                        learners:
+                          description: Names of the first three of these learners, and the number of the others.
+                          maxLength: 300
+                          type: string
+                        usableRows:
+                          minimum: 0
+                          type: integer
+                          description: Number of rows or images that could be examples. Absent if it is not known or must
+                            stay at the site.
+                        trainExamples:
+                          description: Number of training examples of these learners.
+                          minimum: 0
+                          type: integer
+                        testExamples:
+                          description: Number of held-out examples of these learners.
+                          minimum: 0
+                          type: integer
+                        partitions:
+                          minimum: 0
+                          type: integer
+                          description: Number of partitions, if the data is divided.
+                      required:
+                      - learners
+                      - trainExamples
+                      - testExamples
+                      type: object
+                    maxItems: 6
+                    type: array
+                  omitted:
+                    default: 0
+                    description: Number of further sources. `metisfl status NAME --sites` shows every learner.
+                    maximum: 1000000000
+                    minimum: 0
+                    type: integer
+                required:
+                - sources
+                type: object
               globalModel:
                 description: The newest stored version of the global model or, once the federation is complete, the final
                   model.

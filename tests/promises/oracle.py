@@ -30,7 +30,8 @@ FIELDS = {
     "JoinRequest": "protocolVersion group ordinal framework softwareVersion codecs compressions capabilities "
     "keyFingerprint codeSha256 wantsModel onlyToLeave readsSourcePartitions",
     "LearnerMessage": "ready heartbeat evaluation failure masking warnings delayed hasPersonalTensors",
-    "Ready": "leaseId trainExamples testExamples layout heldTasks runningTask unsent inputNames offersEarlierLayout",
+    "Ready": "leaseId trainExamples testExamples layout heldTasks runningTask unsent inputNames offersEarlierLayout "
+    "usableRows partitions",
     "Heartbeat": "activity taskId progress",
     "DelayedHeartbeat": "heartbeat ageMilliseconds",
     "Evaluation": "taskId modelVersion examples metrics undefinedMetrics onlyForMeans localBaseline sums",
@@ -93,6 +94,7 @@ def _planted_cell_stays(start):
     for sent in start.sent:
         assert data.PLANTED_CELL not in f"{sent.fields}{sent.content}", sent.fields
         assert "usedExamples" not in sent.fields.get("report", {}), sent.fields
+        assert "usableRows" not in sent.fields.get("ready", sent.fields), sent.fields
 
 
 def _ledger_is_complete(start):

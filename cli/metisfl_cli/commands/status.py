@@ -24,7 +24,7 @@ T = TypeVar("T")
 @cluster_options
 @click.option("-A", "--all-namespaces", "everywhere", is_flag=True, help="List Federations in all namespaces.")
 @click.option("as_json", "--json", is_flag=True, help="Print the Federation objects as JSON.")
-@click.option("--sites", is_flag=True, help="Show the model's metrics on each learner's own held-out data.")
+@click.option("--sites", is_flag=True, help="Show each learner's rows, and the model's metrics on its held-out data.")
 def status(
     name: str | None, namespace: str | None, kube_context: str | None, everywhere: bool, as_json: bool, sites: bool
 ) -> None:
@@ -69,29 +69,29 @@ def status(
 def _run_status_lines(run: LocalRun, as_json: bool, sites: bool) -> list[str]:
     """Return the output of `metisfl status` for a local run. With `sites`, it shows each learner's metrics."""
     from metisfl_cli.run_folders.status import details, site_evaluations, status_of
-    from metisfl_driver.cluster.sites import site_results
+    from metisfl_driver.cluster.sites import site_results, site_rows, sites_as_json
 
     if not sites:
         return [json.dumps(status_of(run).as_json())] if as_json else details(run, status_of(run))
     document, evaluations = site_evaluations(run)
     if as_json:
-        return [json.dumps([evaluation.model_dump(mode="json", by_alias=True) for evaluation in evaluations])]
-    return site_results(document, evaluations)
+        return [json.dumps(sites_as_json(document, evaluations))]
+    return [*site_results(document, evaluations), *site_rows(document)]
 
 
 def _cluster_site_lines(cluster: Cluster, name: str, as_json: bool) -> list[str]:
     """Return the output of `metisfl status --sites` for a Federation in a cluster."""
     from metisfl.api.changes import evaluated_version
     from metisfl_driver.cluster.controller import evaluations, progress
-    from metisfl_driver.cluster.sites import site_results, site_states
+    from metisfl_driver.cluster.sites import site_results, site_rows, site_states, sites_as_json
     from metisfl_driver.cluster.waking import with_controller
 
     with_controller(cluster, name)
     document = progress(cluster, name)
     site_evaluations = evaluations(cluster, name, evaluated_version(document), 1)
     if as_json:
-        return [json.dumps([evaluation.model_dump(mode="json", by_alias=True) for evaluation in site_evaluations])]
-    return [*site_results(document, site_evaluations), *site_states(document)]
+        return [json.dumps(sites_as_json(document, site_evaluations))]
+    return [*site_results(document, site_evaluations), *site_rows(document), *site_states(document)]
 
 
 @click.command(short_help="Explain why a federation does not run.")

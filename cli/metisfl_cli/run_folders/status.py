@@ -15,6 +15,7 @@ from metisfl.api import EvaluationDocument, FederationDocument, FederationState
 from metisfl.api.changes import evaluated_version
 from metisfl.api.rounds import RoundLog
 from metisfl.display.formatting import number
+from metisfl.display.rows import rows_facts, rows_status
 from metisfl.display.warnings import warning_lines
 from metisfl_cli.run_folders.local_run import LocalRun
 from metisfl_cli.run_folders.logs import last_error
@@ -100,6 +101,7 @@ def details(run: LocalRun, status: RunStatus) -> list[str]:
         for name, metric in by_shown_name(document).items():
             error = f" ± {metric.error:.2g}" if metric.error else ""
             facts.append((name, f"{number(metric.value)}{error} (version {metric.version})"))
+        facts += rows_facts(rows_status(document))
         if document.privacy:
             facts.append(("privacy", "; ".join(filter(None, [str(document.privacy), document.privacy.scope]))))
         warnings = [f"warning: {line}" for line in warning_lines(document.warnings)]

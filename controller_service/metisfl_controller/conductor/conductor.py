@@ -232,13 +232,15 @@ class Conductor:
             self.handle(m.PlanChanged(self.specs.latest_plan(members)))
 
     def _save_changes(self) -> None:
-        """Begin to store the warnings, code digests, members and active time, which also change between commits."""
+        """Begin to store what also changes between commits, such as the warnings, the members and the active time."""
         if self.committed.warnings.has_new_entries:
             self.background.start(self.committed.save_warnings())
         if self.committed.code.changed:
             self.background.start(self.committed.save_code())
         if self.committed.members.have_changed:
             self.background.start(self.committed.save_members())
+        if self.committed.data_sizes.changed:
+            self.background.start(self.committed.save_data_sizes())
         if self.active_time.is_due:
             self.background.start(self.active_time.save())
 
@@ -394,6 +396,7 @@ class Conductor:
         self.validator.close()
         self.background.start(self.committed.save_warnings())
         self.background.start(self.committed.save_members())
+        self.background.start(self.committed.save_data_sizes())
         self.background.start(self.active_time.save())
         await self.background.finish(CLOSE_SECONDS)
         if self.versions.update_writer is not None:

@@ -75,6 +75,7 @@ def federation_document(
     are the learners and evaluators in the document; by default, all."""
     account = conductor.monitor.account(conductor.machine.plan)
     not_returned = _not_returned(conductor, account) if listed is None else []
+    earlier_evaluators = _earlier_evaluators(conductor) if listed is None else []
     if listed is None:
         listed = conductor.registry.learners.values()
     learners = sorted(listed, key=lambda learner: (learner.group, learner.ordinal))
@@ -104,7 +105,7 @@ def federation_document(
         learners=_learners(conductor, learners, account) + not_returned,
         trained_on=_trained_on(account) if account else None,
         desired_learners=conductor.registry.desired,
-        evaluators=_evaluators(conductor, learners),
+        evaluators=_evaluators(conductor, learners) + earlier_evaluators,
         desired_evaluators=conductor.registry.desired_evaluators,
         metrics=_newest(committed.version_metrics, published),
         evaluator_metrics=_newest(committed.evaluator_metrics, published),
@@ -381,6 +382,7 @@ def _not_returned(conductor: Conductor, account: Account | None) -> list[Learner
         group = group_of(name)
         has_left = has_ended or committed.members.get(name).has_left
         if has_ended or group in conductor.machine.plan.external_groups:
+            counts = {"train_examples": account.entries[name].examples, **committed.data_sizes.fields(name)}
             documents.append(
                 LearnerDocument(
                     id=name,
@@ -389,8 +391,8 @@ def _not_returned(conductor: Conductor, account: Account | None) -> list[Learner
                     activity="Left" if has_left else "Lost",
                     state=LearnerState.LEFT if has_left else "",
                     code_sha256=committed.code.latest(name),
-                    train_examples=account.entries[name].examples,
                     contributions=committed.contributions.get(name, 0),
+                    **counts,
                     **_shares(account, name),
                 )
             )
@@ -425,6 +427,20 @@ def _evaluators(conductor: Conductor, listed: list[Learner]) -> list[EvaluatorDo
     return documents + [EvaluatorDocument(**refusal) for refusal in _refusals(conductor, evaluators=True)]
 
 
+def _earlier_evaluators(conductor: Conductor) -> list[EvaluatorDocument]:
+    """Return documents with the stored data sizes of evaluators, if this controller has started after the run's end."""
+    if conductor.committed.outcome is None:
+        return []
+    registry = conductor.registry
+    sizes = conductor.committed.data_sizes
+    documents = []
+    for name in by_number(sizes.known.keys() - registry.learners.keys() - registry.refusals.keys()):
+        if (group := group_of(name)) in registry.evaluators:
+            presence: dict[str, Any] = {"connected": False, "activity": "Left", "state": LearnerState.LEFT}
+            documents.append(EvaluatorDocument(id=name, group=group, **presence, **sizes.fields(name)))
+    return documents
+
+
 def _seen(conductor: Conductor, learner: Learner) -> dict[str, Any]:
     """Return the fields that the documents of learners and of evaluators have in common."""
     sums = conductor.tables.sums
@@ -456,6 +472,7 @@ def _seen(conductor: Conductor, learner: Learner) -> dict[str, Any]:
         "train_examples": learner.train_examples,
         "test_examples": learner.test_examples,
         "last_seen": None if hides_participation else _time(learner.last_seen),
+        **conductor.committed.data_sizes.fields(learner.id),
     }
 
 

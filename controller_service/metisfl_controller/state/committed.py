@@ -29,6 +29,7 @@ from metisfl_controller.rounds.bookkeeping.termination import Observed
 from metisfl_controller.rounds.messages import RecordMetrics
 from metisfl_controller.rounds.values.evaluation import Mean, Total, totals
 from metisfl_controller.rounds.values.tasks import TaskId
+from metisfl_controller.state.data_sizes import DataSizes
 from metisfl_controller.state.encryption import StoredEncryption
 from metisfl_controller.state.frozen_replacement import finish_replacement, replace_frozen
 from metisfl_controller.state.learner_code import CodeRecord
@@ -86,6 +87,7 @@ class CommittedState:
         self.learners: dict[str, History] = {}
         """The history of each learner in committed rounds."""
         self.members = Members()
+        self.data_sizes = DataSizes()
         self.weights = ModelWeights(weighing or Weighing())
         """The learners' shares in the newest version or, after the end, in the published one."""
         self.counted: dict[str, str] = {}
@@ -134,6 +136,7 @@ class CommittedState:
         for record in await self.in_store(self.store.history.rounds):
             self._account_for_round(record)
 
+        self.data_sizes = DataSizes(await self.in_store(self.store.history.data_sizes))
         self.members = Members(await self.in_store(self.store.history.members))
         if self.outcome is None:
             self.members.mark_away({*self.members.known, *self.contributions})
@@ -374,8 +377,16 @@ class CommittedState:
         if changed := self.members.unsaved():
             await self.in_store(lambda: self.store.record_members(changed))
 
+    async def save_data_sizes(self) -> None:
+        """Store the sizes of the learners' data, if they have changed."""
+        if self.data_sizes.changed:
+            sizes = dict(self.data_sizes.known)
+            self.data_sizes.changed = False
+            await self.in_store(lambda: self.store.record_data_sizes(sizes))
+
     async def record_outcome(self, outcome: Outcome) -> None:
         await self.save_members()
+        await self.save_data_sizes()
         await self.save_code()
         if (number := outcome.published_version) is not None:
             self.published_version = await self.in_store(lambda: self.store.history.version(number))

@@ -14,6 +14,7 @@ from metisfl.spec.termination import Goal, MetricSource
 from metisfl_controller.rounds.bookkeeping.termination import Observed
 from metisfl_controller.rounds.values.evaluation import Mean, Total, private_means
 from metisfl_controller.rounds.values.training_report import TrainingReport
+from metisfl_controller.state.data_sizes import ReportedSize, read_data_sizes
 from metisfl_controller.state.learner_code import LearnerCode, read_learner_code
 from metisfl_controller.state.members import Member, read_members
 from metisfl_controller.state.records import LearnerEvaluation, MetricRow, RoundRecord, StoredVersion, TaskWeight
@@ -231,6 +232,9 @@ class HistoryReader:
 
     def learner_code(self) -> list[LearnerCode]:
         return read_learner_code(self._database)
+
+    def data_sizes(self) -> dict[str, ReportedSize]:
+        return read_data_sizes(self._database)
 
     def members(self) -> dict[str, Member]:
         return read_members(self._database)

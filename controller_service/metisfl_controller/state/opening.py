@@ -210,6 +210,7 @@ def _adopt(state: OpenedState, start: Start) -> None:
     )
     database.execute("DELETE FROM active_time")
     database.execute("DELETE FROM members")
+    database.execute("DELETE FROM data_sizes")
     state.rule_states.adopt()
     state.masked_sums.forget()
     # Certificates of the other federation would keep learners with the same names from enrolling.

@@ -112,6 +112,15 @@ CREATE TABLE IF NOT EXISTS members (
   has_left      INTEGER NOT NULL
 );
 
+-- The last size of its data that a learner or an evaluator has reported: see `state/data_sizes.py`.
+CREATE TABLE IF NOT EXISTS data_sizes (
+  learner        TEXT PRIMARY KEY,
+  train_examples INTEGER NOT NULL,
+  test_examples  INTEGER NOT NULL,
+  usable_rows    INTEGER,
+  partitions     INTEGER
+);
+
 -- Metrics of versions. Only conclusive ones can end the federation.
 CREATE TABLE IF NOT EXISTS evaluations (
   version    INTEGER NOT NULL REFERENCES versions (version),

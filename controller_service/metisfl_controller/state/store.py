@@ -30,6 +30,7 @@ from metisfl.wire.unsent import ALL_SENT, UnsentTensors
 from metisfl_controller.rounds.training.masked.messages import MaskedSum
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean, totals
 from metisfl_controller.state.analyses import AnalysisTables
+from metisfl_controller.state.data_sizes import ReportedSize, write_data_sizes
 from metisfl_controller.state.database import transaction
 from metisfl_controller.state.encryption import StoredEncryption
 from metisfl_controller.state.history import HistoryReader
@@ -347,6 +348,10 @@ class Store:
     def record_members(self, changed: Mapping[str, Member]) -> None:
         with transaction(self._database):
             write_members(self._database, changed)
+
+    def record_data_sizes(self, sizes: Mapping[str, ReportedSize]) -> None:
+        with transaction(self._database):
+            write_data_sizes(self._database, sizes)
 
     def record_warnings(self, warnings: Sequence[WarningDocument]) -> None:
         with transaction(self._database):

@@ -141,6 +141,17 @@ class LearnerDocument(_Document):
     message: str = Field(default="", description="Why it is lost, was refused or failed; empty if there is no problem")
     train_examples: int = Field(default=0, description="Number of its training examples")
     test_examples: int = Field(default=0, description="Number of its held-out examples")
+    usable_rows: int | None = Field(
+        default=None,
+        exclude_if=_is_unset,
+        description="Number of rows or images in all of its data that could be examples; missing if that is not known, "
+        "with differential privacy, and under a site's policy",
+    )
+    partitions: int | None = Field(
+        default=None,
+        exclude_if=_is_unset,
+        description="If it is known to use only one partition of its data: the number of partitions",
+    )
     contributions: int = Field(default=0, description="Number of committed rounds that it took part in")
     example_share: float | None = Field(
         default=None, exclude_if=_is_unset, description="Its share of the known training examples, from 0 to 1"

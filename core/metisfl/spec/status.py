@@ -14,11 +14,13 @@ from pydantic.alias_generators import to_camel
 
 _Count = Annotated[int, Field(ge=0, le=1_000_000_000)]
 _Generation = Annotated[int, Field(ge=0)]
+_LargeCount = Annotated[int, Field(ge=0)]
 # A host name of 253 characters and a port.
 _Endpoint = Annotated[str, StringConstraints(max_length=259)]
 
 MAX_MESSAGE_LENGTH = 32_768
 MAX_DECIMAL_LENGTH = 32
+MAX_SOURCES = 6
 
 
 class StatusModel(BaseModel):
@@ -65,6 +67,13 @@ class ConditionStatus(StrEnum):
     UNKNOWN = "Unknown"
 
 
+class _ListItem(StatusModel):
+    @model_serializer(mode="wrap")
+    def _without_null(self, serialise: SerializerFunctionWrapHandler) -> Any:
+        """Leave out null values, because in a merge patch, null only removes a field outside of lists."""
+        return {name: value for name, value in serialise(self).items() if value is not None}
+
+
 class Condition(StatusModel):
     """One aspect of the federation's state, as a standard Kubernetes condition."""
 
@@ -104,7 +113,7 @@ class LearnersStatus(StatusModel):
     """ready/desired"""
 
 
-class MetricStatus(StatusModel):
+class MetricStatus(_ListItem):
     """One metric of the newest evaluated model version or, once the federation is complete, of the final model."""
 
     name: Annotated[str, StringConstraints(min_length=1, max_length=63)]
@@ -115,11 +124,6 @@ class MetricStatus(StatusModel):
 
     error: Annotated[str, StringConstraints(max_length=MAX_DECIMAL_LENGTH)] | None = None
     """With private metrics: the standard error that the noise causes, as a decimal string."""
-
-    @model_serializer(mode="wrap")
-    def _without_null(self, serialise: SerializerFunctionWrapHandler) -> Any:
-        """Leave out null values, because in a merge patch, null only removes a field outside of lists."""
-        return {name: value for name, value in serialise(self).items() if value is not None}
 
 
 _Metrics = Annotated[
@@ -179,6 +183,35 @@ class PrivacyStatus(StatusModel):
     """What epsilon covers, and what it does not."""
 
 
+class SourceStatus(_ListItem):
+    """The data of one learner or evaluator, or of several that divide it."""
+
+    learners: Annotated[str, StringConstraints(max_length=300)]
+    """Names of the first three of these learners, and the number of the others."""
+
+    usable_rows: _LargeCount | None = None
+    """Number of rows or images that could be examples. Absent if it is not known or must stay at the site."""
+
+    train_examples: _LargeCount
+    """Number of training examples of these learners."""
+
+    test_examples: _LargeCount
+    """Number of held-out examples of these learners."""
+
+    partitions: _LargeCount | None = None
+    """Number of partitions, if the data is divided."""
+
+
+class RowsStatus(StatusModel):
+    """How many rows the learners hold and use, as far as they report it."""
+
+    sources: Annotated[list[SourceStatus], Field(max_length=MAX_SOURCES)]
+    """The sources with the most unused rows come first."""
+
+    omitted: _Count = 0
+    """Number of further sources. `metisfl status NAME --sites` shows every learner."""
+
+
 class FederationStatus(StatusModel):
     """The state that the operator last observed."""
 
@@ -206,6 +239,7 @@ class FederationStatus(StatusModel):
     metrics: _Metrics = []
     """Latest metrics. The metric that termination.targetMetric names comes first."""
 
+    rows: RowsStatus | None = None
     global_model: GlobalModelStatus | None = None
     privacy: PrivacyStatus | None = None
     start_time: datetime | None = None

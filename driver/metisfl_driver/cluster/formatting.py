@@ -7,9 +7,11 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from metisfl.display.formatting import duration
+from metisfl.display.rows import rows_facts
 from metisfl.federation.groups import group_name
 from metisfl.spec.federation import MANAGER
 from metisfl.spec.kinds import kind_of
+from metisfl.spec.status import RowsStatus
 from metisfl_driver.display.columns import in_columns
 
 Json = Mapping[str, Any]
@@ -140,7 +142,15 @@ def details(federation: Json) -> list[str]:
     }
     width = max(len(name) for name in facts)
     lines = [f"  {name:<{width}}  {value}" for name, value in facts.items() if value]
+    lines += rows_lines(federation, width)
     return [f"{federation['metadata']['name']}: {_headline(federation)}", *lines, *warnings(federation)]
+
+
+def rows_lines(federation: Json, label_width: int = 4) -> list[str]:
+    """Return indented lines that say how many rows the learners hold and use."""
+    rows = federation.get("status", {}).get("rows")
+    facts = rows_facts(RowsStatus.model_validate(rows)) if rows else []
+    return [f"  {label:<{label_width}}  {text}" for label, text in facts]
 
 
 def _headline(federation: Json) -> str:

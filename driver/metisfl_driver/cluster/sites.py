@@ -1,4 +1,4 @@
-"""A table of how one model version performs on each learner's own data. Pure."""
+"""Tables of each learner's own data, and of how one model version performs on it. Pure."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from metisfl_driver.display.columns import in_columns
 NOTHING = (
     "no learner's own metrics are known yet: none has evaluated a version, or all keep their metrics to themselves"
 )
+_COUNTS = {"usable_rows", "train_examples", "test_examples", "partitions"}
 
 
 def site_results(document: FederationDocument, evaluations: Sequence[EvaluationDocument]) -> list[str]:
@@ -33,6 +34,29 @@ def site_results(document: FederationDocument, evaluations: Sequence[EvaluationD
     rows.append(["(lowest)", "", *_cells(lowest, names)])
     rows.append(["(highest)", "", *_cells(highest, names)])
     return [f"version {evaluations[0].version}", *in_columns(rows)]
+
+
+def site_rows(document: FederationDocument) -> list[str]:
+    """Return an empty line and a table of the rows that each learner holds and uses; nothing if none reports them."""
+    learners = [*document.learners, *document.evaluators]
+    if not any(learner.usable_rows or learner.partitions for learner in learners):
+        return []
+    rows = [["LEARNER", "USABLE ROWS", "TRAINING", "HELD OUT", "PARTITIONS"]]
+    for learner in learners:
+        if learner.train_examples or learner.test_examples:
+            counts = [learner.usable_rows, learner.train_examples, learner.test_examples, learner.partitions]
+            rows.append([learner.id, *("-" if count is None else str(count) for count in counts)])
+    return ["", *in_columns(rows)]
+
+
+def sites_as_json(document: FederationDocument, evaluations: Sequence[EvaluationDocument]) -> list[dict[str, object]]:
+    """Return the evaluations, each with the counts of rows if its learner reports them."""
+    counts = {
+        learner.id: learner.model_dump(by_alias=True, include=_COUNTS)
+        for learner in (*document.learners, *document.evaluators)
+        if learner.usable_rows or learner.partitions
+    }
+    return [each.model_dump(mode="json", by_alias=True) | counts.get(each.learner, {}) for each in evaluations]
 
 
 def site_states(document: FederationDocument) -> list[str]:

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from metisfl.api import FederationDocument, FederationState, MetricValue
 from metisfl.display.formatting import training_time
+from metisfl.display.rows import rows_status
 from metisfl.exits import LearnerExit
 from metisfl.host.files import write_text
 from metisfl.spec import Federation
@@ -286,6 +287,7 @@ def _with_status(outcome: Outcome, document: FederationDocument, now: datetime) 
         training_seconds=_training_seconds(document, now),
         warnings=document.warnings,
         trained_on=document.trained_on,
+        rows=rows_status(document),
         privacy=document.privacy,
         has_personal_tensors=document.has_personal_tensors,
         errors={metric.name: metric.error for metric in document.metrics if metric.error is not None},

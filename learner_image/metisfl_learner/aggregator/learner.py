@@ -9,6 +9,7 @@ from pathlib import Path
 
 from metisfl.api.requests import RequestedRoundDocument
 from metisfl.api.transport import http_client
+from metisfl.display.rows import total_usable_rows
 from metisfl.federation.group_terms import GroupTerms
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.variables import LearnerVariable as Variable
@@ -65,6 +66,8 @@ class Aggregator(Learner):
         self.train_examples = sum(learner.train_examples for learner in status.learners)
         # Report at least 1 while learners are missing. With 0, the parent would never ask the group to evaluate.
         self.test_examples = sum(learner.test_examples for learner in status.learners) or int(not is_complete(status))
+        if is_complete(status):
+            context.row_tally.of_group = total_usable_rows(status.learners)
 
         self._tensors = tensors = self._group.call(self._controller.tensors)
         self.ties = {**tensors.ties, **tensors.declared_ties}

@@ -19,6 +19,7 @@ from metisfl.metrics.pooled import AUC, CALIBRATION, POOLED_METRICS, sums_of
 from metisfl.metrics.private import METRICS, NOISY_COUNTS
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.layout import Buffer
+from metisfl_learner.context.row_tally import DataSize
 from metisfl_learner.context.usage import Usage
 from metisfl_learner.exits import ExitCode, FatalError, ReportedError, shareable_text
 from metisfl_learner.learner import LearnerContext
@@ -357,6 +358,18 @@ class Gate:
         if code.sha256:
             self.ledger.write("code", entrypoint=entrypoint, sha256=code.sha256, files=sorted(code.files))
         return code.sha256
+
+    def release_size(self, size: DataSize) -> DataSize:
+        """Return what may be sent about the size of the learner's data. This method does not write to disk.
+
+        The number of usable rows describes rows that the learner does not use. No privacy budget covers them, and a
+        policy's checks have not seen them. An evaluator's count can include the rows that learners train on. The number
+        of partitions is the controller's own choice.
+        """
+        is_private = self._terms is not None and self._terms.learners_add_noise
+        if self._rules is not None or is_private:
+            return size._replace(usable_rows=None)
+        return size
 
     def release_error(self, error: Exception, *, share_text: bool) -> str:
         """Return the text about an error that is sent to the controller. This method does not write to disk.

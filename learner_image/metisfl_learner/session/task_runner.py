@@ -126,11 +126,14 @@ class TaskRunner:
         held_task_ids, running_task_id = self.tracker.ready()
         description = self._prepared.description
         context = self._prepared.context
+        size = self._gate.release_size(description.data_size)
         return pb.LearnerMessage(
             ready=pb.Ready(
                 lease_id=lease_id,
                 train_examples=description.train_examples,
                 test_examples=description.test_examples,
+                usable_rows=size.usable_rows or 0,
+                partitions=size.partitions or 0,
                 layout=description.layout.to_proto(),
                 unsent=description.unsent.to_proto() if description.unsent else None,
                 input_names=description.input_names.to_proto(),

@@ -16,6 +16,7 @@ from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_learner.tables.group_rows import GroupRows
 from metisfl_learner.tables.options import FileOptions
 from metisfl_learner.tables.splitting import Share, Splitting
+from metisfl_learner.tables.usable_rows import Taken, count_usable
 from metisfl_learner.warnings.pending_warnings import Warn
 
 if TYPE_CHECKING:
@@ -82,6 +83,9 @@ class TableAccess:
     The gate checks them against the policy.
     """
 
+    taken: Taken = field(default_factory=Taken)
+    """How many of the usable rows of all tables so far are this learner's examples."""
+
     held_out_persons: NDArray[np.int64] | None = None
     """With `table.person`: a `persons.histogram` of the held-out rows of all tables so far."""
 
@@ -145,6 +149,8 @@ class TableAccess:
         report_missing(split, spec, log.info, warn, recipe.formulas if self.clips else ())
         if share.divides:
             self._check_split(split, log, warn)
+        own_count = len(split.test) + (0 if self.evaluator else len(split.train))
+        self.taken = self.taken.plus(own_count, count_usable(rows, spec))
         return self._prepare(spec, site, warn)
 
     def _check_can_read(self) -> None:

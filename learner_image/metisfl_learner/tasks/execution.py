@@ -221,7 +221,8 @@ def prepare(
     Limiting threads, trying a batch and describing the examples are then skipped, because they can take longer than a
     task. `kept` is an instance to use instead of a new one. It must have loaded the client of this context.
     """
-    learner = construct(entrypoint, learner_class, context) if kept is None else kept
+    with context.row_tally.counting((context.partition.index, context.partition.count)):
+        learner = construct(entrypoint, learner_class, context) if kept is None else kept
     try:
         # By default, libraries use one thread per core. OpenMP has a separate limit for each thread, so this must run
         # in the learner's thread.
@@ -231,6 +232,9 @@ def prepare(
         # An aggregator has no rows. Its learners report their persons.
         person_ids = None if learner.framework == AGGREGATOR else context.person_ids
         description = checks.describe(learner, weights, context.evaluator, person_ids)
+        examples = description.train_examples + description.test_examples
+        data_size = context.row_tally.size(examples, context.tables.taken, evaluator=context.evaluator)
+        description = replace(description, data_size=data_size)
 
         # See `PreparedLearner.untrained`.
         keeps_untrained = (transport.scheme.facts.masked or context.private_training) and not context.evaluator

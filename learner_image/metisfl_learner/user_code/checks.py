@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 import numpy as np
@@ -20,6 +20,7 @@ from metisfl.wire.limits import MAX_METRIC_NAME, MAX_METRICS, METRIC_NAME
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
 from metisfl_learner.compat.members import documented
 from metisfl_learner.context.persons import PersonIds, SitePersons
+from metisfl_learner.context.row_tally import DataSize
 from metisfl_learner.exits import ReportedError
 from metisfl_learner.learner import Evaluation, Learner, Reusable, TrainingResult, TrainingTask, Weights
 from metisfl_learner.tables.access import TableAccess
@@ -57,6 +58,8 @@ class Description:
     persons: SitePersons | None = None
     """The site's persons, with unit Person. They are not sent, and the numbers of examples are those of these
     persons."""
+    data_size: DataSize = field(default_factory=DataSize)
+    """The gate decides how much of it is sent."""
 
 
 def describe(learner: Learner, weights: Weights, evaluator: bool = False, ids: PersonIds | None = None) -> Description:

@@ -7,6 +7,7 @@ from decimal import Decimal
 from typing import Any
 
 from metisfl.api import FederationDocument, MetricValue
+from metisfl.display.rows import rows_status
 from metisfl.spec import API_GROUP, API_VERSION, KIND
 from metisfl.spec.status import (
     MAX_DECIMAL_LENGTH,
@@ -38,6 +39,7 @@ def status_of(situation: Situation) -> FederationStatus:
     figures: dict[str, Any] = {
         "current_round": previous.current_round,
         "metrics": previous.metrics,
+        "rows": previous.rows,
         "global_model": previous.global_model,
         "privacy": previous.privacy,
         "start_time": previous.start_time,
@@ -101,7 +103,7 @@ def _comparable(among: Iterable[Condition]) -> set[tuple[str, str, str, int]]:
 
 
 def _figures(document: FederationDocument, target: str | None) -> dict[str, Any]:
-    """Return the status fields that come from the controller's report: round, metrics, model, privacy and times."""
+    """Return the status fields from the controller's report: round, metrics, rows, model, privacy and times."""
     model = None
     if document.global_model is not None:
         reported = document.global_model
@@ -116,6 +118,7 @@ def _figures(document: FederationDocument, target: str | None) -> dict[str, Any]
     return {
         "current_round": document.current_round,
         "metrics": _metrics(document.metrics, target),
+        "rows": rows_status(document),
         "global_model": model,
         "privacy": privacy,
         "start_time": document.start_time and document.start_time.replace(microsecond=0),

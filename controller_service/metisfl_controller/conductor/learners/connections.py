@@ -31,6 +31,7 @@ from metisfl_controller.conductor.learners.key_check import adopt_key, key_refus
 from metisfl_controller.conductor.learners.task_messages import stop_message
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.data_sizes import ReportedSize
 from metisfl_controller.state.registry import Learner, Registry
 
 _MAX_FRAMEWORK_CHARACTERS = 63
@@ -208,6 +209,7 @@ class Connections:
         if self.committed.outcome is not None:
             stream.outbox.put_nowait(self.stop() if self.stop else stop_message(self.committed.outcome))
         else:
+            self.committed.data_sizes.put(learner.id, ReportedSize.of(ready))
             self.handle(_ready_event(learner, ready.running_task, ready.held_tasks))
         return stream
 

@@ -8,6 +8,11 @@ import { Table } from "./table.js";
 
 const MAX_PROBLEMS = 50;
 const HELD_OUT_COLUMN = { title: "held-out examples", number: true, cell: ({ testExamples }) => testExamples };
+/** Each is left out if no learner has its field, as when its own code loads the data. */
+const ROW_COLUMNS = [
+  { title: "rows used", field: "usableRows", number: true, cell: rowsUsed },
+  { title: "partitions", field: "partitions", number: true, cell: ({ partitions }) => partitions ?? "–" },
+];
 /** Each is left out if no learner has its field, as when participants are secret. */
 const ACCOUNT_COLUMNS = [
   { title: "share of examples", field: "exampleShare", number: true, cell: ({ exampleShare }) => percent(exampleShare) },
@@ -34,7 +39,10 @@ export class LearnersSection {
     const evaluators = [...state.evaluators.values()].sort(problemsFirst);
     show(find("#learners"), state.hasRounds || state.federation.desiredLearners > 0);
     show(this.groups.node, state.inAggregate);
-    if (state.inAggregate) this.groups.update(GROUP_COLUMNS, groupsOf(learners), ([name]) => name);
+    if (state.inAggregate) {
+      const hasRows = learners.some(({ usableRows }) => usableRows);
+      this.groups.update(hasRows ? [...GROUP_COLUMNS, GROUP_ROWS_COLUMN] : GROUP_COLUMNS, groupsOf(learners), ([name]) => name);
+    }
     const shown = state.inAggregate ? learners.filter((learner) => !isHealthy(learner)).slice(0, MAX_PROBLEMS) : learners;
     show(this.none, !learners.length);
     const notJoined = state.federation?.notJoined ?? [];
@@ -47,15 +55,16 @@ export class LearnersSection {
         { title: "rounds", number: true, cell: ({ contributions }) => `${contributions} of ${state.federation.committedRounds}` },
         { title: "training examples", number: true, cell: ({ trainExamples }) => trainExamples },
         HELD_OUT_COLUMN,
-        ...ACCOUNT_COLUMNS.filter(({ field }) => shown.some((learner) => learner[field] !== undefined)),
+        ...knownOf([...ROW_COLUMNS, ...ACCOUNT_COLUMNS], shown),
       ] : []),
     ]);
     show(find("#evaluators"), evaluators.length > 0);
     updateLearners(this.evaluators, state, evaluators, [
       { title: "evaluator", cell: ({ id }) => id },
-      { title: "versions evaluated", number: true, cell: ({ evaluations }) => evaluations },
-      { title: "missed", number: true, cell: ({ missed }) => missed },
+      { title: "versions evaluated", number: true, cell: (each) => (hasNoRecord(each) ? "–" : each.evaluations) },
+      { title: "missed", number: true, cell: (each) => (hasNoRecord(each) ? "–" : each.missed) },
       HELD_OUT_COLUMN,
+      ...knownOf(ROW_COLUMNS, evaluators),
     ]);
   }
 }
@@ -73,6 +82,26 @@ function updateLearners(table, { run, absent }, learners, [name, ...counts]) {
   ], learners, ({ id }) => id);
 }
 
+/** A controller that has started after the run's end does not know what an evaluator has done. */
+const hasNoRecord = ({ activity, evaluations, missed }) => activity === "Left" && !evaluations && !missed;
+
+function knownOf(columns, learners) {
+  return columns.filter(({ field }) => learners.some((learner) => learner[field] !== undefined));
+}
+
+function rowsUsed({ trainExamples, testExamples, usableRows }) {
+  return usableRows ? `${trainExamples + testExamples} of ${usableRows}` : "–";
+}
+
+/** The range of the shares of their rows that these learners use: `33.1 % to 100.0 %`. */
+function sharesOfRows(learners) {
+  const shares = learners.filter(({ usableRows }) => usableRows)
+    .map(({ trainExamples, testExamples, usableRows }) => (trainExamples + testExamples) / usableRows);
+  if (!shares.length) return "–";
+  const least = percent(Math.min(...shares)), most = percent(Math.max(...shares));
+  return least === most ? least : `${least} to ${most}`;
+}
+
 function activityCell(learner) {
   return { text: activityText(learner), kind: `activity ${kindOf(learner.activity)}` };
 }
@@ -85,6 +114,8 @@ const GROUP_COLUMNS = [
   { title: "with a problem", number: true, cell: ([, members]) => members.filter((learner) => !isHealthy(learner)).length },
   { title: "now", cell: ([, members]) => activityCounts(members) },
 ];
+
+const GROUP_ROWS_COLUMN = { title: "rows used by each", number: true, cell: ([, members]) => sharesOfRows(members) };
 
 /** [name, learners] of each group. */
 function groupsOf(learners) {

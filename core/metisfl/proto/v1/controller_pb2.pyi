@@ -1313,6 +1313,8 @@ class Ready(_message.Message):
     UNSENT_FIELD_NUMBER: _builtins.int
     INPUT_NAMES_FIELD_NUMBER: _builtins.int
     OFFERS_EARLIER_LAYOUT_FIELD_NUMBER: _builtins.int
+    USABLE_ROWS_FIELD_NUMBER: _builtins.int
+    PARTITIONS_FIELD_NUMBER: _builtins.int
     lease_id: _builtins.str
     train_examples: _builtins.int
     test_examples: _builtins.int
@@ -1322,6 +1324,12 @@ class Ready(_message.Message):
     """Release 0.3 declares another layout for this model, but trains it correctly. If `layout` is refused, the learner
     joins again with that one.
     """
+    usable_rows: _builtins.int
+    """The examples that the learner would have if it used all of its data, in all partitions and on both sides of the
+    split. 0 if that is not known, with differential privacy, and under a site's policy.
+    """
+    partitions: _builtins.int
+    """If the learner uses one partition of its data: the number of partitions. Otherwise 0."""
     @_builtins.property
     def layout(self) -> _model_pb2.Layout: ...
     @_builtins.property
@@ -1350,10 +1358,12 @@ class Ready(_message.Message):
         unsent: _model_pb2.UnsentTensors | None = ...,
         input_names: _abc.Iterable[_model_pb2.NameList] | None = ...,
         offers_earlier_layout: _builtins.bool = ...,
+        usable_rows: _builtins.int = ...,
+        partitions: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["layout", b"layout", "unsent", b"unsent"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["held_tasks", b"held_tasks", "input_names", b"input_names", "layout", b"layout", "lease_id", b"lease_id", "offers_earlier_layout", b"offers_earlier_layout", "running_task", b"running_task", "test_examples", b"test_examples", "train_examples", b"train_examples", "unsent", b"unsent"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["held_tasks", b"held_tasks", "input_names", b"input_names", "layout", b"layout", "lease_id", b"lease_id", "offers_earlier_layout", b"offers_earlier_layout", "partitions", b"partitions", "running_task", b"running_task", "test_examples", b"test_examples", "train_examples", b"train_examples", "unsent", b"unsent", "usable_rows", b"usable_rows"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -13,7 +13,9 @@ from metisfl.api.analyses import AnalysesDocument
 from metisfl.api.changes import TrivialBaseline
 from metisfl.api.warnings import WarningReason
 from metisfl.display.formatting import best_text, duration, evaluators_name, number
+from metisfl.display.rows import rows_facts
 from metisfl.display.warnings import closing_lines
+from metisfl.spec.status import RowsStatus
 from metisfl.spec.termination import MetricSource
 from metisfl.text import plural
 from metisfl.wire.model_files import PERSONAL_FILE, PUBLISHED_FOLDER
@@ -67,6 +69,7 @@ class Outcome:
     model: Path | None = None
     model_version: int | None = None
     trained_on: TrainedOn | None = None
+    rows: RowsStatus | None = field(default=None, kw_only=True)
     best: BestVersion | None = None
     best_model: Path | None = None
     best_metrics: Mapping[str, MetricValue] = field(default_factory=dict)
@@ -117,6 +120,8 @@ class Outcome:
         }
         if self.trained_on:
             summary["trainedOn"] = self.trained_on.model_dump()
+        if self.rows:
+            summary["rows"] = self.rows.model_dump(by_alias=True)
         if self.results:
             summary["results"] = str(self.results)
         if self.errors:
@@ -144,6 +149,7 @@ def result_lines(outcome: Outcome, folder: RunFolder, resume_command: str) -> li
     lines += _metric_lines(outcome)
     if outcome.trained_on:
         lines.append(f"  data     {outcome.trained_on}")
+    lines += [f"  {label:<8} {text}" for label, text in rows_facts(outcome.rows)]
     if outcome.privacy:
         lines.append(f"  privacy  {outcome.privacy}")
         if outcome.privacy.scope:

@@ -1,0 +1,68 @@
+"""The sizes of their data that learners and evaluators have reported, and their table in the history."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from metisfl.proto.v1 import controller_pb2 as pb
+
+_MAX_ROWS = 2**40
+"""More rows than a learner can have. Sums of smaller counts still fit the integers of SQLite and Kubernetes."""
+
+
+class ReportedSize(NamedTuple):
+    """A learner's examples and the size of all its data, named as in `LearnerDocument`."""
+
+    train_examples: int
+    test_examples: int
+    usable_rows: int | None
+    partitions: int | None
+
+    @classmethod
+    def of(cls, ready: pb.Ready) -> ReportedSize | None:
+        """Return None if the learner has reported only its examples, or counts that cannot be true."""
+        examples = ready.train_examples + ready.test_examples
+        usable_rows = ready.usable_rows if examples <= ready.usable_rows <= _MAX_ROWS else 0
+        if examples > _MAX_ROWS or not (usable_rows or ready.partitions):
+            return None
+        return cls(ready.train_examples, ready.test_examples, usable_rows or None, ready.partitions or None)
+
+
+class DataSizes:
+    """The last size that each learner has reported. Use it on the event loop."""
+
+    def __init__(self, stored: Mapping[str, ReportedSize] | None = None) -> None:
+        self.known: dict[str, ReportedSize] = dict(stored or {})
+        self.changed = False
+        """Whether there are changes to store."""
+
+    def put(self, learner: str, size: ReportedSize | None) -> None:
+        if size == self.known.get(learner):
+            return
+        if size is None:
+            del self.known[learner]
+        else:
+            self.known[learner] = size
+        self.changed = True
+
+    def fields(self, learner: str) -> dict[str, Any]:
+        """Return the learner's counts as fields of its document; empty if it has reported no size."""
+        size = self.known.get(learner)
+        return {} if size is None else size._asdict()
+
+
+def read_data_sizes(database: sqlite3.Connection) -> dict[str, ReportedSize]:
+    rows = database.execute("SELECT learner, train_examples, test_examples, usable_rows, partitions FROM data_sizes")
+    return {learner: ReportedSize(*counts) for learner, *counts in rows}
+
+
+def write_data_sizes(database: sqlite3.Connection, sizes: Mapping[str, ReportedSize]) -> None:
+    """Replace the stored sizes, in the caller's transaction."""
+    database.execute("DELETE FROM data_sizes")
+    database.executemany(
+        "INSERT INTO data_sizes (learner, train_examples, test_examples, usable_rows, partitions) "
+        "VALUES (?, ?, ?, ?, ?)",
+        [(learner, *size) for learner, size in sizes.items()],
+    )

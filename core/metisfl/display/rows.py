@@ -1,0 +1,94 @@
+"""Summarises how many rows the learners of a federation hold, and how many of them they use. Pure."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from itertools import zip_longest
+
+from metisfl.api.documents import FederationDocument, LearnerDocument
+from metisfl.spec.status import MAX_SOURCES, RowsStatus, SourceStatus
+from metisfl.text import listed
+
+_NAMED_LEARNERS = 3
+
+_Readers = list[LearnerDocument]
+"""Learners that are shown as one entry."""
+
+
+def rows_status(document: FederationDocument) -> RowsStatus | None:
+    """Return the sources with the most unused rows, or None if no learner has reported the size of its data."""
+    sources = [_source(readers) for role in (document.learners, document.evaluators) for readers in _by_source(role)]
+    if not sources:
+        return None
+    sources.sort(key=_unused_rows, reverse=True)
+    return RowsStatus(sources=sources[:MAX_SOURCES], omitted=len(sources[MAX_SOURCES:]))
+
+
+def total_usable_rows(learners: Sequence[LearnerDocument]) -> int | None:
+    """Return the usable rows of all these learners, with each source counted once; None if that is not known."""
+    if any(learner.usable_rows is None for learner in learners):
+        return None
+    sources = [_source(readers) for readers in _by_source(learners)]
+    partly_used_sizes = [source.usable_rows for source in sources if _unused_rows(source)]
+    if len(set(partly_used_sizes)) < len(partly_used_sizes):
+        return None  # These learners may or may not read the same source.
+    return sum(source.usable_rows or 0 for source in sources)
+
+
+def rows_facts(rows: RowsStatus | None) -> list[tuple[str, str]]:
+    """Return a label and a text for each source. Only the first label is not empty."""
+    if rows is None:
+        return []
+    lines = [_line(source) for source in rows.sources]
+    if rows.omitted:
+        lines.append(f"and {rows.omitted:,} more")
+    return list(zip_longest(["rows"], lines, fillvalue=""))
+
+
+def _by_source(learners: Iterable[LearnerDocument]) -> list[_Readers]:
+    """Group the learners that have reported the size of their data.
+
+    Learners count as readers of one source only if their examples add up to its rows, so that a group never hides a
+    loss. Those that have reported only their number of partitions are grouped by that number.
+    """
+    alike: defaultdict[tuple[int | None, int | None], _Readers] = defaultdict(list)
+    for learner in learners:
+        if learner.usable_rows or learner.partitions:
+            alike[learner.usable_rows, learner.partitions].append(learner)
+
+    groups = []
+    for (usable_rows, _), readers in alike.items():
+        examples = sum(reader.train_examples + reader.test_examples for reader in readers)
+        if usable_rows in (None, examples):
+            groups.append(readers)
+        else:
+            groups += [[reader] for reader in readers]
+    return groups
+
+
+def _source(readers: _Readers) -> SourceStatus:
+    return SourceStatus(
+        learners=listed((reader.id for reader in readers), _NAMED_LEARNERS),
+        usable_rows=readers[0].usable_rows,
+        partitions=readers[0].partitions,
+        train_examples=sum(reader.train_examples for reader in readers),
+        test_examples=sum(reader.test_examples for reader in readers),
+    )
+
+
+def _unused_rows(source: SourceStatus) -> int:
+    """Return the number of rows that are known to be unused."""
+    if source.usable_rows is None:
+        return 0
+    return source.usable_rows - source.train_examples - source.test_examples
+
+
+def _line(source: SourceStatus) -> str:
+    train, test = source.train_examples, source.test_examples
+    if source.usable_rows is None:
+        counts = f"{train:,} training and {test:,} held-out examples"
+    else:
+        counts = f"{train + test:,} of {source.usable_rows:,} used ({train:,} training, {test:,} held out)"
+    division = f", divided into {source.partitions:,} partitions" if source.partitions else ""
+    return f"{source.learners}: {counts}{division}"

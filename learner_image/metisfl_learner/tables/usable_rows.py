@@ -1,0 +1,36 @@
+"""Counts the rows of a table that can be trained on or held out. Like `access`, this module imports neither pandas nor
+pydantic until a table is read."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+import numpy as np
+
+if TYPE_CHECKING:
+    from metisfl.spec.table import TableSpec
+    from metisfl_learner.tables.reading import TableRows
+
+
+class Taken(NamedTuple):
+    """Says that a learner's code was handed `rows` of `usable` rows."""
+
+    rows: int = 0
+    usable: int = 0
+
+    def plus(self, rows: int, usable: int) -> Taken:
+        return Taken(self.rows + rows, self.usable + usable)
+
+
+def count_usable(rows: TableRows, spec: TableSpec) -> int:
+    """Return how many rows of a whole file meet `spec.where` and have all outcomes."""
+    from metisfl.spec.derived import recipe_of
+    from metisfl.tables.preparation import is_missing
+    from metisfl_learner.tables.derivation import Derivation
+
+    # `clips` keeps an invalid value from raising here. The learner whose partition has that row reports it.
+    derivation = Derivation(rows, recipe_of(spec), clips=True)
+    is_usable = derivation.selection.kept
+    for name in spec.outcomes:
+        is_usable = is_usable & ~is_missing(derivation.evaluation.column(name))
+    return int(np.count_nonzero(is_usable))
