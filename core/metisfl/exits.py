@@ -11,6 +11,8 @@ from typing import Self
 
 POLICY_REFUSAL = "refused by the site's policy"
 """How the message of a learner that ends with `LearnerExit.POLICY` begins."""
+UNUSABLE_DATA = "unusable data"
+"""How the message begins that the controller and Kubernetes get about a learner's missing or unusable data."""
 
 
 class ExitStatus(IntEnum):
@@ -79,3 +81,6 @@ class LearnerExit(ExitStatus):
 
     SCRIPT_UNFINISHED = 9, "its script did not finish after the federation", "LearnerCodeFailed"
     """The federation is complete, but the code after the script's loop has failed, or has not run to its end."""
+
+    DATA = 10, "its data is missing or cannot be used", "DataUnusable"
+    """The learner's table or image folder is missing, unreadable or malformed, or its code cannot open a file."""

@@ -14,13 +14,14 @@ from metisfl.settings import SettingsError, SettingsReader
 from metisfl.sites.outcome import JoinOutcome, write_outcome
 from metisfl.variables import LearnerVariable
 from metisfl_learner.checks.confinement_advice import add_advice, with_advice
-from metisfl_learner.exits import ExitCode, FatalError, ReportedError, shareable_text, unexpected
+from metisfl_learner.exits import DataError, ExitCode, FatalError, ReportedError, shareable_text, unexpected
 from metisfl_learner.process.garbage import skip_collections_at_exit
 from metisfl_learner.process.run import run
 from metisfl_learner.process.settings import Settings
 from metisfl_learner.script.job import ScriptError
 from metisfl_learner.script.learner import ScriptLearner
 from metisfl_learner.user_code.checks import RaisedError
+from metisfl_learner.user_code.loading import EntrypointError
 from metisfl_learner.user_code.worker import Worker
 
 _NO_MESSAGE = "the learner was killed or has crashed; see its log"
@@ -99,10 +100,10 @@ def _raised_by_user(error: FatalError) -> BaseException | None:
 
     For other errors, the message is sufficient, or the traceback has already been logged.
     """
-    cause = error.__cause__ if error.code is ExitCode.ENTRYPOINT else None
+    cause = error.__cause__ if isinstance(error, EntrypointError) else None
     while isinstance(cause, RaisedError):
         cause = cause.__cause__
-    return None if isinstance(cause, ReportedError) else cause
+    return None if isinstance(cause, ReportedError | DataError) else cause
 
 
 def _write_termination_log(termination_log: Path | None, message: str) -> None:

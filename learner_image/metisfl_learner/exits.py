@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
-from metisfl.exits import LearnerExit
+import traceback
+
+from metisfl.entrypoints import users_frames
+from metisfl.exits import UNUSABLE_DATA, LearnerExit
 
 ExitCode = LearnerExit
+
+_FILE_ERRORS = (FileNotFoundError, IsADirectoryError, NotADirectoryError, PermissionError)
 
 
 class ReportedError(Exception):
@@ -30,12 +35,29 @@ class ConfidentialError(Exception):
         self.shared = shared
 
 
+class DataError(ValueError):
+    """The site's data is missing, cannot be read, or does not have the expected form."""
+
+
+def is_about_data(error: BaseException | None) -> bool:
+    """Return whether an error was caused by a DataError, or by a file that the user's code cannot open."""
+    cause = error.origin if isinstance(error, ReportedError) else error
+    if isinstance(cause, _FILE_ERRORS):
+        return bool(users_frames(traceback.extract_tb(cause.__traceback__)))
+    return isinstance(cause, DataError)
+
+
 def shareable_text(error: Exception, *, share_text: bool, place: str = "") -> str:
     """Return the text about an error that may be sent to the controller.
 
     A message may contain data. Without `share_text`, the text therefore has only the exception's type and `place`, the
     line of code that the site allows to be named.
     """
+    text = _shareable_part(error, share_text=share_text, place=place)
+    return f"{UNUSABLE_DATA}: {text}" if is_about_data(error) else text
+
+
+def _shareable_part(error: Exception, *, share_text: bool, place: str) -> str:
     cause = error.origin if isinstance(error, ReportedError) else error
     if isinstance(cause, ConfidentialError):
         return cause.shared

@@ -4,6 +4,7 @@ ignored."""
 
 from __future__ import annotations
 
+import os
 import unicodedata
 from collections import Counter
 from collections.abc import Sequence
@@ -14,6 +15,7 @@ import numpy as np
 from PIL import Image, ImageFile, ImageOps, UnidentifiedImageError
 
 from metisfl.text import listed, plural
+from metisfl_learner.exits import DataError
 
 if TYPE_CHECKING:
     from metisfl_learner.learner import LearnerContext
@@ -64,7 +66,7 @@ def images_by_class(folder: Path) -> tuple[dict[str, list[Path]], list[Path]]:
     for name, images in classes.items():
         if all(file.parent.parent != folder for file in images):
             inner = sorted({file.relative_to(folder).parts[1] for file in images})
-            raise ValueError(
+            raise DataError(
                 f"{folder / name} cannot be a class, because its images are all in further folders: {listed(inner)}. "
                 f"If those are the classes, name {folder / name} as the data of one site. Otherwise, move the images "
                 "into the folder of their class"
@@ -80,6 +82,8 @@ def class_folders(context: LearnerContext, folder: Path, classes: Sequence[str])
     Raises ValueError as `images_by_class` does, if there are no images, or if a subfolder with images is not among
     `classes`.
     """
+    if not folder.exists():
+        raise DataError(f"{folder} does not exist; it must be a folder with a subfolder of images for each class")
     images_of_classes, skipped = images_by_class(folder)
     if skipped:
         context.logger.info("%s: skipped %s", folder, describe_files(skipped))
@@ -89,9 +93,9 @@ def class_folders(context: LearnerContext, folder: Path, classes: Sequence[str])
         context.warn("RowsDropped", message, private=f"{describe_files(unreadable_images)} in {folder}")
 
     if not images_of_classes:
-        raise ValueError(f"{folder} must be a folder with a subfolder of images for each class")
+        raise DataError(f"{folder} must be a folder with a subfolder of images for each class")
     if unknown := sorted(images_of_classes.keys() - set(classes)):
-        raise ValueError(
+        raise DataError(
             f"{folder} has the classes {listed(unknown)}, which are not among {listed(classes)}; add them to the "
             "classes in the learner's code, or rename their folders"
         )
@@ -115,10 +119,10 @@ def read_image(file: Path) -> Image.Image:
     try:
         with Image.open(file) as image:
             if _has_wide_channels(image):
-                raise ValueError(f"{file} has more than 8 bits per channel; convert it, or scale it in your own code")
+                raise DataError(f"{file} has more than 8 bits per channel; convert it, or scale it in your own code")
             upright = ImageOps.exif_transpose(image)
     except OSError as error:
-        raise ValueError(f"{file} is damaged or cannot be read; replace or remove it: {error}") from None
+        raise DataError(f"{file} is damaged or cannot be read; replace or remove it: {error}") from None
     if upright.has_transparency_data:
         return _on_background(upright.convert("RGBA"))
     return upright.convert("RGB")
@@ -126,17 +130,25 @@ def read_image(file: Path) -> Image.Image:
 
 def _visible_files(folder: Path) -> list[Path]:
     """Return the files below a folder that are not hidden. Classes can be links to folders, which `rglob` alone would
-    not follow."""
+    not follow. Raises DataError for a folder that may not be read, which `rglob` would skip."""
+    _require_access(folder)
     files = []
     for entry in sorted(folder.glob("*")):
         for path in [entry, *sorted(entry.rglob("*"))]:
-            if path.is_file() and not any(map(_is_hidden, path.relative_to(folder).parts)):
-                files.append(path)
+            if not any(map(_is_hidden, path.relative_to(folder).parts)):
+                _require_access(path)
+                if path.is_file():
+                    files.append(path)
     return files
 
 
+def _require_access(path: Path) -> None:
+    if path.is_dir() and not os.access(path, os.R_OK | os.X_OK):
+        raise DataError(f"the folder {path} cannot be read; give the learner's user permission to read it")
+
+
 def _is_hidden(name: str) -> bool:
-    return name.startswith(".") or name == "__MACOSX"
+    return name.startswith(".") or name in ("__MACOSX", "lost+found")
 
 
 def _is_image(file: Path) -> bool:

@@ -8,7 +8,7 @@ from datetime import datetime
 from typing import Any
 
 from metisfl.api import FederationDocument, LearnerDocument
-from metisfl.exits import POLICY_REFUSAL
+from metisfl.exits import POLICY_REFUSAL, UNUSABLE_DATA
 from metisfl.text import shortened
 from metisfl_driver.cluster.formatting import condition, details, holds, other_manager, since, state_loss
 
@@ -17,7 +17,17 @@ Json = Mapping[str, Any]
 _SHOWN_EVENTS = 10
 _SHOWN_LEARNERS = 20
 
-_LEARNER_REASONS = ("LearnersFailed", "LearnerCodeFailed", "LearnerLost", "LearnersMissing", "QuorumNotReached")
+_SITE_PROBLEMS = {POLICY_REFUSAL: "RefusedByPolicy", f"{UNUSABLE_DATA}: ": "DataUnusable"}
+"""The reason to give advice for, by the words with which a learner reports a problem of its site."""
+_MISTAKEN_REASONS = (
+    "LearnersFailed",
+    "LearnerCodeFailed",
+    "LearnerLost",
+    "LearnersMissing",
+    "QuorumNotReached",
+    "Crashed",
+)
+"""Reasons whose advice does not help with a problem of a site. Older operators report a new exit status as Crashed."""
 _REMOVALS = {": evicted ": "Evicted", ": rejected by a node ": "RejectedByNode"}
 """The reason to give advice for, by the words with which a message says that a pod was removed from its node."""
 
@@ -45,7 +55,8 @@ ADVICE: Mapping[str, str] = {
     "SitesAway": "ask the site to resume or to start its learner again; it needs no new bundle",
     "StartDeadlineExceeded": "fix what the message names, or raise spec.startDeadlineSeconds",
     "VolumeUnavailable": "check that the volumes, ConfigMaps and Secrets in the spec exist: kubectl get pvc,cm -n NS; "
-    "if the code's ConfigMap is missing, run metisfl submit",
+    "metisfl data put --create makes a claim for data, and metisfl submit the code's ConfigMap; if a claim is not "
+    "bound, see why: kubectl describe pvc -n NS",
     "PodsRejected": "the message names what rejects the pods: a quota, a Pod Security level or an admission webhook",
     "ImagePullFailed": "check the image name and imagePullSecrets, and that nodes can reach the registry",
     "ContainerConfigInvalid": "correct the environment variable, volume or user that the message names",
@@ -58,6 +69,8 @@ ADVICE: Mapping[str, str] = {
     "StateUnusable": "the message says what is wrong with the controller's volume",
     "StateLost": "restore an archive, or retry, as the message says; see docs/operations/changes.md",
     "EntrypointInvalid": "correct spec.learner.entrypoint, the learner image, or the ConfigMap of learner.sourceRef",
+    "DataUnusable": "the learner's log names the file: metisfl logs NAME -n NS --learner LEARNER; check its path and "
+    "the group's volumeMounts, or copy it to the volume with metisfl data put",
     "LearnerCodeFailed": "the learner's own code failed; read its log: metisfl logs NAME -n NS --learner LEARNER",
     "RefusedByPolicy": "the message names the field of the site's policy: change the federation, or ask the site",
     "LearnerRefused": "the message gives the reason: a different model, an unsupported release, or a certificate",
@@ -195,17 +208,17 @@ def _advice(found: ClusterFindings) -> list[str]:
 def _advice_keys(problem: Json) -> list[str]:
     """Return the keys of ADVICE that apply to a condition that reports a problem.
 
-    Its reason alone is not enough. A learner whose site's policy refuses the federation is reported as failed or lost,
-    although its code is not at fault. And only the message says that evictions have led to a failure.
+    Its reason alone is not enough. A learner whose data is missing, or whose site's policy refuses the federation, is
+    reported as failed or lost, although its code is not at fault. And only the message says that evictions have led to
+    a failure.
     """
     message = problem["message"]
     reason = problem["reason"]
-    if POLICY_REFUSAL not in message:
-        removals = [removal for words, removal in _REMOVALS.items() if words in message]
-        return [*removals, reason]
-    if reason in _LEARNER_REASONS:
-        return ["RefusedByPolicy"]
-    return ["RefusedByPolicy", reason]
+    site_problems = [key for words, key in _SITE_PROBLEMS.items() if words in message]
+    removals = [removal for words, removal in _REMOVALS.items() if words in message]
+    if site_problems and reason in _MISTAKEN_REASONS:
+        return [*site_problems, *removals]
+    return [*site_problems, *removals, reason]
 
 
 def _condition_lines(federation: Json) -> list[str]:

@@ -11,15 +11,19 @@ final model.
 
 from __future__ import annotations
 
+import atexit
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sized
 from typing import Any
 
 from metisfl_learner.script.exchange import Exchange, ScriptContext
 from metisfl_learner.script.keeping import Kept
-from metisfl_learner.script.loop import Epoch, Evaluate, Loop, refusals
+from metisfl_learner.script.loop import Epoch, Evaluate, Loop, refusals, report_data_error
 from metisfl_learner.script.names import ScriptNames
 
 __all__ = ["Epoch", "ScriptContext", "context", "federate", "rounds"]
+
+# A script usually reads its data before it calls any function of this module.
+atexit.register(report_data_error)
 
 
 def rounds(

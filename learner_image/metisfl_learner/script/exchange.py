@@ -214,6 +214,9 @@ REFUSAL = "refusal"
 CRASHED = "crashed"
 """The file that a rank creates if an exception ends it. A launcher may report that much later."""
 
+DATA_ERROR = "data-error"
+"""The file that a rank creates if it ends because it cannot open or use its data."""
+
 
 def request_name(number: int) -> str:
     return f"{number}.request"

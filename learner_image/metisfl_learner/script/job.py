@@ -22,11 +22,12 @@ from metisfl.variables import LearnerVariable, inherited
 from metisfl_learner.checks.confinement_advice import about_scripts
 from metisfl_learner.checks.example_sets.description import LearnerExamples
 from metisfl_learner.context.parameters import Parameters, unobserved
-from metisfl_learner.exits import ConfidentialError
+from metisfl_learner.exits import ConfidentialError, DataError
 from metisfl_learner.learner import LearnerContext, Progress
 from metisfl_learner.script import process_guard
 from metisfl_learner.script.exchange import (
     CRASHED,
+    DATA_ERROR,
     REFUSAL,
     Exchange,
     LoopSettings,
@@ -63,6 +64,10 @@ class ScriptError(ConfidentialError):
 
 class ScriptRefusedError(ScriptError):
     """The script cannot take part as it is written, so starting it again would not help."""
+
+
+class ScriptDataError(ScriptError, DataError):
+    """The script has crashed because it cannot open or use its data."""
 
 
 class Job:
@@ -144,8 +149,10 @@ class Job:
 
     def failure(self, message: str) -> ScriptError:
         """Stop the job, and return the error for the caller to raise."""
+        # Stopping the job removes the folder of the exchange.
+        kind = ScriptDataError if (self.exchange.folder / DATA_ERROR).exists() else ScriptError
         self.stop()
-        return ScriptError(message, about_scripts() if "crashed" in message else "")
+        return kind(message, about_scripts() if "crashed" in message else "")
 
     def refusal(self, message: str) -> ScriptRefusedError:
         """Stop the job, and return the error to raise if the script cannot take part as it is written."""

@@ -21,10 +21,12 @@ import numpy as np
 from metisfl.wire.tensor_files import widest_first
 from metisfl_learner.checks.example_sets.description import ExampleSet, LearnerExamples
 from metisfl_learner.checks.example_sets.fingerprints import count_examples
+from metisfl_learner.exits import is_about_data
 from metisfl_learner.learner import Evaluation
 from metisfl_learner.script.exchange import (
     ASKED_PARAMETERS,
     CRASHED,
+    DATA_ERROR,
     PROTOCOL,
     REFUSAL,
     Exchange,
@@ -382,6 +384,14 @@ def _report_crash(exchange: Exchange) -> None:
     if hasattr(sys, "last_value"):
         with suppress(OSError):
             (exchange.folder / CRASHED).touch()
+
+
+def report_data_error() -> None:
+    """Tell the learner, if there is one, that an exception about the data ends this process."""
+    if is_about_data(getattr(sys, "last_value", None)):
+        with suppress(OSError, SystemExit):
+            if (exchange := Exchange.of_script()) is not None:
+                (exchange.folder / DATA_ERROR).touch()
 
 
 def _end_with_learner(exchange: Exchange) -> None:

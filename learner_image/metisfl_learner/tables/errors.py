@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from metisfl_learner.exits import ConfidentialError
+from metisfl_learner.exits import ConfidentialError, DataError
 
 _SHOWN_CHARACTERS = 60
 
 
-class TableError(ConfidentialError, ValueError):
+class TableError(ConfidentialError, DataError):
     """A table cannot be read, or does not match `spec.table`. The controller only hears the name of the column."""
 
     def __init__(self, message: str, column: str | None = None) -> None:

@@ -265,7 +265,7 @@ def prepare(
             histogram(prepared, pb.Task(), initial_model, Progress())
         return prepared
     except (LearnerError, ParameterError, CodecError, LayoutError) as error:
-        raise EntrypointError(f"entrypoint {entrypoint}: {error}") from error
+        raise EntrypointError(f"entrypoint {entrypoint}: {error}", error) from error
 
 
 def _describe_examples(learner: Learner, context: LearnerContext) -> LearnerExamples:

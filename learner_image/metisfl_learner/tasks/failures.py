@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from metisfl_learner.exits import ConfidentialError, ExitCode, FatalError
+from metisfl_learner.exits import ConfidentialError, ExitCode, FatalError, is_about_data
 from metisfl_learner.learner import TaskCancelled
 from metisfl_learner.tasks.steps import TaskSteps
 from metisfl_learner.user_code.checks import DivergedError, LearnerError, OutOfBudgetError, RaisedError
@@ -50,7 +50,7 @@ def failure_of(steps: TaskSteps, error: LearnerError | TaskCancelled, in_a_row: 
         steps.log.warning("this update is lost; the learner continues with the next task")
         return Failure(message, in_a_row)
 
-    fatal = FatalError(ExitCode.LEARNER_FAILED, f"{error} {where}")
+    fatal = FatalError(ExitCode.DATA if is_about_data(error) else ExitCode.LEARNER_FAILED, f"{error} {where}")
     # The process tells the controller and Kubernetes why it ends, and must not say more than the failure.
     fatal.__cause__ = ConfidentialError(str(error), shared=message) if confidential else error
     return Failure(message, in_a_row, fatal=fatal)

@@ -10,7 +10,7 @@ from metisfl.entrypoints import ClassKind, CodeError
 from metisfl.entrypoints import explain as explain
 from metisfl.entrypoints import location as location
 from metisfl_learner.checks.advice import advise
-from metisfl_learner.exits import ExitCode, FatalError
+from metisfl_learner.exits import ExitCode, FatalError, is_about_data
 from metisfl_learner.learner import Learner, LearnerContext, Reusable
 from metisfl_learner.state.seeds import seed_construction
 from metisfl_learner.tables.contribution import StatisticsNeeded
@@ -20,10 +20,10 @@ _LEARNER: ClassKind[Learner] = ClassKind(Learner, "metisfl_learner.Learner", "le
 
 
 class EntrypointError(FatalError):
-    """The entrypoint cannot be used."""
+    """The learner cannot be created. `cause` decides whether the exit status blames its entrypoint or its data."""
 
-    def __init__(self, message: str) -> None:
-        super().__init__(ExitCode.ENTRYPOINT, message)
+    def __init__(self, message: str, cause: BaseException | None) -> None:
+        super().__init__(ExitCode.DATA if is_about_data(cause) else ExitCode.ENTRYPOINT, message)
 
 
 def load_class(entrypoint: str, where: str = "") -> type[Learner]:
@@ -33,7 +33,7 @@ def load_class(entrypoint: str, where: str = "") -> type[Learner]:
     except CodeError as error:
         if error.__cause__ is not None:
             advise(error.__cause__)
-        raise EntrypointError(str(error)) from error.__cause__
+        raise EntrypointError(str(error), error.__cause__) from error.__cause__
 
 
 def construct(entrypoint: str, learner_class: Callable[[LearnerContext], Learner], context: LearnerContext) -> Learner:
@@ -65,7 +65,7 @@ def _explained(entrypoint: str, source: str, context: LearnerContext) -> Iterato
         raise
     except TableError as error:
         # The message names the file. The class is not at fault, and with analyses it is not even the user's.
-        raise EntrypointError(str(error)) from error
+        raise EntrypointError(str(error), error) from error
     except BaseException as error:
         advise(error)
-        raise EntrypointError(f"entrypoint {entrypoint}: {source} raised {explain(error)}") from error
+        raise EntrypointError(f"entrypoint {entrypoint}: {source} raised {explain(error)}", error) from error

@@ -26,6 +26,10 @@ _SETUP_EVENTS = {
     "FailedCreatePodSandBox": Reason.SANDBOX_FAILED,
     "NetworkNotReady": Reason.SANDBOX_FAILED,
 }
+# The scheduler reports problems with claims only in its message, which does not name a claim that is not bound.
+_MISSING_CLAIM = re.compile(r'persistentvolumeclaim "([^"]+)" not found')
+_UNUSABLE_CLAIM = re.compile(r'persistentvolumeclaim "')
+_UNBOUND_CLAIM = re.compile("unbound immediate PersistentVolumeClaims|didn't find available persistent volumes")
 _REJECTION_EVENTS = {"FailedCreate"}
 _SETUP_PATIENCE = timedelta(seconds=10)
 """How long setting up a pod must fail before it is reported. On a busy node, the first attempt often fails."""
@@ -73,7 +77,7 @@ def pod_problem(pod: Manifest, events: Iterable[Manifest] = ()) -> Problem | Non
     if scheduled.get("reason") == "SchedulerError":
         return _problem_of(pod, Reason.UNSCHEDULABLE, scheduled.get("message", "the scheduler has failed"))
     if scheduled.get("status") == "False" and scheduled.get("reason") == "Unschedulable":
-        return _problem_of(pod, Reason.UNSCHEDULABLE, scheduled.get("message", "not scheduled yet"))
+        return _scheduling_problem(pod, scheduled.get("message", "not scheduled yet"))
 
     for status in pod.get("status", {}).get("initContainerStatuses", []):
         if problem := _container_status_problem(pod, status, Reason.INIT_CONTAINER_FAILED):
@@ -147,6 +151,21 @@ def _node_problem(pod: Manifest) -> Problem | None:
         silence = f"its node does not report; see: kubectl describe node {pod.get('spec', {}).get('nodeName', '')}"
         return _problem_of(pod, Reason.POD_NOT_READY, readiness.get("message") or silence)
     return None
+
+
+def _scheduling_problem(pod: Manifest, message: str) -> Problem:
+    """Return the problem of a pod that the scheduler cannot place. `message` is the scheduler's."""
+    if missing := _MISSING_CLAIM.search(message):
+        return _problem_of(pod, Reason.VOLUME_UNAVAILABLE, f"the volume claim {missing[1]} does not exist")
+    if _UNBOUND_CLAIM.search(message):
+        volumes = pod.get("spec", {}).get("volumes", [])
+        claims = [
+            volume["persistentVolumeClaim"]["claimName"] for volume in volumes if "persistentVolumeClaim" in volume
+        ]
+        words = f"the volume claim {' or '.join(claims)} is not bound to a volume: {message}"
+        return _problem_of(pod, Reason.VOLUME_UNAVAILABLE, words)
+    reason = Reason.VOLUME_UNAVAILABLE if _UNUSABLE_CLAIM.search(message) else Reason.UNSCHEDULABLE
+    return _problem_of(pod, reason, message)
 
 
 def _container_status_problem(pod: Manifest, status: Manifest, exit_reason: Reason | None = None) -> Problem | None:

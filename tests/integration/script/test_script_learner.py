@@ -17,6 +17,7 @@ from metisfl.sites.policy import PolicySpec
 from metisfl.spec.training import TrainingSpec
 from metisfl_learner import TaskCancelled
 from metisfl_learner.context.usage import Usage
+from metisfl_learner.exits import is_about_data
 from metisfl_learner.privacy.rules import PolicyError, PolicyRules
 from metisfl_learner.script.exchange import Exchange
 from metisfl_learner.script.job import ScriptError
@@ -146,6 +147,13 @@ def test_a_cancelled_round_is_discarded_and_a_script_that_hangs_is_stopped(start
 def test_commands_that_cannot_take_part(start, arguments, message):
     with pytest.raises(ScriptError, match=message):
         start(*arguments, command="echo parameters are not commands")
+
+
+@pytest.mark.parametrize(("code", "expected"), [("open('absent.csv')", True), ("1 / 0", False)])
+def test_a_script_that_misses_its_data_is_told_from_one_with_a_bug(start, code, expected):
+    with pytest.raises(ScriptError, match="crashed before its first round") as raised:
+        start(sys.executable, "-c", f"from metisfl_learner import script; {code}")
+    assert is_about_data(raised.value) == expected
 
 
 @pytest.mark.parametrize(

@@ -581,6 +581,15 @@ def test_a_refusal_by_a_policy_is_not_blamed_on_the_code(reason: str) -> None:
     assert ADVICE[reason] not in text
 
 
+@pytest.mark.parametrize("reason", ["DataUnusable", "Crashed", "LearnerLost", "LearnersFailed"])
+def test_missing_data_is_not_blamed_on_the_code(reason: str) -> None:
+    message = "silo-0: unusable data: the table cannot be used; the learner's log says why"
+    lines = diagnosis(ClusterFindings(federation(("Progressing", "False", reason, message))), NOW)
+    advice, end = lines[lines.index("What to do:") + 1 :][:2]
+    assert "metisfl data put" in advice
+    assert end == ""
+
+
 def test_a_failure_after_evictions_gets_the_advice_for_evictions_first() -> None:
     failed = federation(("Failed", "True", "QuorumNotReached", "No update arrived; f-a-0: evicted 3 times: No room"))
     lines = diagnosis(ClusterFindings(failed), NOW)

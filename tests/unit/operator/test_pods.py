@@ -50,6 +50,27 @@ def test_an_image_that_cannot_be_had(word: str) -> None:
     assert (found.reason, found.message) == (Reason.IMAGE_PULL_FAILED, "demo-a-0: image img:1: not there")
 
 
+@pytest.mark.parametrize(
+    ("cause", "reason", "words"),
+    [
+        ('persistentvolumeclaim "site" not found', Reason.VOLUME_UNAVAILABLE, "the volume claim site does not exist"),
+        ('persistentvolumeclaim "site" is being deleted', Reason.VOLUME_UNAVAILABLE, '"site" is being deleted'),
+        ("pod has unbound immediate PersistentVolumeClaims", Reason.VOLUME_UNAVAILABLE, "claim site is not bound"),
+        ("1 node(s) didn't find available persistent volumes to bind", Reason.VOLUME_UNAVAILABLE, "site is not bound"),
+        ("1 node(s) had volume node affinity conflict", Reason.UNSCHEDULABLE, "node affinity conflict"),
+        ("1 Insufficient cpu", Reason.UNSCHEDULABLE, "Insufficient cpu"),
+    ],
+)
+def test_a_pod_that_waits_for_a_claim_names_it(cause: str, reason: Reason, words: str) -> None:
+    message = f"0/1 nodes are available: {cause}."
+    scheduled = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": message}
+    volumes = [{"name": "scratch", "emptyDir": {}}, {"name": "data", "persistentVolumeClaim": {"claimName": "site"}}]
+    found = pod_problem({**pod(conditions=[scheduled]), "spec": {"volumes": volumes}})
+    assert found is not None
+    assert found.reason is reason
+    assert words in found.message
+
+
 LEARNER_EXITS = {
     2: Reason.SETTINGS_INVALID,
     3: Reason.ENTRYPOINT_INVALID,
@@ -59,6 +80,7 @@ LEARNER_EXITS = {
     7: Reason.LEARNER_UNRESPONSIVE,
     8: Reason.REFUSED_BY_POLICY,
     ExitCode.SCRIPT_UNFINISHED: Reason.LEARNER_CODE_FAILED,
+    10: Reason.DATA_UNUSABLE,
 }
 
 

@@ -219,7 +219,14 @@ def test_the_controller_hears_only_the_column(file: Any) -> None:
         construct("mine:Mine", lambda context: context.table(path), context_of())  # type: ignore[arg-type]
     for share_text in (False, True):
         shared = shareable_text(raised.value, share_text=share_text)
-        assert shared == "column 'Größe' of the table cannot be used; the learner's log says why"
+        assert shared == "unusable data: column 'Größe' of the table cannot be used; the learner's log says why"
+
+
+def test_a_missing_table_has_its_own_exit_status(tmp_path: Path) -> None:
+    with pytest.raises(EntrypointError, match=r"absent\.csv: it cannot be opened") as raised:
+        construct("mine:Mine", lambda context: context.table(tmp_path / "absent.csv"), context_of())  # type: ignore[arg-type]
+    assert raised.value.code == 10
+    assert "absent" not in shareable_text(raised.value, share_text=True)
 
 
 def test_a_draft_reads_its_own_file(file: Any) -> None:
