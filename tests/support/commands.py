@@ -17,6 +17,7 @@ import runpy
 import signal
 import subprocess
 import sys
+import tempfile
 import traceback
 from collections.abc import Collection, Mapping, Sequence
 from functools import partial
@@ -37,16 +38,32 @@ def start(
     output: Path,
     errors: Path | None = None,
     *,
-    environment: Mapping[str, str] | None = None,
+    environment: Mapping[str, str | None] | None = None,
     forked: bool = True,
 ) -> Command:
-    """Start `metisfl` in `folder`, with `environment` added to this process's. Its standard output is appended to
-    `output`, and its standard error to `errors`, by default the same file. Only Linux forks."""
-    words, variables, errors = list(map(str, arguments)), {**os.environ, **(environment or {})}, errors or output
+    """Start `metisfl` in `folder`, with `environment` added to this process's; None removes a variable. Its standard
+    output is appended to `output`, and its standard error to `errors`, by default the same file. Only Linux forks."""
+    words, errors = list(map(str, arguments)), errors or output
+    variables = {name: value for name, value in {**os.environ, **(environment or {})}.items() if value is not None}
     with output.open("ab") as out, errors.open("ab") as err:
         if forked and sys.platform == "linux":
             return Forked(Process(partial(_redirected, output, folder, words, variables), {}, errors))
         return subprocess.Popen([*_PYTHON_M, "metisfl", *words], cwd=folder, env=variables, stdout=out, stderr=err)
+
+
+def run(
+    arguments: Sequence[object], folder: Path, *, seconds: float = 110, **options: Any
+) -> subprocess.CompletedProcess[str]:
+    """Run `metisfl` to its end. `options` are those of `start`."""
+    with tempfile.TemporaryDirectory() as streams:
+        output, errors = Path(streams, "output"), Path(streams, "errors")
+        process = start(arguments, folder, output, errors, **options)
+        try:
+            process.wait(seconds)
+        finally:
+            process.kill()
+            process.wait()
+        return subprocess.CompletedProcess(arguments, process.returncode, output.read_text(), errors.read_text())
 
 
 class Forked:

@@ -1,12 +1,19 @@
-"""Reads a document from the REST API of a controller in this process."""
+"""Clients for the REST API of a controller on this machine."""
 
 from __future__ import annotations
+
+import ssl
 
 import httpx
 
 MASKS = {"privacy": {"secureAggregation": {"type": "Masks"}}}
 
 
+def plain_client(**options) -> httpx.AsyncClient:
+    """A client for plain HTTP. By default, httpx takes 60 ms to load the certificates of all authorities."""
+    return httpx.AsyncClient(verify=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), **options)
+
+
 async def get(addresses, path):
-    async with httpx.AsyncClient(base_url=f"http://{addresses['http']}", timeout=30) as client:
+    async with plain_client(base_url=f"http://{addresses['http']}", timeout=30) as client:
         return (await client.get(path)).raise_for_status()

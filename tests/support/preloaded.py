@@ -5,11 +5,21 @@ import importlib
 import os
 
 from metisfl_controller.libraries import configure_libraries
+from metisfl_learner.fork_server import _FOR_TABLES
 
 configure_libraries(os.environ)
+# A process with threads cannot fork safely.
+os.environ["JE_ARROW_MALLOC_CONF"] = "background_thread:false"
 for name in (
     "httpcore",
     "httpx",
+    "metisfl.cli.main",
+    "metisfl_cli.commands.join",
+    "metisfl_cli.commands.site",
+    "metisfl_site.offers.serving.service",
+    "metisfl_driver.display.choice",
+    "metisfl_driver.local.definition",
+    "metisfl_driver.local.site_group",
     "metisfl_cli.commands.run",
     "metisfl_driver.local.run",
     "metisfl_controller.__main__",
@@ -21,8 +31,10 @@ for name in (
     "metisfl_simulation.workers.runner",
     "tests.combinations.commands",
     "tests.faults.learner",
+    *_FOR_TABLES,
 ):
     importlib.import_module(name)
+importlib.import_module("metisfl_controller.aggregation.registry").rule_classes()
 # Numba fills its tables when it loads the first kernel.
 importlib.import_module("numba.core.registry").cpu_target.target_context.refresh()
 # A collection in a fork would copy the memory of all these objects.

@@ -29,11 +29,11 @@ from metisfl.wire.control_variates import Stamp
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
 from metisfl.wire.sections import Sections
 from metisfl.wire.transport import Transport, supported_codecs, supported_compressions
-from tests.support.kernels import compile_once
+from metisfl_controller.__main__ import main as run_controller
+from tests.support.commands import Command, Forked
+from tests.support.controller_rest import plain_client
+from tests.support.processes import Process
 from tests.support.waiting import until
-
-# Before anything imports Numba; the controller keeps its kernels in the same folder.
-compile_once()
 
 WAIT_SECONDS = 30.0
 START_SECONDS = 100.0
@@ -326,15 +326,15 @@ class Table:
         return Player(channel, group, int(ordinal), arrays, frozen)
 
     async def get(self, path: str) -> httpx.Response:
-        async with httpx.AsyncClient(base_url=f"http://{self.http}", timeout=WAIT_SECONDS) as client:
+        async with plain_client(base_url=f"http://{self.http}", timeout=WAIT_SECONDS) as client:
             return await client.get(path)
 
     async def put(self, path: str, document: Any, headers: Mapping[str, str] | None = None) -> httpx.Response:
-        async with httpx.AsyncClient(base_url=f"http://{self.http}", timeout=WAIT_SECONDS) as client:
+        async with plain_client(base_url=f"http://{self.http}", timeout=WAIT_SECONDS) as client:
             return await client.put(path, json=document, headers=headers)
 
     async def post(self, path: str, content: bytes | None = None, document: Any = None, **query: Any) -> httpx.Response:
-        async with httpx.AsyncClient(base_url=f"http://{self.http}", timeout=WAIT_SECONDS) as client:
+        async with plain_client(base_url=f"http://{self.http}", timeout=WAIT_SECONDS) as client:
             return await client.post(path, content=content, json=document, params=query)
 
     async def status(self) -> dict[str, Any]:
@@ -419,29 +419,30 @@ def training(served: Callable[..., Any]) -> Any:
 @dataclass
 class ControllerProcess:
     """`python -m metisfl_controller` on one state directory; it may be started again and again. `prefix`: a command
-    that becomes it, such as prlimit."""
+    that becomes it, such as prlimit. Without a prefix, it is forked (`tests.support.processes`)."""
 
     folder: Path
     environment: dict[str, str]
     prefix: Sequence[str] = ()
-    process: subprocess.Popen[bytes] | None = None
+    process: Command | None = None
     tables: list[Table] = field(default_factory=list)
 
     async def start(self) -> Table:
         endpoints = self.folder / "endpoints.json"
         endpoints.unlink(missing_ok=True)
-        with (self.folder / "log").open("ab") as log:
-            self.process = subprocess.Popen(  # noqa: ASYNC220 - returns at once
-                [*self.prefix, sys.executable, "-m", "metisfl_controller"],
-                env={name: os.environ[name] for name in ("PATH", "PYTHONPATH", "NUMBA_CACHE_DIR") if name in os.environ}
-                | self.environment,
-                stderr=log,
-                start_new_session=True,
-            )
+        self.process = self._new_process()
         await until(lambda: endpoints.exists() or self.process.poll() is not None, START_SECONDS)
         assert self.process.poll() is None, self.log
         self.tables.append(table := Table(**json.loads(endpoints.read_text())))
         return table
+
+    def _new_process(self) -> Command:
+        if not self.prefix and sys.platform == "linux":
+            return Forked(Process(run_controller, self.environment, self.folder / "log"))
+        inherited = {name: os.environ[name] for name in ("PATH", "PYTHONPATH", "NUMBA_CACHE_DIR") if name in os.environ}
+        command = [*self.prefix, sys.executable, "-m", "metisfl_controller"]
+        with (self.folder / "log").open("ab") as log:
+            return subprocess.Popen(command, env=inherited | self.environment, stderr=log, start_new_session=True)
 
     async def kill(self) -> None:
         await self.stop(signal.SIGKILL)
@@ -457,7 +458,7 @@ class ControllerProcess:
         return (self.folder / "log").read_text()
 
 
-async def until_exit(process: subprocess.Popen[bytes]) -> int:
+async def until_exit(process: Command) -> int:
     await until(lambda: process.poll() is not None)
     assert process.returncode is not None
     return process.returncode

@@ -123,7 +123,7 @@ async def test_a_second_controller_is_3_and_the_first_unharmed(
     controller: Callable[..., Any], settings_of: Environments, tmp_path: Path
 ) -> None:
     first = controller()
-    first.environment["METISFL_LOG_FORMAT"] = "json"
+    first.prefix = ("env", "METISFL_LOG_FORMAT=json")  # With a prefix, it is a new interpreter, as in a pod.
     table = await first.start()
     status, said = run(settings_of(METISFL_ENDPOINT_FILE=str(tmp_path / "other.json")))
     assert status == 3

@@ -8,7 +8,6 @@ import random
 import signal
 import sqlite3
 import subprocess
-import sys
 from collections.abc import Mapping
 from contextlib import closing
 from pathlib import Path
@@ -19,6 +18,7 @@ import pytest
 from safetensors.numpy import load_file
 
 from tests.integration.local.aggregated import federation
+from tests.support import commands
 from tests.support.local_runs import Starter, processes_of
 from tests.support.waiting import eventually
 
@@ -129,14 +129,7 @@ def test_a_site_joins_with_an_aggregator(start_real: Starter) -> None:
     run = start_real("--json")
     bundle = run.output / "bundles" / "site.yaml"
     eventually(bundle.exists, "the bundle", 100)
-    site = subprocess.run(
-        [sys.executable, "-m", "metisfl", "join", str(bundle), "--aggregate", "2"],
-        cwd=start_real.folder,
-        capture_output=True,
-        text=True,
-        check=False,
-        timeout=120,
-    )
+    site = commands.run(("join", bundle, "--aggregate", "2"), start_real.folder)
     assert site.returncode == 0, site.stderr
     code, _, err = run.finish()
     assert code == 0, err

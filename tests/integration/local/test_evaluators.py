@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import itertools
 import json
-import subprocess
-import sys
 from pathlib import Path
 
 from metisfl_driver.local.results.record import RunRecord
+from tests.support import commands
 from tests.support.local_runs import report_data
 
 FEDERATION = """
@@ -31,13 +30,7 @@ spec:
 def test_an_evaluators_metrics_end_a_run_and_stand_apart(tmp_path: Path) -> None:
     file, output = tmp_path / "federation.yaml", tmp_path / "out"
     file.write_text(FEDERATION)
-    done = subprocess.run(
-        [sys.executable, "-m", "metisfl", "run", str(file), "--output", str(output), "--json"],
-        capture_output=True,
-        text=True,
-        check=False,
-        timeout=110,
-    )
+    done = commands.run(("run", file, "--output", output, "--json"), tmp_path)
     assert done.returncode == 0, done.stderr
     summary = json.loads(done.stdout.splitlines()[-1])
     record = RunRecord.model_validate_json((output / "summary.json").read_text())

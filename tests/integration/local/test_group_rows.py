@@ -2,13 +2,11 @@
 
 import asyncio
 import json
-import sys
-from asyncio.subprocess import PIPE, STDOUT
-from contextlib import suppress
 
 import pytest
 
 from metisfl_driver.bundle import BundleSpec, make_bundle, write_bundle
+from tests.support import commands
 from tests.support.in_process import controller, federation
 
 ROWS = 40
@@ -54,15 +52,9 @@ async def join(folder, statistics, *options):
         )
         write_bundle(folder / "bundle.yaml", make_bundle(bundle))
         options = ("--policy", "site.yaml", "--aggregate", "2", "--state-dir", "site", *options)
-        command = (sys.executable, "-m", "metisfl", "join", "bundle.yaml", *options)
-        site = await asyncio.create_subprocess_exec(*command, cwd=folder, stdout=PIPE, stderr=STDOUT)
-        try:
-            output, _ = await asyncio.wait_for(site.communicate(), 200)
-        finally:
-            with suppress(ProcessLookupError):
-                site.terminate()
+        site = await asyncio.to_thread(commands.run, ("join", "bundle.yaml", *options), folder, seconds=200)
     entries = [json.loads(line) for line in (folder / "site" / "ledger.jsonl").read_text().splitlines()]
-    return site.returncode, output.decode(), entries
+    return site.returncode, site.stdout + site.stderr, entries
 
 
 @pytest.mark.parametrize(

@@ -2,15 +2,14 @@
 
 import asyncio
 import json
-import sys
-from asyncio.subprocess import PIPE, STDOUT
 
-import httpx
 import pytest
 
 from metisfl.federation import inheritance
 from metisfl.sites.ledger import read_ledger
 from metisfl_driver.bundle import BundleSpec, make_bundle, write_bundle
+from tests.support import commands
+from tests.support.controller_rest import plain_client
 from tests.support.in_process import controller, federation
 
 LEARNER = """
@@ -40,16 +39,14 @@ async def join(folder, policy, options, **spec):
         "learner": {"entrypoint": "mine:Mine", "parameters": {"data": "/other"}},
         "learnerGroups": [{"name": "site", "external": True, "maxLearners": 1}],
     }
-    async with controller(folder, federation(1, 1, **spec)) as addresses, httpx.AsyncClient(trust_env=False) as http:
+    async with controller(folder, federation(1, 1, **spec)) as addresses, plain_client(trust_env=False) as http:
         bundle = BundleSpec(
             federation="test", group="site", max_learners=1, endpoint=addresses["grpc"], entrypoint="mine:Mine"
         )
         write_bundle(folder / "bundle.yaml", make_bundle(bundle))
-        command = (sys.executable, "-m", "metisfl", "join", "bundle.yaml", "--policy", "site.yaml", *options)
-        site = await asyncio.create_subprocess_exec(*command, cwd=folder, stdout=PIPE, stderr=STDOUT)
-        output, _ = await asyncio.wait_for(site.communicate(), 100)
+        site = await asyncio.to_thread(commands.run, ("join", "bundle.yaml", "--policy", "site.yaml", *options), folder)
         status = (await http.get(f"http://{addresses['http']}/v1/federation")).text
-    return site.returncode, output.decode(), status
+    return site.returncode, site.stdout + site.stderr, status
 
 
 @pytest.mark.parametrize(

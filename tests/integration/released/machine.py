@@ -9,13 +9,13 @@ import signal
 from collections.abc import Iterator
 from contextlib import chdir, contextmanager
 from pathlib import Path
+from subprocess import CompletedProcess
 from tempfile import NamedTemporaryFile
 
 import yaml
 from click.testing import CliRunner
 
 from metisfl.cli.main import main as command_line
-from tests.integration.released.release import METISFL, output_of
 from tests.support import commands
 from tests.support.waiting import eventually
 
@@ -34,23 +34,32 @@ class Machine:
         self._is_today = environment is None
 
     def metisfl(self, *arguments: str) -> str:
-        return output_of([*METISFL, *arguments], self.folder, self.environment)
+        """What a command prints that must succeed."""
+        done = self.run(*arguments)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    def run(self, *arguments: str) -> CompletedProcess[str]:
+        return commands.run(arguments, self.folder, environment=self._variables, forked=self._is_today)
+
+    @property
+    def _variables(self) -> dict[str, str | None]:
+        """The changes to this process's environment."""
+        return dict.fromkeys(os.environ) | self.environment
 
     def at_once(self, *arguments: str) -> str:
         """`metisfl` for a command that ends at once. Today's code runs in this process, which saves its imports."""
         if not self._is_today:
             return self.metisfl(*arguments)
         with chdir(self.folder):
-            variables = dict.fromkeys(os.environ) | self.environment
-            result = CliRunner().invoke(command_line, arguments, env=variables, catch_exceptions=False)
+            result = CliRunner().invoke(command_line, arguments, env=self._variables, catch_exceptions=False)
         assert result.exit_code == 0, result.output
         return result.stdout
 
     @contextmanager
     def running(self, *arguments: str, end: int = signal.SIGINT, **variables: str) -> Iterator[commands.Command]:
         """A command that gets the signal `end` when the block is left."""
-        # `start` adds to this process's environment, in which each test has a folder for records.
-        environment = self.environment | variables | {"XDG_STATE_HOME": str(self.folder / ".local" / "state")}
+        environment = self._variables | variables
         with NamedTemporaryFile() as log:
             process = commands.start(
                 arguments, self.folder, Path(log.name), environment=environment, forked=self._is_today

@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import shutil
-import subprocess
-from asyncio.subprocess import PIPE
-from contextlib import suppress
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -19,20 +16,20 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from safetensors.numpy import load_file
 
 from tests.integration.released.machine import Machine
-from tests.integration.released.release import METISFL, ROOT, Release, unpacked
+from tests.integration.released.release import ROOT, Release, unpacked
 from tests.integration.released.step_learner import STEP
 from tests.integration.released.store_0_2 import CKKS, TABLE, copy_learners, write_tables
 from tests.integration.released.store_0_2_dev import LEARNER, MASKS
 from tests.integration.released.store_0_3 import write_trial
 from tests.integration.released.store_0_5 import ARCHIVES
 from tests.integration.released.trial import ANALYSES, JOIN, check_results, check_trees
-from tests.support.waiting import until
+from tests.support.waiting import eventually
 
 EXAMPLE = ROOT / "examples" / "breast-cancer" / "federation.yaml"
 ROUNDS = 3
 
 
-async def run_with_sites_of(release: Release, spec: dict[str, Any], tmp_path: Path, *shared: str) -> Path:
+def run_with_sites_of(release: Release, spec: dict[str, Any], tmp_path: Path, *shared: str) -> Path:
     """Run a federation with TLS, two learners of `release` and one of today. Returns its folder. `shared`: options of
     both `run` and `join`."""
     document = yaml.safe_load(EXAMPLE.read_text())
@@ -41,29 +38,15 @@ async def run_with_sites_of(release: Release, spec: dict[str, Any], tmp_path: Pa
     document["spec"]["learnerGroups"] = [{"name": "now"}, {"name": "before", "external": True, "maxLearners": 2}]
     document["spec"]["selection"] = {"minLearners": 3}
     document["spec"]["termination"] = {"maxRounds": ROUNDS}
-    file, output = tmp_path / "federation.yaml", tmp_path / "out"
-    file.write_text(yaml.safe_dump(document))
-    bundle, options = output / "bundles" / "before.yaml", ("--output", str(output), "--no-progress", *shared)
-    run = await asyncio.create_subprocess_exec(*METISFL, "run", str(file), *options, stdout=PIPE, stderr=PIPE)
-    sites = []
-    try:
-        await until(lambda: bundle.exists() or run.returncode is not None, 100)
-        assert bundle.exists(), await run.communicate()
-        for number in range(2):
-            join = ("join", str(bundle), "--state-dir", f"site-{number}", *shared)
-            environment = release.environment
-            sites.append(
-                await asyncio.create_subprocess_exec(*METISFL, *join, cwd=tmp_path, env=environment, stderr=PIPE)
-            )
-        ends = await asyncio.wait_for(asyncio.gather(*(site.communicate() for site in sites)), 100)
-        assert [site.returncode for site in sites] == [0, 0], ends
-        out, err = await asyncio.wait_for(run.communicate(), 60)
-    finally:
-        for process in (run, *sites):
-            with suppress(ProcessLookupError):
-                process.kill()
-    assert run.returncode == 0, (out, err)
-    return output
+    (tmp_path / "federation.yaml").write_text(yaml.safe_dump(document))
+    earlier, join = Machine(tmp_path, release.environment), ("join", "out/bundles/before.yaml", *shared)
+    with (
+        Machine(tmp_path).coordinating("federation.yaml", "out", "before", *shared) as run,
+        earlier.running(*join, "--state-dir", "site-0") as first,
+        earlier.running(*join, "--state-dir", "site-1") as second,
+    ):
+        assert [process.wait(100) for process in (first, second, run)] == [0, 0, 0]
+    return tmp_path / "out"
 
 
 @pytest.mark.parametrize(
@@ -76,8 +59,8 @@ async def run_with_sites_of(release: Release, spec: dict[str, Any], tmp_path: Pa
     ids=["defaults", "Scaffold", "Asynchronous"],
 )
 @pytest.mark.parametrize("version", ["0.1.0", "0.5.0"])
-async def test_a_federation_of_both_releases(version: str, release_of, spec: dict[str, Any], tmp_path: Path) -> None:
-    output = await run_with_sites_of(release_of(version), spec, tmp_path)
+def test_a_federation_of_both_releases(version: str, release_of, spec: dict[str, Any], tmp_path: Path) -> None:
+    output = run_with_sites_of(release_of(version), spec, tmp_path)
     federation = json.loads((output / "summary.json").read_text())["document"]
     assert federation["committedRounds"] == ROUNDS
     contributions = {learner["id"]: learner["contributions"] for learner in federation["learners"]}
@@ -91,20 +74,20 @@ async def test_a_federation_of_both_releases(version: str, release_of, spec: dic
 
 
 @pytest.mark.parametrize("spec", [MASKS, {}], ids=["masks", "no masks"])
-async def test_learners_of_release_0_2_0_dev_contribute_to_the_right_mean(
+def test_learners_of_release_0_2_0_dev_contribute_to_the_right_mean(
     release_of, spec: dict[str, Any], tmp_path: Path
 ) -> None:
     shutil.copy(LEARNER, tmp_path)
     spec = spec | {"learner": {"entrypoint": "step_learner:StepLearner"}}
-    check_steps(await run_with_sites_of(release_of("0.2.0.dev"), spec, tmp_path))
+    check_steps(run_with_sites_of(release_of("0.2.0.dev"), spec, tmp_path))
 
 
 @pytest.mark.parametrize("version", ["0.2.0", "0.3.0", "0.4.0", "0.5.0"])
-async def test_released_learners_add_up_masked_statistics_and_updates(version: str, release_of, tmp_path: Path) -> None:
+def test_released_learners_add_up_masked_statistics_and_updates(version: str, release_of, tmp_path: Path) -> None:
     learners = ["now-0", "before-0", "before-1"]
     copy_learners(tmp_path)
     write_tables(tmp_path, learners)
-    check_steps(await run_with_sites_of(release_of(version), TABLE | MASKS, tmp_path))
+    check_steps(run_with_sites_of(release_of(version), TABLE | MASKS, tmp_path))
     ages, inputs = [], []
     for learner in learners:
         x, rows = json.loads((tmp_path / f"{learner}.json").read_text())["train"]
@@ -115,7 +98,7 @@ async def test_released_learners_add_up_masked_statistics_and_updates(version: s
 
 @pytest.mark.parametrize("spec", [CKKS, {"topology": {"type": "Swarm"}}], ids=["Ckks", "Swarm"])
 @pytest.mark.parametrize("version", ["0.2.0", "0.3.0", "0.4.0", "0.5.0"])
-async def test_released_learners_share_a_model_key_with_those_of_today(
+def test_released_learners_share_a_model_key_with_those_of_today(
     version: str, spec: dict[str, Any], release_of, tmp_path: Path
 ) -> None:
     release = release_of(version)
@@ -123,7 +106,7 @@ async def test_released_learners_share_a_model_key_with_those_of_today(
     key = str(tmp_path / "model.key")
     release.metisfl(tmp_path, "key", "new", "--output", key)
     spec = spec | {"learner": {"entrypoint": "step_learner:StepLearner"}}
-    check_steps(await run_with_sites_of(release, spec, tmp_path, "--key", key))
+    check_steps(run_with_sites_of(release, spec, tmp_path, "--key", key))
 
 
 @pytest.mark.parametrize("spec", [MASKS, {"privacy": {}}], ids=["masks", "no masks"])
@@ -147,17 +130,16 @@ def test_a_released_site_answers_each_type_of_analysis(
 def test_a_site_of_release_0_3_0_never_ignores_a_criterion(release_of, spec: dict[str, Any], tmp_path: Path) -> None:
     write_trial(tmp_path, **spec)
     with Machine(tmp_path).coordinating("federation.yaml", "run", "c"):
-        environment = release_of("0.3.0").environment
-        site = subprocess.run([*METISFL, *JOIN], cwd=tmp_path, env=environment, capture_output=True, timeout=100)
+        site = Machine(tmp_path, release_of("0.3.0").environment).run(*JOIN)
     assert site.returncode
-    assert b"capability Expressions" in site.stderr
+    assert "capability Expressions" in site.stderr
     assert not (tmp_path / "run" / "results.json").exists()
 
 
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize("earlier", ["site", "controller"])
 @pytest.mark.parametrize("version", ["0.2.0", "0.3.0", "0.4.0", "0.5.0"])
-async def test_identity_keys_work_with_earlier_releases(version: str, earlier: str, release_of, tmp_path: Path) -> None:
+def test_identity_keys_work_with_earlier_releases(version: str, earlier: str, release_of, tmp_path: Path) -> None:
     release = release_of(version)
     shutil.copy(LEARNER, tmp_path)
     keys = [Ed25519PrivateKey.generate() for _ in range(3)]
@@ -170,26 +152,21 @@ async def test_identity_keys_work_with_earlier_releases(version: str, earlier: s
         "termination": {"maxRounds": ROUNDS},
     }
     (tmp_path / "federation.yaml").write_text(yaml.safe_dump(yaml.safe_load(EXAMPLE.read_text()) | {"spec": spec}))
-    bundle, processes = tmp_path / "out" / "bundles" / "sites.yaml", []
-
-    async def start(is_earlier: bool, *arguments: str) -> None:
-        environment = release.environment if is_earlier else None
-        processes.append(await asyncio.create_subprocess_exec(*METISFL, *arguments, cwd=tmp_path, env=environment))
-
-    try:
-        await start(earlier == "controller", "run", "federation.yaml", "--output", "out", "--no-progress")
-        await until(bundle.exists, 100)
-        for number, key in enumerate(keys):
+    today, before = Machine(tmp_path), Machine(tmp_path, release.environment)
+    coordinator, first_site = (before, today) if earlier == "controller" else (today, before)
+    bundle = tmp_path / "out" / "bundles" / "sites.yaml"
+    with ExitStack() as stack:
+        processes = [
+            stack.enter_context(coordinator.running("run", "federation.yaml", "--output", "out", "--no-progress"))
+        ]
+        eventually(bundle.exists, "the run has started", 100)
+        for number, (key, site) in enumerate(zip(keys, (first_site, today, today), strict=True)):
             (tmp_path / f"key-{number}").write_bytes(
                 key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption())
             )
             options = (f"--state-dir=site-{number}", f"--identity=key-{number}", "--peers=peers")
-            await start(earlier == "site" and number == 0, "join", str(bundle), *options)
-        assert await asyncio.wait_for(asyncio.gather(*(each.wait() for each in processes)), 280) == [0] * 4
-    finally:
-        for process in processes:
-            with suppress(ProcessLookupError):
-                process.kill()
+            processes.append(stack.enter_context(site.running("join", str(bundle), *options)))
+        assert [process.wait(280) for process in processes] == [0] * 4
     weights = load_file(tmp_path / "out" / "model.safetensors")["w"]
     np.testing.assert_allclose(weights, ROUNDS * np.mean([1, 2, 3]) * STEP, atol=1e-4)
     reasons = {each["reason"] for each in json.loads((tmp_path / "out" / "summary.json").read_text())["warnings"]}
@@ -206,24 +183,15 @@ def check_steps(output: Path) -> None:
     np.testing.assert_allclose(model["w"], ROUNDS * np.mean([1, 1, 2]) * STEP, atol=1e-4)
 
 
-async def test_a_learner_of_release_0_2_0_is_told_that_it_cannot_answer_analyses(release_of, tmp_path: Path) -> None:
+def test_a_learner_of_release_0_2_0_is_told_that_it_cannot_answer_analyses(release_of, tmp_path: Path) -> None:
     spec = {
         "table": {"columns": [{"name": "age"}]},
         "analyses": [{"name": "baseline", "type": "Table"}],
         "learnerGroups": [{"name": "before", "external": True, "maxLearners": 1}],
     }
     (tmp_path / "federation.yaml").write_text(yaml.safe_dump(yaml.safe_load(EXAMPLE.read_text()) | {"spec": spec}))
-    bundle = tmp_path / "out" / "bundles" / "before.yaml"
-    run = await asyncio.create_subprocess_exec(*METISFL, "run", "federation.yaml", "--output", "out", cwd=tmp_path)
-    try:
-        await until(bundle.exists, 100)
-        join = ("join", str(bundle), "--state-dir", "site")
-        site = await asyncio.create_subprocess_exec(
-            *METISFL, *join, cwd=tmp_path, env=release_of("0.2.0").environment, stderr=PIPE
-        )
-        _, said = await asyncio.wait_for(site.communicate(), 100)
-    finally:
-        run.terminate()
-        await run.wait()
+    with Machine(tmp_path).coordinating("federation.yaml", "out", "before"):
+        earlier = Machine(tmp_path, release_of("0.2.0").environment)
+        site = earlier.run("join", "out/bundles/before.yaml", "--state-dir", "site")
     assert site.returncode != 0
-    assert b"(capability Analyses): leave this learner out, or upgrade the learner to release 0.3.0" in said
+    assert "(capability Analyses): leave this learner out, or upgrade the learner to release 0.3.0" in site.stderr

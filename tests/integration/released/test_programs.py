@@ -8,7 +8,6 @@ import tarfile
 from importlib.util import find_spec
 from pathlib import Path
 
-import httpx
 import pytest
 
 from metisfl.cli.main import main
@@ -19,6 +18,7 @@ from tests.integration.released import interface
 from tests.integration.released.interface import breaks, part
 from tests.integration.released.release import ROOT
 from tests.integration.released.store_0_5 import ARCHIVES
+from tests.support.controller_rest import plain_client
 
 TOKEN = "t" * 43
 OPTIONAL_ADAPTERS = {
@@ -91,7 +91,7 @@ async def test_rest_paths_keep_their_parameters_and_the_keys_of_their_answers(re
     (tmp_path / "token").write_text(TOKEN)
     settings = {"METISFL_USER_ACTIONS": "true", "METISFL_API_TOKEN_FILE": str(tmp_path / "token")}
     headers = {"Authorization": f"Bearer {TOKEN}"}
-    async with served(settings=settings) as table, httpx.AsyncClient(headers=headers, trust_env=False) as client:
+    async with served(settings=settings) as table, plain_client(headers=headers, trust_env=False) as client:
         openapi = (await client.get(f"http://{table.http}/openapi.json", timeout=60)).json()
     assert breaks(released["rest"], interface.rest_paths(openapi)) == []
 

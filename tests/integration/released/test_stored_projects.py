@@ -10,7 +10,6 @@ import pytest
 from tests.integration.released.machine import Machine
 from tests.integration.released.release import unpacked
 from tests.integration.released.store_0_5 import PROJECT_ROUNDS, STORED_0_5, predict, run_project
-from tests.support.kernels import compile_once
 
 NUMBER = re.compile(r"-?\d+\.?\d*")
 WRONG_SPLIT = {"ClassesDiffer", "ExamplesRepeated", "HeldOutExamplesTrained", "SplitChanged"}
@@ -18,7 +17,6 @@ WRONG_SPLIT = {"ClassesDiffer", "ExamplesRepeated", "HeldOutExamplesTrained", "S
 
 @pytest.fixture
 def machine(name, tmp_path):
-    compile_once()
     return Machine(unpacked(STORED_0_5, tmp_path) / "projects" / name)
 
 

@@ -15,13 +15,12 @@ import pytest
 from safetensors.numpy import load_file
 
 from tests.integration.released.machine import Machine
-from tests.integration.released.release import METISFL, assert_contains, output_of, unpacked
+from tests.integration.released.release import assert_contains, unpacked
 from tests.integration.released.step_learner import STEP
 from tests.integration.released.store_0_2 import STORED_0_2
 from tests.integration.released.store_0_2_dev import ROUNDS, STORED_0_2_DEV, STORED_ROUNDS
 from tests.integration.released.store_0_4 import RUN
 from tests.integration.released.store_0_5 import STORED_0_5, VERSIONS
-from tests.support.kernels import compile_once
 
 RESUME = ("--output", "run", "--resume")
 RESTORE = ("--output", "restored", "--from", "archive.tar")
@@ -61,17 +60,16 @@ def test_a_run_with_a_table_keeps_its_held_out_rows_and_its_statistics(options, 
             (x, numbers), (earlier_x, earlier_numbers) = now[part], rows[part]
             assert numbers == earlier_numbers, f"{file.stem} has other rows in `{part}`"
             np.testing.assert_allclose(x, earlier_x, atol=1e-6)
-    statistics = json.loads(output_of([*METISFL, "statistics", options[1], "--json"], folder))
+    statistics = json.loads(Machine(folder).at_once("statistics", options[1], "--json"))
     assert_contains(statistics, json.loads((folder / "statistics.json").read_text()))
 
 
 def test_a_simulation_continues_with_its_time_and_the_state_of_its_clients(tmp_path):
-    compile_once()
     folder = unpacked(STORED_0_2, tmp_path) / "simulation"
     summary, simulation = folder / "run" / "summary.json", folder / "run" / "simulation.json"
     rounds, before = json.loads(summary.read_text())["rounds"], json.loads(simulation.read_text())
     options = ("--population", "population.yaml", "--workers", "1", "--set", f"termination.maxRounds={ROUNDS}")
-    output_of([*METISFL, "simulate", "federation.yaml", "--no-progress", *options, *RESUME], folder)
+    Machine(folder).metisfl("simulate", "federation.yaml", "--no-progress", *options, *RESUME)
 
     model = load_file(folder / "run" / "model.safetensors")
     np.testing.assert_array_equal(model["step"], STEP)
@@ -86,7 +84,6 @@ def test_a_simulation_continues_with_its_time_and_the_state_of_its_clients(tmp_p
 
 def test_an_asynchronous_run_continues_with_the_defaults_of_its_release(tmp_path):
     """In 0.5.0, each update made a version, with the weight 0.6 / sqrt(1 + staleness)."""
-    compile_once()
     folder = unpacked(STORED_0_5, tmp_path) / "asynchronous"
     before = json.loads((folder / "run" / "last-status.json").read_text())
     assert 0 < before["committedRounds"] < VERSIONS
@@ -109,7 +106,6 @@ def test_an_asynchronous_run_continues_with_the_defaults_of_its_release(tmp_path
 
 @pytest.mark.parametrize(("first_held_out", "is_warned"), [("0", False), ("1", True)], ids=["same", "other"])
 def test_the_held_out_examples_are_compared_with_the_stored_fingerprints(first_held_out, is_warned, tmp_path):
-    compile_once()
     machine = Machine(unpacked(STORED_0_5, tmp_path) / "examples")
     assert any(machine.folder.glob("run/learners/*/*.examples"))
     machine.environment["FIRST_HELD_OUT"] = first_held_out
@@ -120,13 +116,12 @@ def test_the_held_out_examples_are_compared_with_the_stored_fingerprints(first_h
 
 def continue_and_check(folder, *options):
     """Run three `StepLearner`s to the end. `options` begin with --output."""
-    compile_once()
     output = folder / options[1]
     # The stored runs have no private keys, so their learners must be able to enrol again.
     for history in folder.rglob("history.sqlite"):
         with closing(sqlite3.connect(history, isolation_level=None)) as database:
             database.execute("DELETE FROM certificates")
-    output_of([*METISFL, "run", "federation.yaml", "--no-progress", *options], folder)
+    Machine(folder).metisfl("run", "federation.yaml", "--no-progress", *options)
 
     model = load_file(output / "model.safetensors")
     np.testing.assert_array_equal(model["step"], STEP)

@@ -7,19 +7,16 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
-from asyncio.subprocess import PIPE, STDOUT
-from contextlib import suppress
 
 import pytest
 import yaml
 
 from metisfl.differential_privacy.accountant import divergences, epsilon_of
-from tests.integration.released.machine import at_home
-from tests.integration.released.release import METISFL, assert_contains, output_of, unpacked
+from tests.integration.released.machine import Machine
+from tests.integration.released.release import assert_contains, unpacked
 from tests.integration.released.store_0_2 import NOISE, POLICIES, PRIVATE, STORED_0_2
 from tests.support.encrypted import get
-from tests.support.in_process import SECONDS, controller, federation
+from tests.support.in_process import controller, federation
 
 BEGUN, ALLOWED = 3, 5
 POLICY = ("--policy", "policy.yaml")
@@ -40,16 +37,8 @@ def edit_spec(file, **fields):
 async def join(home, addresses, *options):
     """The exit status and the output of a site, with its stored bundle."""
     edit_spec(home / "bundle.yaml", endpoint=addresses["grpc"])
-    environment = at_home(home, dict(os.environ))
-    site = await asyncio.create_subprocess_exec(
-        *METISFL, "join", "bundle.yaml", *options, cwd=home, env=environment, stdout=PIPE, stderr=STDOUT
-    )
-    try:
-        output, _ = await asyncio.wait_for(site.communicate(), SECONDS)
-    finally:
-        with suppress(ProcessLookupError):
-            site.kill()
-    return site.returncode, output.decode()
+    site = await asyncio.to_thread(Machine(home).run, "join", "bundle.yaml", *options)
+    return site.returncode, site.stdout + site.stderr
 
 
 async def join_new_federation(home, *options, spec=PRIVATE):
@@ -62,7 +51,7 @@ async def join_new_federation(home, *options, spec=PRIVATE):
 
 
 def entries(home):
-    listed = output_of([*METISFL, "ledger", "--json"], home, at_home(home, dict(os.environ)))
+    listed = Machine(home).at_once("ledger", "--json")
     return [json.loads(line) for line in listed.splitlines()]
 
 
