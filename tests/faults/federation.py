@@ -23,6 +23,7 @@ from tests.faults.learner import JOURNAL, Journal, run_learner
 from tests.faults.network import Link
 from tests.faults.scenario import Scenario
 from tests.integration.controller.conftest import START_SECONDS, federation
+from tests.support.controller_rest import plain_client
 from tests.support.processes import Process
 
 UID = "6a3c2f5e-0000-4000-8000-000000000000"
@@ -207,7 +208,7 @@ class RunningFederation:
 
     async def _observe(self) -> None:
         """Keep what the controller says; while it is away or stopped, that is what it said last."""
-        async with httpx.AsyncClient(timeout=0.5) as client:
+        async with plain_client(timeout=0.5) as client:
             while True:
                 with suppress(httpx.HTTPError, KeyError):
                     for model in await self._get(client, "models"):

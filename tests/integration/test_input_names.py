@@ -4,13 +4,13 @@ import asyncio
 import hashlib
 import threading
 
-import httpx
 import pytest
 
 from metisfl import read_model
 from metisfl.archive.reading import unpack
 from metisfl.wire.input_names import InputNames
 from metisfl_learner.exits import FatalError
+from tests.support.controller_rest import plain_client
 from tests.support.in_process import controller, federation, learn
 from tests.support.steppers import Pretrained, Stepper, never_finish, running
 from tests.support.waiting import until
@@ -25,7 +25,7 @@ def named(names, base=Stepper, **attributes):
 
 
 def client(address):
-    return httpx.AsyncClient(base_url=f"http://{address['http']}", trust_env=False, timeout=60)
+    return plain_client(base_url=f"http://{address['http']}", trust_env=False, timeout=60)
 
 
 async def published(api, file):

@@ -19,6 +19,7 @@ from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.privacy.safeguards import Safeguards
 from tests.faults.network import Link
+from tests.support.controller_rest import plain_client
 from tests.support.in_process import SECONDS, learn
 
 KEY = ModelKey(bytes(range(100, 132)))
@@ -89,7 +90,7 @@ async def following(addresses: dict[str, str]) -> AsyncIterator[str]:
 
 
 async def get(addresses: dict[str, str], path: str) -> httpx.Response:
-    async with httpx.AsyncClient(trust_env=False) as client:
+    async with plain_client(trust_env=False) as client:
         return (await client.get(f"http://{addresses['http']}/v1/{path}")).raise_for_status()
 
 

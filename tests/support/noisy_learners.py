@@ -2,10 +2,10 @@
 
 import asyncio
 
-import httpx
 import numpy as np
 
 from metisfl_learner import Capability, Evaluation, Learner, TrainingResult
+from tests.support.controller_rest import plain_client
 from tests.support.in_process import controller, learn
 
 SIZE = 4000
@@ -35,7 +35,7 @@ class Noisy(Learner):
 
 async def run(folder, document, learners=(Noisy,), states=None):
     """The answers of the REST API at the end."""
-    async with controller(folder, document) as addresses, httpx.AsyncClient(trust_env=False) as http:
+    async with controller(folder, document) as addresses, plain_client(trust_env=False) as http:
         await asyncio.gather(*(learn(addresses["grpc"], i, kind, states or folder) for i, kind in enumerate(learners)))
         paths = ("v1/federation", "v1/rounds", "metrics")
         status, rounds, metrics = [await http.get(f"http://{addresses['http']}/{path}") for path in paths]

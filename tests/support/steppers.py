@@ -3,7 +3,6 @@
 import asyncio
 from contextlib import asynccontextmanager
 
-import httpx
 import numpy as np
 
 from metisfl.federation.groups import derive_group
@@ -12,6 +11,7 @@ from metisfl.spec import LearnerGroup, parse_federation
 from metisfl.spec.aggregators import ParentSpec
 from metisfl_learner import Evaluation, Learner, TrainingResult
 from metisfl_learner.aggregator import Aggregator
+from tests.support.controller_rest import plain_client
 from tests.support.in_process import controller, federation, learn
 from tests.support.waiting import eventually
 
@@ -62,8 +62,8 @@ async def running(folder, members, direct=Stepper, rounds=2, root="root", **spec
     async with (
         controller(folder / root, document) as above,
         controller(folder / "group", group.model_dump(mode="json", by_alias=True, exclude_none=True)) as below,
-        httpx.AsyncClient(base_url=f"http://{above['http']}", trust_env=False, timeout=60) as root_api,
-        httpx.AsyncClient(base_url=f"http://{below['http']}", trust_env=False, timeout=60) as group_api,
+        plain_client(base_url=f"http://{above['http']}", trust_env=False, timeout=60) as root_api,
+        plain_client(base_url=f"http://{below['http']}", trust_env=False, timeout=60) as group_api,
         asyncio.TaskGroup() as sessions,
     ):
         tasks = [

@@ -11,7 +11,6 @@ from types import SimpleNamespace
 from typing import Any
 
 import grpc
-import httpx
 import numpy as np
 import pytest
 from safetensors.numpy import load
@@ -29,6 +28,7 @@ from metisfl_learner import Evaluation, Learner, LearnerContext, TrainingResult
 from metisfl_learner.connection import transfers
 from metisfl_learner.session import handlers
 from tests.support import in_process
+from tests.support.controller_rest import plain_client
 
 SMALL = {"w": np.arange(1000, dtype=np.float32)}
 LARGE = {"w": np.arange(600_000, dtype=np.float32)}
@@ -201,7 +201,7 @@ async def test_learners_with_and_without_the_capability_train_together(
             in_process.learn(endpoints["grpc"], 0, Adding, tmp_path),
             in_process.learn(endpoints["grpc"], 1, Adding, tmp_path, capabilities=()),
         )
-        async with httpx.AsyncClient() as client:
+        async with plain_client() as client:
             model = load((await client.get(f"http://{endpoints['http']}/v1/models/latest")).content)
     np.testing.assert_array_equal(model["w"], SMALL["w"] + 6)
     # Three tasks to train and one to evaluate for each learner.

@@ -13,6 +13,7 @@ import httpx
 import pytest
 
 from tests.integration.controller.event_stream import events
+from tests.support.controller_rest import plain_client
 
 TOKEN = "a-token-of-some-length"
 HEADERS = {"X-Metisfl-Token": TOKEN}
@@ -28,7 +29,7 @@ def local(served: Callable[..., Any], tmp_path: Path) -> Callable[..., Any]:
         settings = {"METISFL_API_TOKEN_FILE": str(tmp_path / "token"), "METISFL_USER_ACTIONS": actions}
         async with (
             served(settings=settings, **spec) as table,
-            httpx.AsyncClient(base_url=f"http://{table.http}", headers=HEADERS, timeout=30) as client,
+            plain_client(base_url=f"http://{table.http}", headers=HEADERS, timeout=30) as client,
         ):
             yield table, client
 
@@ -46,7 +47,7 @@ async def first_round(table: Any) -> list[Any]:
 
 async def test_the_page_is_open_and_its_data_are_not(local: Callable[..., Any]) -> None:
     async with local() as (_, client):
-        async with httpx.AsyncClient(base_url=client.base_url) as anybody:
+        async with plain_client(base_url=client.base_url) as anybody:
             page = await anybody.get("/")
             assert page.status_code == 200
             assert "default-src 'none'" in page.headers["content-security-policy"]

@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Any
 
 import grpc
-import httpx
 import numpy as np
 import pytest
 
@@ -35,6 +34,7 @@ from tests.integration.controller.secured import (
     refused,
     secured,  # noqa: F401 - fixture
 )
+from tests.support.controller_rest import plain_client
 from tests.support.openssl import AUTHORITY, CA, Maker
 
 
@@ -201,7 +201,7 @@ async def test_a_pod_enrols_once_and_once_the_operator_has_announced_it(
 async def test_the_rest_side_wants_the_token(
     served: Callable[..., Any], token: dict[str, str], header: dict[str, str]
 ) -> None:
-    async with served(settings=token) as table, httpx.AsyncClient(base_url=f"http://{table.http}") as client:
+    async with served(settings=token) as table, plain_client(base_url=f"http://{table.http}") as client:
         for path in ("/v1/federation", "/v1/models/latest", "/v1/audit", "/docs", "/openapi.json", "/no-such"):
             for wrong in ({}, {"Authorization": "Bearer x"}, {"Authorization": f"Basic {TOKEN}"}, token_headers("x")):
                 assert (await client.get(path, headers=wrong)).status_code == 401

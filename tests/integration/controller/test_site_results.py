@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-import httpx
-
 from tests.integration.controller.event_stream import events
+from tests.support.controller_rest import plain_client
 from tests.support.waiting import until
 
 SECRET = 0.73125
@@ -38,7 +37,7 @@ async def test_the_web_page_gets_those_of_the_newest_version(training: Callable[
         for player, task in zip(players, tasks, strict=True):
             await player.evaluate(task, examples=10, accuracy=0.5)
         expected = await until_there(table, 2)
-        async with httpx.AsyncClient() as client, events(client, base=f"http://{table.http}") as stream:
+        async with plain_client() as client, events(client, base=f"http://{table.http}") as stream:
             await stream.until(lambda state: state.get("evaluations"))
             assert stream.state["evaluations"] == expected
 

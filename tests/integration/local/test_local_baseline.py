@@ -6,10 +6,10 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
-import httpx
 import numpy as np
 
 from metisfl_learner import Evaluation, Learner, TrainingResult
+from tests.support.controller_rest import plain_client
 from tests.support.in_process import controller, federation, learn
 from tests.support.kernels import compile_once
 
@@ -42,7 +42,7 @@ async def test_each_site_is_shown_beside_a_model_of_its_own(tmp_path: Path) -> N
     document = federation(2, ROUNDS, evaluation={"localBaseline": True})
     async with controller(tmp_path, document) as addresses:
         await asyncio.gather(*(learn(addresses["grpc"], ordinal, Site, tmp_path) for ordinal in range(2)))
-        async with httpx.AsyncClient(base_url=f"http://{addresses['http']}") as client:
+        async with plain_client(base_url=f"http://{addresses['http']}") as client:
             found = (await client.get("/v1/evaluations")).json()
     assert {(each["version"], each["learner"]): (each["metrics"], each["localBaseline"]) for each in found} == {
         (version, f"site-{site}"): (

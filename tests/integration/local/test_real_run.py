@@ -49,7 +49,7 @@ def training(run: Run, name: str, after_round: int) -> bool:
     if not endpoints.exists():
         return False
     token = (run.output / "api-token").read_text()
-    with httpx.Client(trust_env=False, headers=token_headers(token)) as client:
+    with httpx.Client(trust_env=False, verify=False, headers=token_headers(token)) as client:
         response = client.get(f"http://{json.loads(endpoints.read_text())['http']}/v1/federation")
     document = FederationDocument.model_validate_json(response.content)
     busy = {learner.id for learner in document.learners if learner.activity == "Training"}

@@ -5,7 +5,6 @@ import json
 import sqlite3
 from contextlib import closing
 
-import httpx
 import numpy as np
 import pytest
 import safetensors.numpy
@@ -15,6 +14,7 @@ from metisfl.federation.fixed_fields import FixedFieldsError, check_adopted, fix
 from metisfl.spec import parse_federation
 from metisfl_learner import TrainingResult
 from metisfl_learner.exits import FatalError
+from tests.support.controller_rest import plain_client
 from tests.support.in_process import controller, federation, learn
 from tests.support.noisy_learners import SIZE, Noisy, private, run
 from tests.support.steppers import running
@@ -68,7 +68,7 @@ async def test_a_training_that_fails_is_charged_and_its_error_stays_at_the_site(
 
     async with controller(tmp_path, federation(1, 2, **private(noiseMultiplier="3"))) as addresses:
         await learn(addresses["grpc"], 0, Failing, tmp_path, share_errors=True)
-        async with httpx.AsyncClient(trust_env=False) as http:
+        async with plain_client(trust_env=False) as http:
             status = await http.get(f"http://{addresses['http']}/v1/federation")
     assert status.json()["privacy"]["epsilon"] == pytest.approx(epsilon(3, 3))
     assert ("ValueError" in status.text, "patient" in status.text) == (True, False)

@@ -7,7 +7,6 @@ import sqlite3
 from contextlib import closing
 from datetime import datetime, timedelta
 
-import httpx
 import numpy as np
 import pytest
 import safetensors.numpy
@@ -16,6 +15,7 @@ from metisfl.differential_privacy.accountant import divergences, epsilon_of
 from metisfl_controller.rounds.policies.selection.poisson import Poisson
 from metisfl_controller.rounds.policies.selection.policy import Candidate
 from metisfl_learner import Evaluation, Learner, TrainingResult
+from tests.support.controller_rest import plain_client
 from tests.support.in_process import controller, federation, learn
 
 SIZE, LEARNERS = 4000, 6
@@ -58,7 +58,7 @@ async def run(folder, document, not_trainable=(), failing=()):
         def evaluate(self, weights):
             return Evaluation(10, {"size": 1.0})
 
-    async with controller(folder, document) as addresses, httpx.AsyncClient(trust_env=False) as http:
+    async with controller(folder, document) as addresses, plain_client(trust_env=False) as http:
         await asyncio.gather(*(learn(addresses["grpc"], index, Pushing, folder) for index in range(LEARNERS)))
         paths = ("federation", "rounds", "activities", "evaluations", "models")
         prometheus = (await http.get(f"http://{addresses['http']}/metrics")).text

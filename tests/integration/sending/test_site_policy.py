@@ -3,7 +3,6 @@
 import asyncio
 import hashlib
 
-import httpx
 import numpy as np
 import pytest
 
@@ -11,6 +10,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.policy import PolicySpec
 from metisfl_learner import Evaluation, Learner, TrainingResult
 from metisfl_learner.privacy.rules import PolicyError, PolicyRules
+from tests.support.controller_rest import plain_client
 from tests.support.in_process import controller, federation, learn
 from tests.support.site_policies import entries, policy
 
@@ -31,7 +31,7 @@ class Adder(Learner):
 
 
 async def status(addresses):
-    async with httpx.AsyncClient(trust_env=False) as client:
+    async with plain_client(trust_env=False) as client:
         return (await client.get(f"http://{addresses['http']}/v1/federation")).text
 
 

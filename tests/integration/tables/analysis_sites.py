@@ -7,12 +7,12 @@ import threading
 from contextlib import asynccontextmanager
 from dataclasses import replace
 
-import httpx
 import numpy as np
 
 from metisfl.extensions import Analysis, Question
 from metisfl_learner.adapters.statistics import StatisticsLearner
 from tests.integration.tables.statistics_sites import COLUMNS, frame
+from tests.support.controller_rest import plain_client
 from tests.support.in_process import controller, federation, learn
 from tests.support.waiting import eventually
 
@@ -48,7 +48,7 @@ async def federation_of(folder, learners, spec):
     tasks = []
     async with (
         controller(folder, federation(learners, 1, **spec)) as address,
-        httpx.AsyncClient(base_url=f"http://{address['http']}/v1", trust_env=False) as api,
+        plain_client(base_url=f"http://{address['http']}/v1", trust_env=False) as api,
     ):
 
         def start(number, table=None, **options):

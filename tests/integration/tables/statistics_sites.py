@@ -6,7 +6,6 @@ import asyncio
 from contextlib import asynccontextmanager
 from dataclasses import replace
 
-import httpx
 import numpy as np
 import pandas as pd
 import pytest
@@ -14,6 +13,7 @@ import pytest
 from metisfl_controller.rounds.plan import Plan
 from metisfl_learner import Evaluation, Learner, TrainingResult
 from metisfl_learner.pooling import PooledMetrics
+from tests.support.controller_rest import plain_client
 from tests.support.in_process import controller, federation, learn
 
 COLUMNS = [{"name": "age"}, {"name": "dose"}, {"name": "ill", "type": "Category", "values": ["0", "1"]}]
@@ -63,7 +63,7 @@ async def federation_of(folder, learners, table=ONLY, **spec):
     tasks = []
     async with (
         controller(folder, federation(learners, 2, table=table, **spec)) as address,
-        httpx.AsyncClient(base_url=f"http://{address['http']}/v1", trust_env=False) as api,
+        plain_client(base_url=f"http://{address['http']}/v1", trust_env=False) as api,
     ):
 
         def start(number, kind=None, **options):

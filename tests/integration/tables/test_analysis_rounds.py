@@ -11,7 +11,6 @@ import tarfile
 from collections import Counter
 from contextlib import asynccontextmanager, closing
 
-import httpx
 import numpy as np
 import pandas as pd
 import pytest
@@ -38,6 +37,7 @@ from metisfl_learner.user_code.worker import Worker
 from tests.integration.tables.analysis_sites import HELD, HOLD, SPREAD, federation_of, get, site, spread, study
 from tests.integration.tables.statistics_sites import COLUMNS, MASKS, frame, short_grace  # noqa: F401
 from tests.support.analyses_in_memory import patients
+from tests.support.controller_rest import plain_client
 from tests.support.in_process import controller, federation, learn
 from tests.support.masking_sessions import identities
 from tests.support.site_policies import entries, policy
@@ -414,7 +414,7 @@ async def whole_learner(folder, learners, **limits):
     (folder / "policy.yaml").write_text(json.dumps(document))
     async with (
         controller(folder, federation(learners, 1, **study())) as address,
-        httpx.AsyncClient(base_url=f"http://{address['http']}/v1", trust_env=False) as api,
+        plain_client(base_url=f"http://{address['http']}/v1", trust_env=False) as api,
     ):
         environment = {
             "METISFL_CONTROLLER": address["grpc"],

@@ -3,7 +3,6 @@
 import asyncio
 import json
 
-import httpx
 import numpy as np
 import pandas as pd
 import pytest
@@ -14,6 +13,7 @@ from metisfl.wire.capabilities import VALIDATION
 from metisfl_learner.adapters.numpy import NumpyLearner
 from metisfl_learner.exits import FatalError
 from tests.support.clinical import concordant_and_comparable
+from tests.support.controller_rest import plain_client
 from tests.support.in_process import controller, federation, learn
 
 COLUMNS = [{"name": "age"}, {"name": "dose"}, {"name": "days"}, {"name": "died"}]
@@ -60,7 +60,7 @@ def study(folder, *, prepared=True, table=TABLE):
 
 
 async def document_of(addresses, until=lambda _: True):
-    async with httpx.AsyncClient(trust_env=False) as client, asyncio.timeout(60):
+    async with plain_client(trust_env=False) as client, asyncio.timeout(60):
         while not until(document := (await client.get(f"http://{addresses['http']}/v1/federation")).json()):  # noqa: ASYNC110
             await asyncio.sleep(0.02)
     return document
