@@ -5,6 +5,9 @@ Changes of a Federation, events of its child objects and a timer (`schedule.py`)
 differences with server-side apply. It then asks the controller for its state, and writes the status once. Only one pass
 runs at a time for each federation, and no pass depends on having seen earlier events.
 
+Between observing and reporting, a pass is the list of steps in `Reconciler._run_steps`. Each step takes an immutable
+`Situation` and returns a new one. A feature, such as the start deadline or Kueue, is one step in its own module.
+
 The operator does not use kopf's finalizers, timers or daemons. Kubernetes deletes child objects by their owner
 references, even while the operator is down.
 

@@ -3,24 +3,28 @@
 from __future__ import annotations
 
 from metisfl.federation.partitions import PartitionPlan
-from metisfl.spec import KIND, Federation
+from metisfl.spec import KIND
 from metisfl_operator import names
 from metisfl_operator.api_server.kube import Kube, KubeError
 from metisfl_operator.reconcile.observe import owned_by
 from metisfl_operator.reconcile.problem import Problem
 from metisfl_operator.reconcile.reasons import Reason
+from metisfl_operator.reconcile.situation import Situation
 from metisfl_operator.resources.claim import HOLDER_ANNOTATION, held_by, holder_annotations
 from metisfl_operator.resources.metadata import Manifest, Owner
 
 
-def adopt(
-    kube: Kube, owner: Owner, federation: Federation, name: str, claim: Manifest | None, plan: PartitionPlan
-) -> Problem | None:
-    """Mark an existing claim as used by this federation, and store the partition plan on it.
+def adopt(kube: Kube, situation: Situation, plan: PartitionPlan) -> Problem | None:
+    """Mark the spec's `existingClaim`, if any, as used by this federation, and store the partition plan on it.
 
     The claim is otherwise not changed, and never deleted. Returns the problem if the claim cannot be used. Raises
     KubeError if the API server does not respond.
     """
+    owner = situation.owner
+    name = situation.federation.spec.controller.storage.existing_claim
+    if name is None:
+        return None
+    claim = situation.observed.child("PersistentVolumeClaim", name)
     subject = f"PersistentVolumeClaim {name}"
     if claim is None:
         return Problem(
@@ -34,7 +38,7 @@ def adopt(
             "which destroys its certificates and its learners' volumes",
         )
 
-    annotations = holder_annotations(owner, federation, plan)
+    annotations = holder_annotations(owner, situation.federation, plan)
     if annotations.items() <= claim["metadata"].get("annotations", {}).items():
         return None
 

@@ -46,8 +46,8 @@ def conditions(situation: Situation) -> list[Condition]:
     }
     if situation.queued:
         judgements[ConditionType.QUEUED] = situation.queued
-    if situation.upgrade:
-        judgements[ConditionType.UPGRADE_AVAILABLE] = situation.upgrade
+    if situation.upgrade_available:
+        judgements[ConditionType.UPGRADE_AVAILABLE] = situation.upgrade_available
     dated_conditions = [dated(kind, judgement, situation) for kind, judgement in judgements.items()]
     return [*dated_conditions, *_delivered(situation), *_warnings(situation), *_outcome(situation)]
 

@@ -7,22 +7,22 @@ from dataclasses import dataclass, field
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import Federation, LearnerGroup
 from metisfl_operator import names
-from metisfl_operator.reconcile.editions import Rollout
 from metisfl_operator.reconcile.existing import blocked_by_claims, class_conflict, fit_to_existing, settings_at_start
 from metisfl_operator.reconcile.kueue.placement import Placement
 from metisfl_operator.reconcile.lifecycle import Lifecycle
 from metisfl_operator.reconcile.observe import Observed
 from metisfl_operator.reconcile.problem import Problem
-from metisfl_operator.reconcile.upgrades import Upgrade
 from metisfl_operator.resources.claim import PLAN_ANNOTATION, claim_name, held_by, volume_claim
 from metisfl_operator.resources.configmap import config_map, controller_config, digest_of
 from metisfl_operator.resources.controller import controller_set
 from metisfl_operator.resources.disruption import disruption_budget
+from metisfl_operator.resources.edition import Rollout
 from metisfl_operator.resources.expose import exposure
 from metisfl_operator.resources.groups import group_federations
 from metisfl_operator.resources.learners import learner_claims, learner_set
 from metisfl_operator.resources.metadata import Manifest, Owner, stamped
 from metisfl_operator.resources.network import network_policies
+from metisfl_operator.resources.pod_settings import Upgrade
 from metisfl_operator.resources.rollback import fields_annotation, stored_plan
 from metisfl_operator.resources.service import controller_service
 from metisfl_operator.settings import Settings

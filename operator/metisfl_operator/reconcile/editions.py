@@ -14,19 +14,17 @@ because old and new learners could then train in the same round.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import replace
 from datetime import datetime
 
 from metisfl.federation.continuation import continues
-from metisfl.spec import API_GROUP, Federation, FederationSpec
-from metisfl.spec.status import FederationStatus
-from metisfl_operator import names
+from metisfl.spec import API_GROUP
 from metisfl_operator.api_server.kube import Kube
 from metisfl_operator.reconcile.ending import Ending, without_ending
-from metisfl_operator.reconcile.observe import Observed
+from metisfl_operator.reconcile.situation import Situation
 from metisfl_operator.resources.configmap import accepted_federation
-from metisfl_operator.resources.edition import CONTINUE_ANNOTATION, FIRST_EDITION, SOURCE_ANNOTATION, Edition
-from metisfl_operator.resources.metadata import Manifest, Owner
+from metisfl_operator.resources.edition import CONTINUE_ANNOTATION, SOURCE_ANNOTATION, Edition, Rollout
+from metisfl_operator.resources.metadata import Manifest
 from metisfl_operator.resources.source import SourceConfigMap, origin_of
 
 _PINNED = f"{API_GROUP}/source"
@@ -38,51 +36,38 @@ It stays set, because a controller may reach its old limit before the kubelet ha
 """
 
 
-@dataclass(frozen=True)
-class Rollout:
-    """The decision about the edition (the code, and the time of the last continuation) that the pods should have."""
-
-    edition: Edition = FIRST_EDITION
-    annotations: dict[str, str] = field(default_factory=dict)
-    """The annotations that store this decision on the controller's ConfigMap."""
-
-    held: bool = False
-    """Whether no pod may run now."""
-
-    continuing: bool = False
-    """Whether the run continues, so that an end reported by the status or by an old controller must be ignored."""
-
-    def current(self, observed: Observed, previous: FederationStatus) -> tuple[Observed, FederationStatus]:
-        """Return the observations and the last status without what refers to an earlier edition."""
-        if self.held or self.continuing:
-            observed = observed.without_controller()
-        if self.continuing:
-            previous = without_ending(previous)
-        return observed, previous
+def choose_edition(kube: Kube, situation: Situation) -> Situation:
+    """Decide the pods' edition, and forget what was reported about an earlier one. Raises KubeError."""
+    rollout = _rollout(kube, situation)
+    situation = replace(situation, rollout=rollout)
+    if rollout.held or rollout.continuing:
+        situation = replace(situation, observed=situation.observed.without_controller())
+    if rollout.continuing and situation.loss is None:
+        situation = replace(situation, previous=without_ending(situation.previous))
+    return situation
 
 
-def rollout(
-    kube: Kube, owner: Owner, federation: Federation, observed: Observed, previous: FederationStatus, now: datetime
-) -> Rollout:
-    """Decide which edition the pods should have, and whether they must wait for older pods. Raises KubeError."""
-    spec = federation.spec
-    configuration = observed.child("ConfigMap", names.controller_name(owner.name))
-    stored = _annotations(configuration)
-    accepted_termination = (accepted_federation(configuration) or federation).spec.termination
+def _rollout(kube: Kube, situation: Situation) -> Rollout:
+    """Decide which edition the pods should have, and whether they must wait for older pods."""
+    spec = situation.federation.spec
+    observed = situation.observed
+    now = situation.now
+    stored = _annotations(situation.configuration)
+    accepted_termination = (accepted_federation(situation.configuration) or situation.federation).spec.termination
     termination_edited = _EDITED in stored or accepted_termination != spec.termination
-    retried = is_retried(spec, configuration)
+    retried = is_retried(situation)
 
     # The annotation holds a Unix time. An ending before that time has been continued, and no longer counts.
     continue_before = int(stored[CONTINUE_ANNOTATION]) if stored.get(CONTINUE_ANNOTATION, "").isdecimal() else None
-    ending = Ending.of(observed.document, previous)
+    ending = Ending.of(observed.document, situation.previous)
     if ending is not None and ending.is_before(continue_before):
         ending = None
 
     # Decide whether the run continues now, and which code it uses.
+    parent_ending = Ending.of(None, observed.parent) if observed.parent else None
     if spec.parent is not None:
         # The parent chooses the code. New code is also another try for a group that has failed by itself.
-        frozen = _ending_of_parent(observed) is not None and not retried
-        source = _source(kube, owner, federation, stored, frozen=frozen)
+        source = _source(kube, situation, frozen=parent_ending is not None and not retried)
         has_new_code = source is not None and source.name != stored.get(_PINNED)
         continues_now = retried or (ending is not None and has_new_code)
     else:
@@ -94,12 +79,10 @@ def rollout(
             )
         else:
             continues_now = retried
-        source = _source(
-            kube, owner, federation, stored, frozen=ending is not None and not continues_now, fresh=continues_now
-        )
+        source = _source(kube, situation, frozen=ending is not None and not continues_now, fresh=continues_now)
 
     if continues_now:
-        ending_times = [run_end.next_second for run_end in (ending, _ending_of_parent(observed)) if run_end]
+        ending_times = [run_end.next_second for run_end in (ending, parent_ending) if run_end]
         if spec.parent:  # A group may end at any moment after its parent, so it continues in any case.
             ending_times.append(int(now.timestamp()))
         continue_before = max(*ending_times, continue_before or 0)
@@ -122,20 +105,21 @@ def rollout(
     )
 
 
-def is_retried(spec: FederationSpec, configuration: Manifest | None) -> bool:
+def is_retried(situation: Situation) -> bool:
     """Whether `retryRequestedAt` has changed since the controller's ConfigMap was written."""
-    return configuration is not None and spec.retry_requested_at not in (None, _annotations(configuration).get(_RETRY))
+    seen = _annotations(situation.configuration).get(_RETRY)
+    return situation.configuration is not None and situation.federation.spec.retry_requested_at not in (None, seen)
 
 
-def _source(
-    kube: Kube, owner: Owner, federation: Federation, stored: dict[str, str], *, frozen: bool, fresh: bool = False
-) -> SourceConfigMap | None:
+def _source(kube: Kube, situation: Situation, *, frozen: bool, fresh: bool = False) -> SourceConfigMap | None:
     """Return the ConfigMap with the learners' code, or None if there is none.
 
     With `frozen`, the code that is already in use is returned, because a run that has ended keeps its code. With
     `fresh`, the user's ConfigMap is read from the API server instead of the cache.
     """
-    reference = federation.spec.learner.source_ref
+    owner = situation.owner
+    stored = _annotations(situation.configuration)
+    reference = situation.federation.spec.learner.source_ref
     pinned = kube.peek("ConfigMap", owner.namespace, stored[_PINNED]) if _PINNED in stored else None
     if frozen:
         return SourceConfigMap.of(owner, pinned) if pinned else None
@@ -147,10 +131,6 @@ def _source(
     if config_map is None and pinned is not None and origin_of(pinned) == reference.name:
         config_map = pinned
     return SourceConfigMap.of(owner, config_map) if config_map else None
-
-
-def _ending_of_parent(observed: Observed) -> Ending | None:
-    return Ending.of(None, observed.parent) if observed.parent else None
 
 
 def _any_differs(pods: Iterable[Manifest], edition: Edition, key: str, now: datetime) -> bool:

@@ -7,38 +7,36 @@ from dataclasses import replace
 
 from metisfl.api import FederationState
 from metisfl.api.reasons import RunReason
-from metisfl.spec import KIND, Federation
+from metisfl.spec import KIND
 from metisfl.spec.status import Condition, ConditionStatus, ConditionType, FederationStatus
 from metisfl_operator.reconcile.ending import OUTCOMES, Ending, without_ending
 from metisfl_operator.reconcile.observe import Observed, read_status
 from metisfl_operator.reconcile.problem import Problem
 from metisfl_operator.reconcile.reasons import Reason
+from metisfl_operator.reconcile.situation import Situation
 
 _NO_PROBLEM = {Reason.STARTING, Reason.SCALED_DOWN, Reason.SUSPENDED, Reason.EXPIRED, Reason.COMPLETED, Reason.FAILED}
 _PROBLEMS = frozenset(Reason) - _NO_PROBLEM
 _INFORMATIVE_CONDITIONS = (ConditionType.PROGRESSING, ConditionType.CONTROLLER_AVAILABLE, ConditionType.LEARNERS_READY)
 
 
-def following_parent(
-    federation: Federation, observed: Observed, previous: FederationStatus, continue_before: int | None
-) -> tuple[Observed, FederationStatus]:
-    """Return the observations and last status of a group, updated with the round and the end of its parent.
-
-    A group is a Federation behind an aggregator. For any other federation, the arguments are returned unchanged.
+def follow_parent(situation: Situation) -> Situation:
+    """Give a group, which is a Federation behind an aggregator, the round and the end of its parent.
 
     The aggregator also passes the parent's end on, but only if it is running and its group is ready.
     """
-    parent = observed.parent
-    document = observed.document
-    if parent is None or federation.spec.parent is None:
-        return observed, previous
+    federation = situation.federation
+    previous = situation.previous
+    parent = situation.observed.parent
+    if parent is None or federation.spec.parent is None or situation.loss is not None:
+        return situation
 
     # Show the parent's round. The group's controller counts model versions, and makes two in each of the parent's
     # rounds.
-    document = document and document.model_copy(update={"current_round": parent.current_round or 0})
+    document = situation.document and situation.document.model_copy(update={"current_round": parent.current_round or 0})
     parent_ending = Ending.of(None, parent)
-    if parent_ending is None or parent_ending.is_before(continue_before):
-        return replace(observed, document=document), previous
+    if parent_ending is None or parent_ending.is_before(situation.rollout.edition.continue_before):
+        return replace(situation, observed=replace(situation.observed, document=document))
 
     # The parent has ended, so the group's document ends too.
     message = f"its parent {federation.spec.parent.federation} has ended: {parent_ending.reason}"
@@ -65,7 +63,8 @@ def following_parent(
         "conditions": [*without_ending(previous).conditions, *current_outcomes],
         "completion_time": (own_ending or parent_ending).time,
     }
-    return replace(observed, document=document), previous.model_copy(update=status)
+    observed = replace(situation.observed, document=document)
+    return replace(situation, observed=observed, previous=previous.model_copy(update=status))
 
 
 def group_problems(observed: Observed) -> list[Problem]:

@@ -7,20 +7,22 @@ The loss is recorded in the condition ControllerAvailable. It holds until `spec.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from uuid import uuid4
 
 from metisfl.api import FederationDocument
 from metisfl.spec import KIND, Federation
 from metisfl.spec.status import ConditionType, FederationStatus
-from metisfl_operator import names
 from metisfl_operator.api_server.kube import Kube
 from metisfl_operator.reconcile.conditions import find
 from metisfl_operator.reconcile.desired import earlier_plan
 from metisfl_operator.reconcile.editions import is_retried
 from metisfl_operator.reconcile.ending import Ending, without_ending
+from metisfl_operator.reconcile.lifecycle import Lifecycle
 from metisfl_operator.reconcile.observe import Observed
 from metisfl_operator.reconcile.problem import Judgement
 from metisfl_operator.reconcile.reasons import Reason
+from metisfl_operator.reconcile.situation import Situation
 from metisfl_operator.resources.claim import HOLDER_ANNOTATION, PLAN_ANNOTATION, claim_name, volume_claim
 from metisfl_operator.resources.groups import INSTANCE_ANNOTATION
 from metisfl_operator.resources.metadata import Owner
@@ -28,49 +30,34 @@ from metisfl_operator.resources.metadata import Owner
 _CLAIM = "PersistentVolumeClaim"
 
 
-def state_loss(
-    kube: Kube, owner: Owner, federation: Federation, observed: Observed, previous: FederationStatus
-) -> Judgement | None:
-    """Return the condition that reports that the controller's state is lost, or None if it is not.
-
-    A federation that has no results yet has no state to lose. Raises KubeError.
-    """
-    if recorded := _recorded_loss(previous):
-        return recorded
-    if not _has_results(federation, previous):
-        return None
-    name = claim_name(owner.name, federation)
-    # The server is asked as well, because the cache only holds claims that have the operator's label.
-    if observed.child(_CLAIM, name) is None and kube.get(_CLAIM, owner.namespace, name) is None:
-        return _loss(owner, federation, previous, "was deleted")
-    if observed.document is not None and _is_another_run(observed.document, previous):
-        return _loss(owner, federation, previous, "has an empty or a different volume")
-    return None
+def detect_lost_state(kube: Kube, situation: Situation) -> Situation:
+    """Enter the stage STATE_LOST if the controller's state is lost. Raises KubeError."""
+    loss = _recorded_loss(situation.previous) or _new_loss(kube, situation)
+    if loss is None:
+        return situation
+    return replace(situation, stage=Lifecycle.STATE_LOST, loss=loss, observed=situation.observed.without_controller())
 
 
-def is_loss_accepted(owner: Owner, federation: Federation, observed: Observed, previous: FederationStatus) -> bool:
+def is_loss_accepted(situation: Situation) -> bool:
     """Whether a retry was requested after the status reported the loss."""
-    configuration = observed.child("ConfigMap", names.controller_name(owner.name))
-    return _recorded_loss(previous) is not None and is_retried(federation.spec, configuration)
+    return _recorded_loss(situation.previous) is not None and is_retried(situation)
 
 
-def start_over(
-    kube: Kube, owner: Owner, federation: Federation, observed: Observed, previous: FederationStatus
-) -> FederationStatus:
+def start_over(kube: Kube, situation: Situation) -> FederationStatus:
     """Prepare the federation to continue with whatever its claim holds.
 
     Returns the status without the parts that described the lost state. Raises KubeError.
     """
+    owner = situation.owner
+    federation = situation.federation
     if federation.spec.controller.storage.existing_claim is None:
-        _take_over_claim(kube, owner, federation, observed)
+        _take_over_claim(kube, owner, federation, situation.observed)
     if federation.spec.parent is not None:
         # The aggregator's key was on the volume, and the parent lets each instance enrol with one key only.
         meta = {"name": owner.name, "namespace": owner.namespace, "annotations": {INSTANCE_ANNOTATION: str(uuid4())}}
         kube.overwrite({"kind": KIND, "metadata": meta})
-    conditions = [
-        condition for condition in without_ending(previous).conditions if condition.reason != Reason.STATE_LOST
-    ]
-    return FederationStatus(conditions=conditions)
+    conditions = without_ending(situation.previous).conditions
+    return FederationStatus(conditions=[condition for condition in conditions if condition.reason != Reason.STATE_LOST])
 
 
 def _recorded_loss(status: FederationStatus) -> Judgement | None:
@@ -78,6 +65,19 @@ def _recorded_loss(status: FederationStatus) -> Judgement | None:
     if available is None or available.reason != Reason.STATE_LOST:
         return None
     return Judgement(False, Reason.STATE_LOST, available.message)
+
+
+def _new_loss(kube: Kube, situation: Situation) -> Judgement | None:
+    """Return the condition that reports a loss, or None. A federation that has no results yet has no state to lose."""
+    if not _has_results(situation.federation, situation.previous):
+        return None
+    name = claim_name(situation.owner.name, situation.federation)
+    # The server is asked as well, because the cache only holds claims that have the operator's label.
+    if situation.observed.child(_CLAIM, name) is None and kube.get(_CLAIM, situation.owner.namespace, name) is None:
+        return _loss(situation, "was deleted")
+    if situation.document is not None and _is_another_run(situation.document, situation.previous):
+        return _loss(situation, "has an empty or a different volume")
+    return None
 
 
 def _has_results(federation: Federation, status: FederationStatus) -> bool:
@@ -104,12 +104,14 @@ def _is_another_run(document: FederationDocument, status: FederationStatus) -> b
     return document.start_time is None or document.start_time.replace(microsecond=0) != status.start_time
 
 
-def _loss(owner: Owner, federation: Federation, status: FederationStatus, what_happened: str) -> Judgement:
+def _loss(situation: Situation, what_happened: str) -> Judgement:
     """Return the condition that says what was lost and how to continue. `what_happened` describes the claim."""
-    claim = claim_name(owner.name, federation)
+    owner = situation.owner
+    status = situation.previous
+    claim = claim_name(owner.name, situation.federation)
     lost = f"version {status.global_model.version} of the model is" if status.global_model else "the results are"
     sentences = [f"{_CLAIM} {claim} {what_happened}, so {lost} lost, and all pods are stopped"]
-    if federation.spec.parent is None:
+    if situation.federation.spec.parent is None:
         restore = f"metisfl restore ARCHIVE -n {owner.namespace}"
         sentences.append(f"To continue from an archive, delete the claim if it exists, and run `{restore}`")
     retry = f"metisfl retry {owner.name} -n {owner.namespace}"

@@ -7,14 +7,12 @@ import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
-from functools import partial
 
-from metisfl.federation.partitions import PartitionPlan, PlanError
+from metisfl.federation.partitions import PlanError
 from metisfl.spec import KIND, Federation, SpecError, parse_federation
 from metisfl.spec.constraints import cluster_problems, immutable_changes
 from metisfl.spec.federation import MANAGER
 from metisfl.spec.status import ConditionStatus, ConditionType, FederationStatus
-from metisfl_operator import names
 from metisfl_operator.api_server.kube import Kube, KubeError
 from metisfl_operator.controller_api import ControllerApi
 from metisfl_operator.reconcile.adoption import adopt
@@ -28,16 +26,16 @@ from metisfl_operator.reconcile.certificates import (
     wanted_secrets,
 )
 from metisfl_operator.reconcile.conditions import blocked, find
-from metisfl_operator.reconcile.desired import Desired, desired, plan_for
-from metisfl_operator.reconcile.ending import Ending
+from metisfl_operator.reconcile.desired import desired, plan_for
+from metisfl_operator.reconcile.editions import choose_edition
 from metisfl_operator.reconcile.events import NORMAL, Notice, notices, record
+from metisfl_operator.reconcile.family import follow_parent
 from metisfl_operator.reconcile.kept_logs import keep_logs
 from metisfl_operator.reconcile.kueue import stopping
-from metisfl_operator.reconcile.kueue.admission import Admission, Gate
+from metisfl_operator.reconcile.kueue.admission import wait_for_quota
 from metisfl_operator.reconcile.kueue.blocked import while_blocked
-from metisfl_operator.reconcile.kueue.pod_sets import pod_sets
 from metisfl_operator.reconcile.lifecycle import Lifecycle, with_default_ttl
-from metisfl_operator.reconcile.lost_state import is_loss_accepted, start_over
+from metisfl_operator.reconcile.lost_state import detect_lost_state, is_loss_accepted, start_over
 from metisfl_operator.reconcile.normalized import NormalizedObjects
 from metisfl_operator.reconcile.observe import Observed, observe, read_status
 from metisfl_operator.reconcile.ownership import take_over, with_identity
@@ -46,9 +44,10 @@ from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.reconcile.reporting import write_status
 from metisfl_operator.reconcile.schedule import ACTIVE_SECONDS, STARTING_SECONDS, next_pass_seconds
 from metisfl_operator.reconcile.situation import Situation
-from metisfl_operator.reconcile.stage import Decision, Facts, Subject, decide_stage
+from metisfl_operator.reconcile.stage import check_prerequisites, decide_stage
+from metisfl_operator.reconcile.start_deadline import check_start_deadline
 from metisfl_operator.reconcile.status import due, status_of
-from metisfl_operator.reconcile.upgrades import Upgrade, upgrade_of
+from metisfl_operator.reconcile.upgrades import choose_pod_settings
 from metisfl_operator.registry_credentials import read_credentials
 from metisfl_operator.resources.configmap import accepted_federation
 from metisfl_operator.resources.event import event
@@ -75,11 +74,6 @@ class InvalidFederationError(Exception):
 def is_ours(manifest: Manifest) -> bool:
     """Whether `spec.managedBy` assigns the object to this operator. Otherwise, its spec may not even be readable."""
     return bool(manifest.get("spec", {}).get("managedBy", MANAGER) == MANAGER)
-
-
-def _is_starting(status: FederationStatus) -> bool:
-    available = find(status.conditions, ConditionType.CONTROLLER_AVAILABLE)
-    return available is not None and available.reason == Reason.STARTING
 
 
 def _now() -> datetime:
@@ -140,181 +134,83 @@ class Reconciler:
 
         # Observe what exists, and compare the spec with the one that was accepted last.
         observed = observe(self.kube, self.controllers, owner, federation.spec)
+        federation = with_default_ttl(federation, self.settings.ttl_seconds_after_finished)
         previous = read_status(manifest)
-        configuration = observed.child("ConfigMap", names.controller_name(name))
-        if unknown := unknown_fields(configuration):
-            self._stop_for_newer_release(owner, manifest, observed, unknown)
+        situation = Situation(
+            owner, federation, Lifecycle.RUNNING, observed, 0, previous, self.now(), manifest=manifest
+        )
+        if unknown := unknown_fields(situation.configuration):
+            stop_pods(self.kube, observed)
+            words = f"this operator does not know {', '.join(unknown)}, which the spec has set; upgrade the operator"
+            self._report_blocked(owner, manifest, Reason.NEWER_RELEASE_NEEDED, [words])
             return ACTIVE_SECONDS
-        self._check_fixed_fields(owner, manifest, federation, configuration)
-        if is_loss_accepted(owner, federation, observed, previous):
-            self._report(owner, previous, start_over(self.kube, owner, federation, observed, previous))
+        self._check_fixed_fields(situation)
+        if is_loss_accepted(situation):
+            self._report(owner, previous, start_over(self.kube, situation))
             return 0.0
 
-        # Make the cluster match the spec, and write the status.
-        subject = Subject(owner, manifest, with_default_ttl(federation, self.settings.ttl_seconds_after_finished))
-        situation = self._reconcile(subject, Facts(observed, previous))
-        return self._report_and_schedule(situation, previous)
+        return self._report_and_schedule(self._run_steps(situation), previous)
 
-    def _reconcile(self, subject: Subject, facts: Facts) -> Situation:
-        """Decide which pods should run, ask the queue, apply the desired objects, and return what to report."""
-        owner = subject.owner
-        federation = subject.federation
-        # Choose the images and pod settings. A federation that has started keeps its own.
-        upgrade = upgrade_of(
-            kube=self.kube,
-            owner=owner,
-            manifest=subject.manifest,
-            federation=federation,
-            observed=facts.observed,
-            previous=facts.previous,
-            settings=self.settings,
-        )
-        settings = upgrade.pods.applied_to(self.settings)
+    def _run_steps(self, situation: Situation) -> Situation:
+        """Decide which pods should run, and make the cluster match. Each step builds on those before it."""
+        situation = choose_pod_settings(self.kube, situation, self.settings)
+        situation = detect_lost_state(self.kube, situation)
+        situation = check_start_deadline(situation, controller_is_busy=self._is_controller_busy(situation))
+        situation = choose_edition(self.kube, situation)
+        situation = follow_parent(situation)
+        situation = decide_stage(situation)
+        situation = check_prerequisites(self.kube, situation)
+        situation = self._assign_partitions(situation)
+        situation = wait_for_quota(self.kube, situation, self.settings)
+        return self._apply_desired(situation)
 
-        # Decide the stage from the spec and the controller's status, and assign the data to the groups.
-        is_busy = self._is_controller_busy(owner, facts.observed, facts.previous)
-        decision = decide_stage(self.kube, subject, facts, self.now(), controller_is_busy=is_busy)
-        observed = decision.facts.observed
+    def _assign_partitions(self, situation: Situation) -> Situation:
+        """Read and extend the partition plan. An unreadable one is not replaced, as that could reassign the data."""
+        owner = situation.owner
         try:
-            plan = plan_for(federation, observed, owner)
+            return replace(situation, plan=plan_for(situation.federation, situation.observed, owner))
         except PlanError as error:
-            return self._without_plan(subject, decision, upgrade, error)
+            problem = Problem(Reason.PLAN_UNREADABLE, f"PersistentVolumeClaim of {owner.name}", str(error))
+        queued = while_blocked(self.kube, owner, situation.manifest, problem.reason, problem.message, situation.now)
+        return replace(situation, refused=[*situation.refused, problem], queued=queued)
 
-        # No pod may run while the federation waits for quota.
-        admission = self._admit(subject, decision, settings, plan)
-        stage = Lifecycle.QUEUED if admission.waits else decision.stage
-
-        # Build the objects of that stage, and apply those that differ.
+    def _apply_desired(self, situation: Situation) -> Situation:
+        """Build the objects of the federation's stage, and apply those that differ. Without a plan, apply nothing."""
+        if situation.plan is None:
+            return situation
+        owner = situation.owner
+        stage = situation.stage
         wanted = desired(
-            federation=federation,
+            federation=situation.federation,
             owner=owner,
-            settings=settings,
-            plan=plan,
+            settings=situation.pod_settings(self.settings),
+            plan=situation.plan,
             stage=stage,
-            observed=observed,
-            rollout=decision.rollout,
-            placement=admission.placement,
-            upgrade=upgrade,
-        )
-        problems = self._carry_out(subject, decision, stage, admission, plan, wanted)
-        return Situation(
-            owner=owner,
-            federation=federation,
-            stage=stage,
-            observed=observed,
-            awaited=wanted.learners,
-            previous=decision.facts.previous,
-            now=self.now(),
-            refused=problems,
-            short_of_partitions=wanted.short_of_partitions,
-            queued=admission.queued,
-            ignored_labels=admission.ignored_labels,
-            upgrade=upgrade.available,
-            workload_is_settled=admission.is_settled,
-            loss=decision.loss,
+            observed=situation.observed,
+            rollout=situation.rollout,
+            placement=situation.placement,
+            upgrade=situation.upgrade,
         )
 
-    def _parse(self, owner: Owner, manifest: Manifest) -> Federation:
-        """Parse the Federation. If it is invalid, report that and raise InvalidFederationError."""
-        try:
-            federation = parse_federation(manifest)
-            if problems := cluster_problems(federation):
-                raise SpecError(problems)
-        except SpecError as error:
-            self._report_blocked(owner, manifest, Reason.INVALID_SPEC, error.problems)
-            raise InvalidFederationError(str(error)) from error
-        return federation
-
-    def _stop_for_newer_release(self, owner: Owner, manifest: Manifest, observed: Observed, unknown: list[str]) -> None:
-        """Stop the pods of a federation that a newer operator has run with these unknown fields, and report that."""
-        stop_pods(self.kube, observed)
-        words = f"this operator does not know {', '.join(unknown)}, which the spec has set; upgrade the operator"
-        self._report_blocked(owner, manifest, Reason.NEWER_RELEASE_NEEDED, [words])
-
-    def _check_fixed_fields(
-        self, owner: Owner, manifest: Manifest, federation: Federation, configuration: Manifest | None
-    ) -> None:
-        """If an edit has changed a field that cannot change, report that and raise InvalidFederationError."""
-        accepted = accepted_federation(configuration)
-        if accepted is None:
-            return
-        if changes := immutable_changes(accepted, federation):
-            self._report_blocked(owner, manifest, Reason.INVALID_SPEC, changes)
-            raise InvalidFederationError("; ".join(changes))
-
-    def _report_and_schedule(self, situation: Situation, previous: FederationStatus) -> float:
-        """Write the status, and return the seconds until the next pass."""
-        # A controller that is briefly too busy to respond has reported nothing new, so the last status is kept.
-        keeps_last_status = self._is_controller_busy(situation.owner, situation.observed, situation.previous)
-        status = situation.previous if keeps_last_status else status_of(situation)
-        self._report(situation.owner, previous, status)
-        if keeps_last_status and _is_starting(previous):
-            return STARTING_SECONDS
-        # A new status is an input of the next pass, and may not have been written yet.
-        return next_pass_seconds(situation) if status == previous else ACTIVE_SECONDS
-
-    def _without_plan(self, subject: Subject, decision: Decision, upgrade: Upgrade, error: PlanError) -> Situation:
-        """Report an unreadable plan and apply nothing, because a new plan could assign the data to other learners."""
-        owner = subject.owner
-        problem = Problem(Reason.PLAN_UNREADABLE, f"PersistentVolumeClaim of {owner.name}", str(error))
-        return Situation(
-            owner=owner,
-            federation=subject.federation,
-            stage=decision.stage,
-            observed=decision.facts.observed,
-            awaited=0,
-            previous=decision.facts.previous,
-            now=self.now(),
-            refused=[*decision.obstacles, problem],
-            queued=while_blocked(self.kube, owner, subject.manifest, problem.reason, problem.message, self.now()),
-            upgrade=upgrade.available,
-            loss=decision.loss,
-        )
-
-    def _admit(self, subject: Subject, decision: Decision, settings: Settings, plan: PartitionPlan) -> Admission:
-        """Ask the federation's queue, if it has one, whether its pods may run."""
-        observed, previous = decision.facts
-        rollout = decision.rollout
-        gate = Gate(
-            kube=self.kube,
-            owner=subject.owner,
-            manifest=subject.manifest,
-            observed=observed,
-            pod_sets=partial(pod_sets, subject.owner, subject.federation, settings, plan, rollout.edition),
-            now=self.now(),
-            requires_queue=settings.require_queue,
-        )
-        obstacles = decision.obstacles if rollout.held else ()
-        ending = Ending.of(observed.document, previous)
-        is_complete = ending is not None and ending.complete
-        admission = gate.admission(decision.stage, obstacles, complete=is_complete, continuing=rollout.continuing)
-        return replace(admission, ignored_labels=gate.ignored_labels())
-
-    def _carry_out(
-        self,
-        subject: Subject,
-        decision: Decision,
-        stage: Lifecycle,
-        admission: Admission,
-        plan: PartitionPlan,
-        wanted: Desired,
-    ) -> list[Problem]:
-        """Make the cluster match `wanted`. Returns everything that keeps the federation from running as specified."""
-        owner = subject.owner
-        observed = decision.facts.observed
-        problems = list(decision.obstacles)
+        problems = list(situation.refused)
         if not stage.learners_run:
-            keep_logs(self.kube, owner, observed)
-        if decision.loss is None and (unusable := self._adopt(owner, subject.federation, observed, plan)):
+            keep_logs(self.kube, owner, situation.observed)
+        if situation.loss is None and (unusable := adopt(self.kube, situation, situation.plan)):
             problems.append(unusable)
         else:
-            problems += self._apply(owner, subject.federation, observed, wanted.manifests)
+            problems += self._apply(owner, situation.federation, situation.observed, wanted.manifests)
             problems += wanted.class_conflicts
-        if problems and admission.placement and not stage.learners_run:
+        if problems and situation.placement and not stage.learners_run:
             # Stop the pods directly. The StatefulSets with zero replicas may not have been applied, and other workloads
             # wait for the quota.
             stopping.stop(self.kube, owner, only_learners=stage is Lifecycle.FINISHED)
-        return problems
+        return replace(
+            situation,
+            refused=problems,
+            awaited=wanted.learners,
+            short_of_partitions=wanted.short_of_partitions,
+            now=self.now(),
+        )
 
     def _apply(
         self, owner: Owner, federation: Federation, observed: Observed, manifests: list[Manifest]
@@ -335,26 +231,49 @@ class Reconciler:
             log.warning("%s/%s: pods were not announced: %s", owner.namespace, owner.name, announce_error)
         return refused
 
-    def _adopt(self, owner: Owner, federation: Federation, observed: Observed, plan: PartitionPlan) -> Problem | None:
-        """Mark the spec's `existingClaim`, if any, as used by this federation. Return the problem if that fails."""
-        name = federation.spec.controller.storage.existing_claim
-        if name is None:
-            return None
-        return adopt(self.kube, owner, federation, name, observed.child("PersistentVolumeClaim", name), plan)
+    def _parse(self, owner: Owner, manifest: Manifest) -> Federation:
+        """Parse the Federation. If it is invalid, report that and raise InvalidFederationError."""
+        try:
+            federation = parse_federation(manifest)
+            if problems := cluster_problems(federation):
+                raise SpecError(problems)
+        except SpecError as error:
+            self._report_blocked(owner, manifest, Reason.INVALID_SPEC, error.problems)
+            raise InvalidFederationError(str(error)) from error
+        return federation
 
-    def _is_controller_busy(self, owner: Owner, observed: Observed, previous: FederationStatus) -> bool:
+    def _check_fixed_fields(self, situation: Situation) -> None:
+        """If an edit has changed a field that cannot change, report that and raise InvalidFederationError."""
+        accepted = accepted_federation(situation.configuration)
+        if accepted is not None and (changes := immutable_changes(accepted, situation.federation)):
+            self._report_blocked(situation.owner, situation.manifest, Reason.INVALID_SPEC, changes)
+            raise InvalidFederationError("; ".join(changes))
+
+    def _report_and_schedule(self, situation: Situation, previous: FederationStatus) -> float:
+        """Write the status, and return the seconds until the next pass."""
+        # A controller that is briefly too busy to respond has reported nothing new, so the last status is kept.
+        keeps_last_status = self._is_controller_busy(situation)
+        status = situation.previous if keeps_last_status else status_of(situation)
+        self._report(situation.owner, previous, status)
+        available = find(previous.conditions, ConditionType.CONTROLLER_AVAILABLE)
+        if keeps_last_status and available is not None and available.reason == Reason.STARTING:
+            return STARTING_SECONDS
+        # A new status is an input of the next pass, and may not have been written yet.
+        return next_pass_seconds(situation) if status == previous else ACTIVE_SECONDS
+
+    def _is_controller_busy(self, situation: Situation) -> bool:
         """Return whether a controller that does not respond is probably just busy.
 
         That is assumed for PATIENCE_SECONDS if it has responded before, or if it has only just become ready and may not
         be reachable from every node yet.
         """
-        memory = self._memory(owner)
-        if not observed.no_answer:
+        memory = self._memory(situation.owner)
+        if not situation.observed.no_answer:
             memory.silent_since = None
             return False
         if memory.silent_since is None:
             memory.silent_since = self.monotonic()
-        available = find(previous.conditions, ConditionType.CONTROLLER_AVAILABLE)
+        available = find(situation.previous.conditions, ConditionType.CONTROLLER_AVAILABLE)
         was_healthy = available is not None and (
             available.status == ConditionStatus.TRUE or available.reason == Reason.STARTING
         )

@@ -32,7 +32,7 @@ def next_pass_seconds(situation: Situation) -> float:
         return ACTIVE_SECONDS
     if situation.refused or queue_reason == Reason.QUEUE_UNUSABLE:
         return QUIET_SECONDS
-    if situation.stage is Lifecycle.QUEUED and needs_earlier_model(situation.federation, situation.previous):
+    if situation.stage is Lifecycle.QUEUED and needs_earlier_model(situation):
         # The passes renew the request for the earlier controller. Without it, the federation would leave the queue.
         return QUIET_SECONDS
 

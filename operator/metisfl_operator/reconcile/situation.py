@@ -1,4 +1,4 @@
-"""The input for conditions and status."""
+"""The value that the steps of a pass hand on to each other."""
 
 from __future__ import annotations
 
@@ -8,19 +8,27 @@ from dataclasses import dataclass, field
 from datetime import datetime
 
 from metisfl.api import FederationDocument, LearnerDocument
+from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import Federation
 from metisfl.spec.status import FederationStatus
 from metisfl_operator import names
+from metisfl_operator.reconcile.kueue.placement import Placement
 from metisfl_operator.reconcile.lifecycle import Lifecycle
 from metisfl_operator.reconcile.observe import Observed
 from metisfl_operator.reconcile.problem import Judgement, Problem
+from metisfl_operator.resources.edition import Rollout
 from metisfl_operator.resources.expose import exposed
-from metisfl_operator.resources.metadata import Owner
+from metisfl_operator.resources.metadata import Manifest, Owner
+from metisfl_operator.resources.pod_settings import Upgrade
+from metisfl_operator.settings import Settings
 
 
 @dataclass(frozen=True)
 class Situation:
-    """Everything that conditions and status depend on."""
+    """What a pass has read and decided so far. Each step returns a copy, and the status follows from the last one.
+
+    Steps remove from `observed` and `previous` what no longer applies, such as the end of a run that continues.
+    """
 
     owner: Owner
     federation: Federation
@@ -31,17 +39,34 @@ class Situation:
     previous: FederationStatus
     now: datetime
     refused: list[Problem] = field(default_factory=list)
+    """Everything that keeps the federation from running as specified."""
     short_of_partitions: dict[str, int] = field(default_factory=dict)
-    queued: Judgement | None = None
-    """The condition Queued, if the federation names a queue."""
-    ignored_labels: list[str] = field(default_factory=list)
-    """Warnings about labels of Kueue."""
-    upgrade: Judgement | None = None
-    """The condition UpgradeAvailable, if there is one."""
-    workload_is_settled: bool = True
-    """False if a write to the Workload has to be repeated."""
+    manifest: Manifest = field(default_factory=dict)
+    """The Federation as the API server has it."""
+    upgrade: Upgrade | None = None
+    upgrade_available: Judgement | None = None
+    """The condition UpgradeAvailable, if the operator has other settings for the pods."""
     loss: Judgement | None = None
     """The condition that reports a lost state, if it is lost."""
+    rollout: Rollout = field(default_factory=Rollout)
+    plan: PartitionPlan | None = None
+    """None until it has been read, and if it is unreadable."""
+    queued: Judgement | None = None
+    """The condition Queued, if the federation names a queue."""
+    placement: Placement | None = None
+    ignored_labels: list[str] = field(default_factory=list)
+    """Warnings about labels of Kueue."""
+    workload_is_settled: bool = True
+    """False if a write to the Workload has to be repeated."""
+
+    def pod_settings(self, settings: Settings) -> Settings:
+        """Return the operator's `settings` with those that this federation keeps through an upgrade."""
+        return self.upgrade.pods.applied_to(settings) if self.upgrade else settings
+
+    @property
+    def configuration(self) -> Manifest | None:
+        """The controller's ConfigMap, whose annotations store the decisions of earlier passes."""
+        return self.observed.child("ConfigMap", names.controller_name(self.owner.name))
 
     @property
     def document(self) -> FederationDocument | None:

@@ -8,81 +8,56 @@ One that has not started follows the operator, so that correcting a wrong image 
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass
+from dataclasses import replace
 
 from pydantic import ValidationError
 
-from metisfl.spec import API_GROUP, Federation, FederationSpec
-from metisfl.spec.status import FederationStatus
+from metisfl.spec import FederationSpec
 from metisfl_operator import names
 from metisfl_operator.api_server.kube import Kube
 from metisfl_operator.reconcile import pods
 from metisfl_operator.reconcile.earlier_pods import settings_in_use
-from metisfl_operator.reconcile.observe import Observed
 from metisfl_operator.reconcile.problem import Judgement
 from metisfl_operator.reconcile.reasons import Reason
+from metisfl_operator.reconcile.situation import Situation
 from metisfl_operator.resources.metadata import Manifest, Owner
-from metisfl_operator.resources.pod_settings import PodSettings
+from metisfl_operator.resources.pod_settings import REQUEST_ANNOTATION, SETTINGS_ANNOTATION, PodSettings, Upgrade
 from metisfl_operator.settings import Settings
 
-REQUEST_ANNOTATION = f"{API_GROUP}/upgrade-requested-at"
-"""On a Federation, each new value asks for an upgrade. The controller's ConfigMap has the value that was seen last."""
-_SETTINGS_ANNOTATION = f"{API_GROUP}/pod-settings"
 
-
-@dataclass(frozen=True)
-class Upgrade:
-    pods: PodSettings
-    """The settings that the pods should have now."""
-    request: str = ""
-    available: Judgement | None = None
-    """The condition UpgradeAvailable, if the operator has other settings."""
-
-    @property
-    def annotations(self) -> dict[str, str]:
-        """The annotations that store these settings on the controller's ConfigMap."""
-        request = {REQUEST_ANNOTATION: self.request} if self.request else {}
-        return {_SETTINGS_ANNOTATION: self.pods.model_dump_json(), **request}
-
-
-def upgrade_of(
-    kube: Kube,
-    owner: Owner,
-    manifest: Manifest,
-    federation: Federation,
-    observed: Observed,
-    previous: FederationStatus,
-    settings: Settings,
-) -> Upgrade:
-    """Decide which settings the pods should have. `manifest` is the Federation. Raises KubeError."""
-    spec = federation.spec
+def choose_pod_settings(kube: Kube, situation: Situation, settings: Settings) -> Situation:
+    """Decide which settings the pods should have. Raises KubeError."""
+    owner = situation.owner
+    spec = situation.federation.spec
     current = PodSettings.of(settings, owner)
-    configuration = observed.child("ConfigMap", names.controller_name(owner.name))
+    configuration = situation.configuration
     in_use = _stored_settings(configuration) or settings_in_use(kube, owner, spec, current)
 
     # A group follows its parent.
     if spec.parent is not None:
         parent_configuration = kube.peek("ConfigMap", owner.namespace, names.controller_name(spec.parent.federation))
-        return Upgrade(_stored_settings(parent_configuration) or in_use)
+        return replace(situation, upgrade=Upgrade(_stored_settings(parent_configuration) or in_use))
 
     # A new value of the annotation asks for an upgrade.
     last_request = _annotation(configuration, REQUEST_ANNOTATION)
-    request = _annotation(manifest, REQUEST_ANNOTATION) or last_request
+    request = _annotation(situation.manifest, REQUEST_ANNOTATION) or last_request
     is_requested = request != last_request and configuration is not None
-    if settings.upgrade_at_once or is_requested or not _has_started(owner, observed, previous):
-        return Upgrade(current, request)
+    if settings.upgrade_at_once or is_requested or not _has_started(situation):
+        return replace(situation, upgrade=Upgrade(current, request))
 
     # Otherwise, the settings stay, except for images that no pod uses.
     in_use = in_use.model_copy(update=current.model_dump(include=_unused_images(spec)))
-    return Upgrade(in_use, request, None if in_use == current else _upgrade_available(owner, in_use, current))
+    available = None if in_use == current else _upgrade_available(owner, in_use, current)
+    return replace(situation, upgrade=Upgrade(in_use, request), upgrade_available=available)
 
 
-def _has_started(owner: Owner, observed: Observed, previous: FederationStatus) -> bool:
+def _has_started(situation: Situation) -> bool:
     """Whether training has begun, or all pods are ready and may be loading data or waiting for sites."""
-    if any(report and (report.start_time or report.global_model) for report in (previous, observed.document)):
+    observed = situation.observed
+    if any(report and (report.start_time or report.global_model) for report in (situation.previous, observed.document)):
         return True
     # A federation that was restored from a backup has lost its status.
-    is_restored = owner.original_uid is not None
+    is_restored = situation.owner.original_uid is not None
     return is_restored or (bool(observed.pods) and all(map(pods.ready, (*observed.pods, *observed.pods_below))))
 
 
@@ -110,7 +85,7 @@ def _upgrade_available(owner: Owner, kept: PodSettings, current: PodSettings) ->
 
 def _stored_settings(configuration: Manifest | None) -> PodSettings | None:
     try:
-        return PodSettings.model_validate_json(_annotation(configuration, _SETTINGS_ANNOTATION))
+        return PodSettings.model_validate_json(_annotation(configuration, SETTINGS_ANNOTATION))
     except ValidationError:
         return None
 

@@ -6,7 +6,7 @@ When the edition changes, no new pod starts until the old ones are gone.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from metisfl.spec import API_GROUP
 from metisfl_operator.resources.source import SourceConfigMap
@@ -31,3 +31,18 @@ class Edition:
 
 
 FIRST_EDITION = Edition()
+
+
+@dataclass(frozen=True)
+class Rollout:
+    """The decision about the edition that the pods should have."""
+
+    edition: Edition = FIRST_EDITION
+    annotations: dict[str, str] = field(default_factory=dict)
+    """The annotations that store this decision on the controller's ConfigMap."""
+
+    held: bool = False
+    """Whether no pod may run now."""
+
+    continuing: bool = False
+    """Whether the run continues, so that an end reported by the status or by an old controller must be ignored."""

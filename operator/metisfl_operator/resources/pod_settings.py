@@ -7,13 +7,18 @@ tests/integration/operator/test_upgrade.py checks this with the last release.
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from pydantic import BaseModel, ConfigDict
 
+from metisfl.spec import API_GROUP
 from metisfl_operator import names
 from metisfl_operator.resources.metadata import Manifest, Owner, decorated
 from metisfl_operator.settings import Settings
+
+REQUEST_ANNOTATION = f"{API_GROUP}/upgrade-requested-at"
+"""On a Federation, each new value asks for an upgrade. The controller's ConfigMap has the value that was seen last."""
+SETTINGS_ANNOTATION = f"{API_GROUP}/pod-settings"
 
 _FROM_SETTINGS = (
     "controller_image",
@@ -72,3 +77,17 @@ class PodSettings(BaseModel):
         """
         registries = tuple(f"{image.rpartition('/')[0]}/" for image in (self.controller_image, self.learner_image))
         return any(container["image"].startswith(registries) for container in pod["containers"])
+
+
+@dataclass(frozen=True)
+class Upgrade:
+    """The settings that the pods should have now, and the latest request for an upgrade."""
+
+    pods: PodSettings
+    request: str = ""
+
+    @property
+    def annotations(self) -> dict[str, str]:
+        """The annotations that store these settings on the controller's ConfigMap."""
+        request = {REQUEST_ANNOTATION: self.request} if self.request else {}
+        return {SETTINGS_ANNOTATION: self.pods.model_dump_json(), **request}

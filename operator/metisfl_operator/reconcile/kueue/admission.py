@@ -7,10 +7,10 @@ label is removed runs at once outside of the quota, or stops if a queue is requi
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
 from datetime import datetime
-from functools import cached_property
+from functools import cached_property, partial
 
 from metisfl.federation.names import LABEL_QUEUE
 from metisfl.spec.pods import pods_of
@@ -19,21 +19,47 @@ from metisfl_operator import names
 from metisfl_operator.api_server.kube import Kube, KubeError
 from metisfl_operator.reconcile import pods
 from metisfl_operator.reconcile.conditions import find
+from metisfl_operator.reconcile.ending import Ending
 from metisfl_operator.reconcile.kueue import workload as workloads
 from metisfl_operator.reconcile.kueue.placement import ConflictError, Placement, combined
+from metisfl_operator.reconcile.kueue.pod_sets import pod_sets as pod_sets_of
 from metisfl_operator.reconcile.kueue.stopping import has_stopped
 from metisfl_operator.reconcile.kueue.workload import KUEUE, MAX_POD_SETS, WORKLOAD, Workload
 from metisfl_operator.reconcile.lifecycle import Lifecycle
 from metisfl_operator.reconcile.observe import Observed, read_status
-from metisfl_operator.reconcile.problem import Judgement, Problem
+from metisfl_operator.reconcile.problem import Judgement
 from metisfl_operator.reconcile.reasons import Reason
+from metisfl_operator.reconcile.situation import Situation
 from metisfl_operator.resources.metadata import Manifest, Owner
+from metisfl_operator.settings import Settings
 
 LABEL_PRIORITY = f"{KUEUE}/priority-class"
 _LABEL_TIME_LIMIT = f"{KUEUE}/max-exec-time-seconds"
 _NO_KUEUE = "this cluster does not have Kueue 0.15 or later"
 
 _log = logging.getLogger(__name__)
+
+
+def wait_for_quota(kube: Kube, situation: Situation, settings: Settings) -> Situation:
+    """Ask the federation's queue, if it has one, and enter the stage QUEUED until it has quota. Raises KubeError."""
+    if situation.plan is None:
+        return situation
+    owner = situation.owner
+    settings = situation.pod_settings(settings)
+    pod_sets = partial(pod_sets_of, owner, situation.federation, settings, situation.plan, situation.rollout.edition)
+    gate = QuotaGate(
+        kube, owner, situation.manifest, situation.observed, pod_sets, situation.now, settings.require_queue
+    )
+    admission = gate.admission(situation)
+    waits = admission.queued is not None and admission.queued.holds
+    return replace(
+        situation,
+        stage=Lifecycle.QUEUED if waits else situation.stage,
+        queued=admission.queued,
+        placement=admission.placement,
+        workload_is_settled=admission.is_settled,
+        ignored_labels=gate.ignored_labels(),
+    )
 
 
 @dataclass(frozen=True)
@@ -45,12 +71,6 @@ class Admission:
     placement: Placement | None = None
     is_settled: bool = True
     """False if a write to the Workload has to be repeated."""
-    ignored_labels: list[str] = field(default_factory=list)
-    """The warnings about labels of Kueue that have no effect."""
-
-    @property
-    def waits(self) -> bool:
-        return self.queued is not None and self.queued.holds
 
 
 class _UnusableError(Exception):
@@ -58,7 +78,7 @@ class _UnusableError(Exception):
 
 
 @dataclass(frozen=True)
-class Gate:
+class QuotaGate:
     """Manages a federation's Workload during one pass, and decides whether its pods may run.
 
     `manifest` is the Federation, and `pod_sets` returns the pod sets for which it needs quota.
@@ -74,19 +94,16 @@ class Gate:
     _failed_writes: list[KubeError] = field(default_factory=list, init=False)
     _ignored_labels: list[str] = field(default_factory=list, init=False)
 
-    def admission(
-        self, stage: Lifecycle, obstacles: Sequence[Problem], *, complete: bool, continuing: bool
-    ) -> Admission:
-        """Bring the Workload up to date, and decide whether pods may run. Raises KubeError.
-
-        `stage` is the one that the federation would have without a queue. `obstacles` say why no pod could start even
-        with quota. `complete` says whether a run that has ended was successful, and `continuing` whether it starts
-        again now.
-        """
+    def admission(self, situation: Situation) -> Admission:
+        """Bring the Workload up to date, and decide whether pods may run. Raises KubeError."""
         if "parent" in self.manifest["spec"]:
             return Admission(placement=Placement.of(self.manifest))
 
-        stored_placement = Placement.of(self.observed.child("ConfigMap", names.controller_name(self.owner.name)))
+        stage = situation.stage
+        ending = Ending.of(situation.document, situation.previous)
+        complete = ending is not None and ending.complete
+        continuing = situation.rollout.continuing
+        stored_placement = Placement.of(situation.configuration)
         runs_outside = stored_placement is None and stage.learners_run and self._has_started and not continuing
         if not self._queue or not self.kube.serves(WORKLOAD):
             if self.requires_queue:
@@ -101,11 +118,12 @@ class Gate:
 
         placement = stored_placement or Placement()
         try:
-            if obstacles:
+            if situation.rollout.held and situation.refused:
                 # The federation that has the initial model may need this very quota to start its controller.
                 self._release_quota(Lifecycle.SUSPENDED, complete)
-                words = f"no quota is requested yet: {obstacles[0].message}"
-                return Admission(Judgement(True, obstacles[0].reason, self._with_queue_name(words)), placement)
+                obstacle = situation.refused[0]
+                words = f"no quota is requested yet: {obstacle.message}"
+                return Admission(Judgement(True, obstacle.reason, self._with_queue_name(words)), placement)
             if stage.learners_run:
                 return self._admit(placement)
             return Admission(self._release_quota(stage, complete), placement)
