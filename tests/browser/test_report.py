@@ -183,6 +183,19 @@ def test_a_failed_federation_says_what_its_learners_said(browser: Browser, show:
     assert row.split("\t")[:2] == ["silo-a-0", "its code raised ValueError"]
 
 
+def test_learners_show_how_many_of_their_rows_they_use(browser: Browser, show: Shown) -> None:
+    def rows_used(sizes: list[dict[str, int]], table: str, title: str) -> list[str]:
+        made = record(2)
+        learners = [learner(f"silo-{number}").model_copy(update=size) for number, size in enumerate(sizes)]
+        show(made.model_copy(update={"document": made.document.model_copy(update={"learners": learners})}))
+        header, *rows = [line.split("\t") for line in browser.text(f"[aria-label='{table}'] table").splitlines()]
+        return [row[header.index(title)] for row in rows]
+
+    sizes = [{"usable_rows": 1347, "partitions": 3}, {"usable_rows": 449}, {"partitions": 2}, {}]
+    assert rows_used(sizes, "Learners", "rows used") == ["449 of 1347", "449 of 449", "1 of 2 partitions", "\u2013"]
+    assert rows_used(sizes * 51, "Learner groups", "rows used by each") == ["33.3 % to 100.0 %"]
+
+
 def test_the_round_table_is_bounded(browser: Browser, show: Shown) -> None:
     show(record(1200))
     browser.run("document.querySelector('#rounds details').open = true")

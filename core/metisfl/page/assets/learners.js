@@ -8,11 +8,6 @@ import { Table } from "./table.js";
 
 const MAX_PROBLEMS = 50;
 const HELD_OUT_COLUMN = { title: "held-out examples", number: true, cell: ({ testExamples }) => testExamples };
-/** Each is left out if no learner has its field, as when its own code loads the data. */
-const ROW_COLUMNS = [
-  { title: "rows used", field: "usableRows", number: true, cell: rowsUsed },
-  { title: "partitions", field: "partitions", number: true, cell: ({ partitions }) => partitions ?? "–" },
-];
 /** Each is left out if no learner has its field, as when participants are secret. */
 const ACCOUNT_COLUMNS = [
   { title: "share of examples", field: "exampleShare", number: true, cell: ({ exampleShare }) => percent(exampleShare) },
@@ -55,7 +50,8 @@ export class LearnersSection {
         { title: "rounds", number: true, cell: ({ contributions }) => `${contributions} of ${state.federation.committedRounds}` },
         { title: "training examples", number: true, cell: ({ trainExamples }) => trainExamples },
         HELD_OUT_COLUMN,
-        ...knownOf([...ROW_COLUMNS, ...ACCOUNT_COLUMNS], shown),
+        ...rowColumns(shown),
+        ...ACCOUNT_COLUMNS.filter(({ field }) => shown.some((learner) => learner[field] !== undefined)),
       ] : []),
     ]);
     show(find("#evaluators"), evaluators.length > 0);
@@ -64,7 +60,7 @@ export class LearnersSection {
       { title: "versions evaluated", number: true, cell: (each) => (hasNoRecord(each) ? "–" : each.evaluations) },
       { title: "missed", number: true, cell: (each) => (hasNoRecord(each) ? "–" : each.missed) },
       HELD_OUT_COLUMN,
-      ...knownOf(ROW_COLUMNS, evaluators),
+      ...rowColumns(evaluators),
     ]);
   }
 }
@@ -85,12 +81,15 @@ function updateLearners(table, { run, absent }, learners, [name, ...counts]) {
 /** A controller that has started after the run's end does not know what an evaluator has done. */
 const hasNoRecord = ({ activity, evaluations, missed }) => activity === "Left" && !evaluations && !missed;
 
-function knownOf(columns, learners) {
-  return columns.filter(({ field }) => learners.some((learner) => learner[field] !== undefined));
+/** The column of the rows used, unless no learner reports them, as when its own code loads the data. */
+function rowColumns(learners) {
+  const isKnown = learners.some(({ usableRows, partitions }) => usableRows || partitions);
+  return isKnown ? [{ title: "rows used", number: true, cell: rowsUsed }] : [];
 }
 
-function rowsUsed({ trainExamples, testExamples, usableRows }) {
-  return usableRows ? `${trainExamples + testExamples} of ${usableRows}` : "–";
+function rowsUsed({ trainExamples, testExamples, usableRows, partitions }) {
+  const part = partitions ? `1 of ${partitions} partitions` : "";
+  return usableRows ? { text: `${trainExamples + testExamples} of ${usableRows}`, title: part } : part || "–";
 }
 
 /** The range of the shares of their rows that these learners use: `33.1 % to 100.0 %`. */
