@@ -3,8 +3,8 @@ threads.
 
     gathering → initialising → (between → training → committing)* → evaluating → ended
 
-A training that needs the learners again before its round can be committed adds the phase `closing`. A federation of
-evaluators alone stays in `between` until they have evaluated version 0.
+A training that needs the learners again before its round can be committed adds the phase `closing`. While a
+federation has only evaluators, `validation` decides the transitions instead. An edit of the spec can change that.
 
 Round r creates model version r from version r - 1. Version 0 is the initial model. Learners report the metrics of a
 version when they receive it for training, and those of the last version in a separate evaluation.
@@ -28,16 +28,17 @@ from metisfl_controller.rounds.bookkeeping.termination import Termination
 from metisfl_controller.rounds.evaluation.evaluators import Evaluators
 from metisfl_controller.rounds.evaluation.final import FinalEvaluation
 from metisfl_controller.rounds.evaluation.judge import EvaluationJudge
-from metisfl_controller.rounds.evaluation.validation import Validation
 from metisfl_controller.rounds.phases import Phase, Resumed
 from metisfl_controller.rounds.plan import Plan
-from metisfl_controller.rounds.policies.termination.conclusion import Conclusion
+from metisfl_controller.rounds.policies.parameters import Validating
+from metisfl_controller.rounds.policies.termination.conclusion import STOPPED_WITHOUT_MODEL, Conclusion
 from metisfl_controller.rounds.sources import Due, source_of
 from metisfl_controller.rounds.start.gathering import Gathering
 from metisfl_controller.rounds.start.initial_model import InitialModelRequest
 from metisfl_controller.rounds.training.choice import training_of
 from metisfl_controller.rounds.training.interface import BeginAgain, Close, GiveUp, RoundStatus, SettledEvaluation, Step
 from metisfl_controller.rounds.training.synchronous.training import RoundTraining
+from metisfl_controller.rounds.validation import Validation
 from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 
@@ -86,7 +87,7 @@ class Machine:
         self.termination = Termination(plan, resumed.observed)
         self._judging = EvaluationJudge(self.termination, self._commands.append)
         self.evaluators = Evaluators(self._learners, self._commands.append, resumed.version)
-        self.validation = Validation(self.evaluators)
+        self.validation = Validation(self.evaluators, self.termination, self._commands.append)
         self._final: FinalEvaluation | None = None
         self._source = source_of(plan, self._commands.append, resumed.request)
         self._returning = resumed.version is not None
@@ -141,7 +142,7 @@ class Machine:
             return ()
         if self._summing.awaited:
             return self._summing.awaited
-        if self.plan.starts_with_all_sites and not self.plan.validating:
+        if self.plan.starts_with_all_sites:
             return [site for site in self._learners.sites.awaited() if site not in self._summing.present]
         return ()
 
@@ -193,8 +194,10 @@ class Machine:
     def _apply(self, event: m.Event) -> None:
         """Pass an event to the part that it concerns. `_advance` then makes the transitions that follow from it."""
         match event:
-            case m.LearnerReady():
-                self._learner_ready(event)
+            case m.LearnerReady(learner):
+                self._learners.appeared(event)
+                if not self._give_task(learner):
+                    self._commands.append(m.Wait(learner, self._why_wait()))
             case m.LearnerLost(learner):
                 self._learners.ready.pop(learner, None)
                 self._training.lost(learner)
@@ -251,12 +254,6 @@ class Machine:
             case _:
                 pass
 
-    def _learner_ready(self, event: m.LearnerReady) -> None:
-        """Give a learner that has become ready its task in the current phase, or tell it to wait."""
-        self._learners.appeared(event)
-        if not self._give_task(event.learner):
-            self._commands.append(m.Wait(event.learner, self._why_wait()))
-
     def _give_task(self, learner: str) -> bool:
         """Offer a learner to the work of the current phase. Returns whether it has a task now."""
         if self.phase is Phase.INITIALISING:
@@ -301,15 +298,27 @@ class Machine:
     def _advance(self) -> None:
         """Make all transitions that are possible now."""
         previous_phase = None
-        while self.phase is not previous_phase:
+        while self.phase not in (previous_phase, Phase.ENDED):
             previous_phase = self.phase
             if self._next_plan is not None and self.phase in (Phase.GATHERING, Phase.BETWEEN):
                 self._adopt(self._next_plan)
-            self._apply_evaluations()
-            self._watch_ready_learners()
-            step = self._steps.get(self.phase)
-            if step:
-                step()
+            if self.plan.validating is None:
+                self._step_rounds()
+            else:
+                self._step_validation(self.plan.validating)
+
+    def _step_validation(self, plan: Validating) -> None:
+        result = self.validation.step(plan, self.phase, self.version, self._now, stopped=self._stopped)
+        if isinstance(result, Conclusion):
+            self._end(result)
+        else:
+            self.phase = result
+
+    def _step_rounds(self) -> None:
+        self._apply_evaluations()
+        self._watch_ready_learners()
+        if step := self._steps.get(self.phase):
+            step()
 
     def _adopt(self, plan: Plan) -> None:
         """Put a changed plan into effect. This only happens between rounds, so that no round is judged by two plans."""
@@ -325,16 +334,14 @@ class Machine:
     def _gather(self) -> None:
         """Ask for the initial model, once enough learners are there."""
         if self._stopped:
-            self._fail(RunReason.STOPPED, "a user stopped the run before there was a model")
+            self._end(STOPPED_WITHOUT_MODEL)
             return
-        has_enough = bool(self._members) if self.plan.validating else self._gathering.done(self._now)
-        if not has_enough or self._awaited_by_work:
+        if not self._gathering.done(self._now) or self._awaited_by_work:
             return
 
         if self.plan.initial_model_is_given:
             self.phase = Phase.INITIALISING
-            first_member = by_number(self._members)[0]
-            self._commands.append(m.AdoptGivenModel(first_member))
+            self._commands.append(m.AdoptGivenModel(by_number(self.ready)[0]))
         elif self._initial.ask(self._now):
             self.phase = Phase.INITIALISING
         else:
@@ -359,10 +366,6 @@ class Machine:
     def _between(self) -> None:
         """Start what is due between two rounds: another round, an evaluation, or the commit of a supplied model."""
         assert self.version is not None
-        if (validating := self.plan.validating) is not None:
-            if conclusion := self.validation.judge(validating, self.version, self._now, stopped=self._stopped):
-                self._end(conclusion)
-            return
         match self._source.next(self.version, self._now):
             case Due.ROUND:
                 self._begin_round(self.version)
@@ -441,7 +444,7 @@ class Machine:
 
     def _apply_evaluations(self) -> None:
         """Check whether the evaluators' new metrics end the federation, unless a version is being committed."""
-        if self.phase not in _APPLIES_EVALUATIONS or self.plan.validating:
+        if self.phase not in _APPLIES_EVALUATIONS:
             return
         for observed in self.evaluators.conclusive():
             conclusion = self.termination.observe(observed)
@@ -450,15 +453,10 @@ class Machine:
             elif conclusion is not None:
                 self._conclude(conclusion, observed.version)
 
-    @property
-    def _members(self) -> Collection[str]:
-        """The learners that are ready or, in a federation without training, the evaluators that are present."""
-        return self.validation.present if self.plan.validating else self.ready
-
     def _watch_ready_learners(self) -> None:
         """End the run if it needs learners now, and the termination policy finds that too few are present."""
         awaited = self._awaited_by_work
-        present = self._members
+        present: Collection[str] = self.ready
         if self.phase is Phase.GATHERING and self._summing.present:
             # Learners that take part in sums over their tables are present, although they are not ready yet.
             present = self._summing.present

@@ -90,3 +90,22 @@ def test_all_evaluate_again_after_a_restart(validation):
     f = validation(resumed=Resumed(version=0))
     assert f.after(1000) + f.evaluator_ready("a-0", "b-0") == ["a-0 evaluates 0", "b-0 evaluates 0"]
     assert f.evaluator_reports(0, a_0=0.5, b_0=0.5)[-1] == "Complete: ModelEvaluated at 0"
+
+
+def test_stopping_before_any_evaluator_has_come_fails_the_federation(script):
+    f = script(learners=1, validating=Validating({"a": 1}, {"a": 1}, None, DEADLINE), initial_model_is_given=True)
+    assert f.do(m.Stopped()) == ["Failed: Stopped at None"]
+
+
+def test_an_edit_that_adds_a_learner_turns_it_into_a_training(validation):
+    f = validation()
+    f.changes(validating=None, min_learners=1, expected_learners=1)
+    f.ready("c-0")
+    assert f.machine.round.number == 1
+
+
+def test_an_edit_that_leaves_only_evaluators_ends_a_training_with_their_metrics(script):
+    f = script(learners=1, resumed=Resumed(version=1), initial_model_is_given=True)
+    assert f.evaluator_ready("a-0") == ["a-0 evaluates 1"]
+    f.changes(validating=Validating({"a": 1}, {"a": 1}, None, DEADLINE))
+    assert f.evaluator_reports(1, a_0=0.5)[-1] == "Complete: ModelEvaluated at 1"

@@ -18,6 +18,9 @@ class Conclusion:
     """False if the federation has failed."""
 
 
+STOPPED_WITHOUT_MODEL = Conclusion(RunReason.STOPPED, "a user stopped the run before there was a model", complete=False)
+
+
 def metric_name(name: str, source: MetricSource) -> str:
     """The name of a metric in messages."""
     return f"evaluators' {name}" if source is MetricSource.EVALUATORS else name

@@ -1,4 +1,6 @@
-"""A federation of evaluators alone: they evaluate the given model, and it ends.
+"""The state machine of a federation of evaluators alone: they evaluate the given model, and it ends.
+
+    gathering → initialising → between (until the evaluators have reported) → ended
 
 Here the evaluators' metrics are the result, so a missing evaluator is never left out silently. The federation waits for
 every evaluator that has a pod, and for one of each external group, or else for `selection.minLearners` of them.
@@ -7,25 +9,50 @@ every evaluator that has a pod, and for one of each external group, or else for 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from metisfl.api.reasons import RunReason
 from metisfl.text import listed, plural
+from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.bookkeeping.termination import Termination
 from metisfl_controller.rounds.evaluation.evaluators import Evaluators
+from metisfl_controller.rounds.phases import Phase
 from metisfl_controller.rounds.policies.parameters import Validating
-from metisfl_controller.rounds.policies.termination.conclusion import Conclusion
+from metisfl_controller.rounds.policies.termination.conclusion import STOPPED_WITHOUT_MODEL, Conclusion
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, combined_metrics
 from metisfl_controller.rounds.values.names import by_number, group_of
 
 
 @dataclass
 class Validation:
-    """Decides when the evaluation is over. `Evaluators` gives out the tasks."""
+    """Decides the transitions of a validation. `Evaluators` gives out the tasks."""
 
     evaluators: Evaluators
+    termination: Termination
+    emit: Callable[[m.Command], None]
     _working_since: dict[str, float] = field(default_factory=dict)
     _enough_since: float | None = None
+
+    def step(
+        self, plan: Validating, phase: Phase, version: int | None, now: float, *, stopped: bool
+    ) -> Phase | Conclusion:
+        """Return the next phase, or why the federation ends. Call this after every event and every transition.
+
+        `stopped` says that a user has stopped the run, which then ends with the reports that have arrived.
+        """
+        if conclusion := self.termination.by_ready_learners(self.present, now):
+            return conclusion
+        match phase:
+            case Phase.GATHERING if stopped:
+                return STOPPED_WITHOUT_MODEL
+            case Phase.GATHERING if self.present:
+                self.emit(m.AdoptGivenModel(self.present[0]))
+                return Phase.INITIALISING
+            case Phase.BETWEEN if version is not None:
+                return self._judge(plan, version, now, stopped=stopped) or phase
+            case _:
+                return phase
 
     @property
     def present(self) -> list[str]:
@@ -45,11 +72,8 @@ class Validation:
         incomplete_groups = [group for group, count in plan.awaited.items() if present_by_group[group] < count]
         return f"the evaluators of {listed(incomplete_groups)}" if incomplete_groups else ""
 
-    def judge(self, plan: Validating, version: int, now: float, *, stopped: bool) -> Conclusion | None:
-        """Return a conclusion if the evaluation is over, or else None. Call this at every step.
-
-        `stopped` says that a user has stopped the run, which then ends with the reports that have arrived.
-        """
+    def _judge(self, plan: Validating, version: int, now: float, *, stopped: bool) -> Conclusion | None:
+        """Return a conclusion if the evaluation is over, or else None."""
         # An evaluator has failed if it has no usable report, and is not working within its deadline.
         reports = self.evaluators.reports(version)
         expected = self.evaluators.still_expected(version)
