@@ -22,6 +22,7 @@ from metisfl_controller.conductor.background import Background
 from metisfl_controller.conductor.compilation import Compilation
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.conductor.ending import Ending
+from metisfl_controller.conductor.event_queue import EventQueue
 from metisfl_controller.conductor.handover import Handover
 from metisfl_controller.conductor.initial_model import InitialModelAdoption
 from metisfl_controller.conductor.learners.code_check import CodeCheck
@@ -37,7 +38,7 @@ from metisfl_controller.conductor.specs import Specs
 from metisfl_controller.conductor.summation.interface import Summation
 from metisfl_controller.conductor.tables.sums.host import Services
 from metisfl_controller.conductor.tables.table_work import TableWork
-from metisfl_controller.conductor.versions.fold_order import FoldOrder, order_of
+from metisfl_controller.conductor.versions.fold_order import order_of
 from metisfl_controller.conductor.versions.serving import Serving
 from metisfl_controller.conductor.versions.update_writer import UpdateWriter
 from metisfl_controller.conductor.versions.upload_validation import UploadValidator
@@ -46,7 +47,6 @@ from metisfl_controller.configuration import Configuration
 from metisfl_controller.metrics import ControllerMetrics
 from metisfl_controller.output.delivery import Delivery
 from metisfl_controller.output.urls import open_destination
-from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.machine import Machine
 from metisfl_controller.rounds.phases import Resumed
 from metisfl_controller.rounds.plan import Plan
@@ -82,25 +82,11 @@ def assemble_conductor(
     `open_given_model` opens the initial model, if that does not come from a learner. `requested` is the round that an
     aggregator requested from an earlier controller. `plan` replaces that of the configuration. For `code_sha256` and
     `code_folders`, see `CodeCheck`.
-
-    Some parts call the conductor, the state machine or the summation, which are created after them. They get functions
-    that look these up when they are called.
     """
     spec = configuration.federation.spec
     specs = Specs(configuration)
-    resumed = replace(resumed, request=requested.request if requested else None)
+    events = EventQueue()
     background = Background()
-    frozen = FrozenUploads(committed.store.frozen)
-
-    def handle(event: m.Event) -> None:
-        conductor.handle(event)
-
-    def create_rule(encoding: Encoding) -> Rule:
-        return _create_rule(specs.in_effect(), encoding, committed, summation, monitor)
-
-    def fold_order(rule: Rule) -> FoldOrder:
-        deterministic = specs.in_effect().aggregation.deterministic
-        return order_of(rule, lambda: machine.participants, deterministic=deterministic)
 
     # The learners, and what is recorded about them.
     monitor = Monitor(spec, registry, committed)
@@ -110,13 +96,24 @@ def assemble_conductor(
     connections = Connections(
         registry=registry,
         committed=committed,
-        handle=handle,
+        handle=events.put,
         clock=clock,
         log=log,
         needs=required_capabilities(spec),
         hides_activity=spec.noise.facts.secret_participants,
         stop=handover.stop,
         no_aggregators=why_no_aggregators(spec),
+    )
+
+    training, create_summation = training_and_summation(spec, connections, background, privacy)
+    machine = Machine(
+        plan=plan or specs.latest_plan(committed.members),
+        federation=uid,
+        incarnation=incarnation(committed.incarnation, clock()),
+        resumed=replace(resumed, request=requested.request if requested else None),
+        now=clock(),
+        affords=privacy.plan_round,
+        training=training,
     )
 
     # The parts that turn uploads into a version.
@@ -126,13 +123,14 @@ def assemble_conductor(
         registry=registry,
         metrics=metrics,
         background=background,
-        expects=lambda task: machine.expects(task),
-        will_expect=lambda task: machine.will_expect(task),
-        why_late=lambda task: machine.why_late(task),
-        handle=handle,
+        machine=machine,
+        handle=events.put,
         on_report=privacy.reported,
         log=log,
     )
+    update_writer = None
+    if keep := spec.aggregation.keep_updates:
+        update_writer = UpdateWriter(KeptUpdates(committed.store.directory / "updates", keep, committed.allocate), log)
     compilation = Compilation(engine, specs, committed.transport, log)
     versions = Versions(
         engine=engine,
@@ -143,12 +141,15 @@ def assemble_conductor(
         metrics=metrics,
         clock=clock,
         log=log,
-        rule_of=create_rule,
-        order_of=fold_order,
-        update_writer=_update_writer(spec, committed, log),
+        # The summation needs `versions`, so it is created next, and looked up when the first rule is needed.
+        rule_of=lambda encoding: _create_rule(specs.in_effect(), encoding, committed, summation, monitor),
+        order_of=lambda rule: order_of(
+            rule, lambda: machine.participants, deterministic=specs.in_effect().aggregation.deterministic
+        ),
+        update_writer=update_writer,
         compile_for=compilation.compile_for,
     )
-    training, summation = training_and_summation(spec, versions, connections, background, privacy)
+    summation: Summation = create_summation(versions)
     if committed.transport.scheme.facts.encrypted:
         validator.encrypted_flaw = summation.flaw
 
@@ -156,29 +157,18 @@ def assemble_conductor(
     delivery = Delivery(lambda: specs.configuration.federation, uid, committed, open_destination, metrics, log)
     trackers = Trackers(uid, committed, lambda: _settled_below(machine))
 
-    # The state machine, and the parts that execute its commands.
-    this_incarnation = incarnation(committed.incarnation, clock())
-    first_plan = plan or specs.latest_plan(committed.members)
-    machine: Machine = Machine(
-        plan=first_plan,
-        federation=uid,
-        incarnation=this_incarnation,
-        resumed=resumed,
-        now=clock(),
-        affords=privacy.plan_round,
-        training=training,
-    )
+    # The other parts that execute the state machine's commands.
     active_time = ActiveTime(machine, committed)
     requests = RoundRequests(
         current=requested,
         machine=machine,
         versions=versions,
-        handle=handle,
+        handle=events.put,
         background=background,
         clock=clock,
         log=log,
     )
-    tables = TableWork.of(spec, Services(lambda: machine.plan, connections, background, log), privacy, handle)
+    tables = TableWork.of(spec, Services(lambda: machine.plan, connections, background, log), privacy, events.put)
     dispatcher = Dispatcher(
         specs=specs,
         machine=machine,
@@ -198,7 +188,7 @@ def assemble_conductor(
         privacy=privacy,
         delivery=delivery,
         background=background,
-        handle=handle,
+        handle=events.put,
     )
     ending = Ending(
         specs=specs,
@@ -217,7 +207,8 @@ def assemble_conductor(
         hides_participants=spec.noise.facts.secret_participants,
     )
 
-    conductor: Conductor = Conductor(
+    return Conductor(
+        events=events,
         machine=machine,
         dispatcher=dispatcher,
         validator=validator,
@@ -230,7 +221,7 @@ def assemble_conductor(
         connections=connections,
         code_check=code_check,
         uploads=uploads,
-        frozen=frozen,
+        frozen=FrozenUploads(committed.store.frozen),
         privacy=privacy,
         tables=tables,
         requests=requests,
@@ -248,7 +239,6 @@ def assemble_conductor(
         clock=clock,
         log=log,
     )
-    return conductor
 
 
 def _create_rule(
@@ -267,14 +257,6 @@ def _create_rule(
     # With protocol Asynchronous, each version is mixed with the previous one, so the rule needs that as its base.
     rule.needs_base |= spec.protocol.type is ProtocolType.ASYNCHRONOUS
     return rule
-
-
-def _update_writer(spec: FederationSpec, committed: CommittedState, log: ContextLogger) -> UpdateWriter | None:
-    """Create the writer for `aggregation.keepUpdates`, if that is set."""
-    keep = spec.aggregation.keep_updates
-    if not keep:
-        return None
-    return UpdateWriter(KeptUpdates(committed.store.directory / "updates", keep, committed.allocate), log)
 
 
 def _settled_below(machine: Machine) -> dict[MetricSource, int]:

@@ -1,6 +1,6 @@
 """Passes events to the state machine, and executes its commands. Everything runs on one event loop.
 
-A synchronous round takes these steps. Each event goes through `Conductor.handle`, and each command through `_execute`.
+A synchronous round takes these steps. Each event goes through `_handle`, and each command through `_execute`.
 
 1. The machine commands BeginRound, which resets the sums, and a Dispatch for each participant, which sends its task.
 2. A learner downloads the newest version, reports its metrics (`evaluated`), trains, and uploads its update.
@@ -24,6 +24,7 @@ from metisfl_controller.clock import Clock
 from metisfl_controller.conductor.background import Background
 from metisfl_controller.conductor.compilation import Compilation
 from metisfl_controller.conductor.ending import Ending
+from metisfl_controller.conductor.event_queue import EventQueue
 from metisfl_controller.conductor.handover import Handover
 from metisfl_controller.conductor.initial_model import InitialModelAdoption
 from metisfl_controller.conductor.learners.code_check import CodeCheck
@@ -64,6 +65,7 @@ CLOSE_SECONDS = 20.0
 class Conductor:
     """Runs one federation. `assemble_conductor` builds it, and `run` drives it until it is cancelled."""
 
+    events: EventQueue
     machine: Machine
     """Decides what happens next. It does no I/O."""
     dispatcher: Dispatcher
@@ -109,6 +111,9 @@ class Conductor:
     log: ContextLogger
     _frozen_download: Download | None = field(default=None, init=False)
 
+    def __post_init__(self) -> None:
+        self.events.receiver = self._handle
+
     # ---- rounds
 
     async def run(self) -> None:
@@ -125,11 +130,11 @@ class Conductor:
             self.connections.end_expired()
             # These sums are for statistics and analyses, not for a round's updates.
             if (sums := self.tables.sums) is not None:
-                self.handle(m.Summing(frozenset(sums.rounds.present), sums.rounds.awaited))
+                self.events.put(m.Summing(frozenset(sums.rounds.present), sums.rounds.awaited))
             self.tick()
             self._save_changes()
 
-    def handle(self, event: m.Event) -> None:
+    def _handle(self, event: m.Event) -> None:
         """Pass an event to the state machine, and execute the commands with which it answers."""
         self.monitor.observe(event)
         if isinstance(event, m.LearnerReady | m.LearnerLost) and self.machine.phase is not Phase.ENDED:
@@ -197,9 +202,9 @@ class Conductor:
         closed_at = command.closed_at or self.clock()
         failure = await self.summation.before_finish(command)
         if failure is None:
-            self.handle(await self.versions.commit(command, versions_in_use, closed_at))
+            self.events.put(await self.versions.commit(command, versions_in_use, closed_at))
         else:
-            self.handle(failure)
+            self.events.put(failure)
         # A failure of this kind, such as a masked sum that has overflowed, makes the machine repeat the round.
         is_repeated = isinstance(failure, m.SummationEvent)
         if not is_repeated:
@@ -229,7 +234,7 @@ class Conductor:
         had_left = members.get(event.learner).has_left
         self.monitor.note_member(event)
         if members.get(event.learner).has_left != had_left:
-            self.handle(m.PlanChanged(self.specs.latest_plan(members)))
+            self._handle(m.PlanChanged(self.specs.latest_plan(members)))  # The machine needs this before the event.
 
     def _save_changes(self) -> None:
         """Begin to store what also changes between commits, such as the warnings, the members and the active time."""
@@ -246,7 +251,7 @@ class Conductor:
 
     def tick(self) -> None:
         """Tell the state machine that time has passed, so that it checks its deadlines."""
-        self.handle(m.Tick())
+        self.events.put(m.Tick())
 
     async def settle(self) -> None:
         """Wait until all commands have been executed. A simulation calls this instead of `run`, and gets its errors."""
@@ -269,15 +274,15 @@ class Conductor:
         report = evaluation_report(evaluation)
         if learner.evaluator:
             learner.message = ""
-            self.handle(m.EvaluatorReported(learner.id, evaluation.model_version, report))
+            self.events.put(m.EvaluatorReported(learner.id, evaluation.model_version, report))
         else:
-            self.handle(m.Evaluated(learner.id, evaluation.model_version, report))
+            self.events.put(m.Evaluated(learner.id, evaluation.model_version, report))
 
     def failed(self, learner: Learner, failure: pb.TaskFailure) -> None:
         """Tell the state machine that a learner's task has failed, or that its privacy budget is spent."""
         if failure.budget_spent and self.privacy.noise.facts.at_learners and not learner.evaluator:
             self.requests.budget_spent()
-            self.handle(m.BudgetSpent(learner.id))
+            self.events.put(m.BudgetSpent(learner.id))
             return
 
         learner.fails(failure.message)
@@ -287,7 +292,7 @@ class Conductor:
         except ValueError:
             return
         if task.learner == learner.id:
-            self.handle(m.TaskFailed(task, failure.message, failure.refused_update))
+            self.events.put(m.TaskFailed(task, failure.message, failure.refused_update))
 
     # ---- what learners download
 
@@ -318,12 +323,12 @@ class Conductor:
     def pause(self, paused: bool) -> None:
         """Pause the run after the current round, or resume it."""
         self.log.info("paused by a user" if paused else "resumed by a user")
-        self.handle(m.Paused(paused))
+        self.events.put(m.Paused(paused))
 
     def stop(self) -> None:
         """End the federation with the newest version."""
         self.log.info("stopped by a user")
-        self.handle(m.Stopped())
+        self.events.put(m.Stopped())
 
     def amend(self, configuration: Configuration) -> None:
         """Apply a changed configuration.
@@ -335,7 +340,7 @@ class Conductor:
         self.specs.configuration = configuration
         self.registry.amend(configuration.federation.spec, configuration.plan)
         self.background.start(self.privacy.divide(self.registry.sources))
-        self.handle(m.PlanChanged(self.specs.latest_plan(self.committed.members)))
+        self.events.put(m.PlanChanged(self.specs.latest_plan(self.committed.members)))
         self.connections.end_removed()
         self.trackers.amend(configuration.federation)
         self.delivery.notify()

@@ -26,21 +26,24 @@ from metisfl_controller.rounds.training.synchronous.training import RoundTrainin
 
 
 def training_and_summation(
-    spec: FederationSpec, versions: Versions, connections: Connections, background: Background, privacy: PrivacyAccount
-) -> tuple[type[RoundTraining], Summation]:
-    """Return the training class that decides a round's steps, and the summation that executes them.
+    spec: FederationSpec, connections: Connections, background: Background, privacy: PrivacyAccount
+) -> tuple[type[RoundTraining], Callable[[Versions], Summation]]:
+    """Return the training class that decides a round's steps, and a factory of the summation that executes them.
 
     If the spec's kind of noise has an entry in the table, that takes precedence over the entry of its scheme.
     """
     shared_steps = privacy.shared
-    table: dict[Scheme | Noise, tuple[type[RoundTraining], Callable[[], Summation]]] = {
-        Scheme.CLEAR: (RoundTraining, ClearSummation),
-        Scheme.MASKS: (MaskedTraining, lambda: MaskedSummation(spec, versions, connections, background, shared_steps)),
-        Scheme.SWARM: (SwarmTraining, lambda: SwarmSummation(versions, connections)),
-        Scheme.CKKS: (RoundTraining, CkksSummation),
-        Noise.CONTROLLER: (SampledTraining, lambda: NoisySummation(privacy)),
+
+    def masked(versions: Versions) -> Summation:
+        return MaskedSummation(spec, versions, connections, background, shared_steps)
+
+    table: dict[Scheme | Noise, tuple[type[RoundTraining], Callable[[Versions], Summation]]] = {
+        Scheme.CLEAR: (RoundTraining, lambda _: ClearSummation()),
+        Scheme.MASKS: (MaskedTraining, masked),
+        Scheme.SWARM: (SwarmTraining, lambda versions: SwarmSummation(versions, connections)),
+        Scheme.CKKS: (RoundTraining, lambda _: CkksSummation()),
+        Noise.CONTROLLER: (SampledTraining, lambda _: NoisySummation(privacy)),
     }
     if shared_steps is not None:  # Only simulations share the noise without masks.
-        table[Scheme.CLEAR] = RestartedTraining, lambda: RestartedSummation(versions, shared_steps)
-    training_class, create_summation = table.get(spec.noise) or table[spec.scheme]
-    return training_class, create_summation()
+        table[Scheme.CLEAR] = RestartedTraining, lambda versions: RestartedSummation(versions, shared_steps)
+    return table.get(spec.noise) or table[spec.scheme]

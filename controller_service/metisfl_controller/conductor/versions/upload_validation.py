@@ -16,6 +16,7 @@ from metisfl_controller.conductor.background import Background
 from metisfl_controller.conductor.versions.accepted import AcceptedResults
 from metisfl_controller.metrics import ControllerMetrics
 from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.machine import Machine
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 from metisfl_controller.rounds.values.training_report import TrainingReport
 from metisfl_controller.state.registry import Registry
@@ -33,13 +34,10 @@ class UploadValidator:
     registry: Registry
     metrics: ControllerMetrics
     background: Background
-    expects: Callable[[TaskId], bool]
-    will_expect: Callable[[TaskId], bool]
-    """Between two rounds: whether the task may count in the next round."""
-    why_late: Callable[[TaskId], str]
+    machine: Machine
     handle: Callable[[m.Event], None]
     log: ContextLogger
-    on_report: Callable[[str, pb.TrainingReport], None] = lambda learner, report: None
+    on_report: Callable[[str, pb.TrainingReport], None]
     """Gets the learner and the report of every complete upload, also if it does not count."""
     encrypted_flaw: Callable[[str, Buffer], Awaitable[str | None]] | None = None
     """The check of encrypted results, if they are encrypted: see `Summation.flaw`. It replaces the search for values
@@ -54,7 +52,7 @@ class UploadValidator:
 
     def is_needed(self, task: TaskId) -> bool:
         """Whether an upload of this task counts, or may count later."""
-        return self.expects(task) or self.will_expect(task) or task in self.accepted
+        return self.machine.expects(task) or self.machine.will_expect(task) or task in self.accepted
 
     async def validate(self, upload: Upload) -> tuple[pb.Outcome.ValueType, str]:
         """Validate a complete upload and, if it is valid, pass it to the round. Its slot is freed after use.
@@ -72,14 +70,14 @@ class UploadValidator:
         self.on_report(upload.task.learner, upload.report)
         flaw = await self._flaw(upload)
         task = upload.task
-        while self.will_expect(task) and not self._closed:
+        while self.machine.will_expect(task) and not self._closed:
             # Its round has closed without it, and the round in which it counts has not begun yet.
             upload.slot.set_use(Use.PARKED)
             await self._phase_changed.wait()
 
-        if not self.expects(task):
+        if not self.machine.expects(task):
             self.uploads.drop(upload)
-            return pb.OUTCOME_LATE, self.why_late(task)
+            return pb.OUTCOME_LATE, self.machine.why_late(task)
         if flaw is not None:
             self.reject(task, flaw)
             self.uploads.drop(upload)
