@@ -37,9 +37,11 @@ from metisfl_controller.aggregation.registry import kept_bytes, learner_state, m
 from metisfl_controller.clock import Clock, steady_clock
 from metisfl_controller.conductor.assembly import assemble_conductor
 from metisfl_controller.conductor.conductor import Conductor
+from metisfl_controller.conductor.learner_calls import LearnerCalls
 from metisfl_controller.conductor.requests.requested_round import RequestedRound
 from metisfl_controller.conductor.resuming import load
 from metisfl_controller.conductor.versions.served_versions import travelling_models
+from metisfl_controller.conductor.view import ConductorView
 from metisfl_controller.configuration import Configuration, ConfigurationFiles, follow
 from metisfl_controller.memory_limit import available_memory
 from metisfl_controller.metrics import ControllerMetrics
@@ -48,7 +50,7 @@ from metisfl_controller.rounds.messages import Warn
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.security.api import TokenGuard, security_routes, token_source
 from metisfl_controller.security.setup import Security
-from metisfl_controller.server.actions import action_routes, possible_actions
+from metisfl_controller.server.actions import action_routes
 from metisfl_controller.server.call_limits import CallLimits
 from metisfl_controller.server.events import Events
 from metisfl_controller.server.requests import request_routes
@@ -115,7 +117,11 @@ async def serve(
     conductor = await create_conductor(settings, configuration, uid, clock, log, compiler)
     try:
         await conductor.start()
-        _tune_garbage_collector()
+        # Modules exist as long as the process, so garbage collection can ignore them. It also runs less often than by
+        # default, because with thousands of learners it would block the event loop for a long time.
+        gc.freeze()
+        gc.set_threshold(50_000, 20, 50)
+        gc.enable()
         security = Security.open(settings, federation.spec, uid, clock, log)
 
         async def amend(changed: Configuration) -> None:
@@ -246,15 +252,6 @@ def _given_model_opener(
     return lambda: open_given_model(spec, earlier, folder, log, mock=federation.is_mock)
 
 
-def _tune_garbage_collector() -> None:
-    """Make garbage collection cheaper. Modules exist as long as the process, so garbage collection can ignore them. It
-    also runs less often than by default, because with thousands of learners it would block the event loop for a long
-    time."""
-    gc.freeze()
-    gc.set_threshold(50_000, 20, 50)
-    gc.enable()
-
-
 async def _serve_until_stopped(
     conductor: Conductor,
     security: Security,
@@ -268,11 +265,11 @@ async def _serve_until_stopped(
     # The HTTP socket is closed again if the gRPC server cannot start.
     with contextlib.ExitStack() as undo:
         listener = undo.enter_context(_listen(settings.http_address))
-        grpc_server, grpc_address = await _start_grpc(conductor, security, settings.grpc_address)
+        grpc_server, grpc_address = await _start_grpc(LearnerCalls(conductor), security, settings.grpc_address)
         undo.pop_all()
 
     http_address = Address(settings.http_address.host, listener.getsockname()[1])
-    events = Events(conductor, lambda: possible_actions(conductor) if settings.user_actions else [])
+    events = Events(ConductorView(conductor), user_actions=settings.user_actions)
     app = _rest_app(conductor, security, settings, events)
     config = uvicorn.Config(app, http=_RestConnection, ws="none", log_config=None, access_log=False, lifespan="off")
     rest = _RestServer(config)
@@ -280,9 +277,11 @@ async def _serve_until_stopped(
     rest_task = asyncio.create_task(rest.serve(sockets=[listener]))
     conductor_task = asyncio.create_task(conductor.run())
     stop_task = asyncio.create_task(stop.wait())
+    endpoints = {"grpc": str(grpc_address), "http": str(http_address)}
     if settings.endpoint_file:
-        _write_endpoints(settings.endpoint_file, grpc_address, http_address)
-    log.info("serving", extra={"grpc": str(grpc_address), "http": str(http_address)})
+        with replacing(settings.endpoint_file) as file:
+            file.write(json.dumps(endpoints).encode())
+    log.info("serving", extra=endpoints)
 
     try:
         running = {conductor_task, stop_task, rest_task, *background_tasks}
@@ -300,28 +299,29 @@ async def _serve_until_stopped(
 
 def _rest_app(conductor: Conductor, security: Security, settings: Settings, events: Events) -> ASGIApp:
     """Create the REST application with all its routes. Raises SettingsError if a token is required, but missing."""
-    app = build_app(conductor, events)
+    view = ConductorView(conductor)
+    app = build_app(view, events, conductor.metrics.registry)
     app.include_router(action_routes(conductor, settings.user_actions))
     app.include_router(security_routes(security))
-    app.include_router(table_routes(conductor))
-    if conductor.federation.spec.parent is not None:
+    app.include_router(table_routes(conductor.tables, view))
+    if view.federation.spec.parent is not None:
         app.include_router(request_routes(conductor))
     return TokenGuard(app, token_source(settings.api_token_file)) if settings.api_token_file else app
 
 
-async def _start_grpc(conductor: Conductor, security: Security, address: Address) -> tuple[grpc.aio.Server, Address]:
+async def _start_grpc(calls: LearnerCalls, security: Security, address: Address) -> tuple[grpc.aio.Server, Address]:
     """Start the gRPC server for learners, and return it with the address on which it listens. Raises SettingsError."""
     connection_options = (("grpc.max_allowed_incoming_connections", max_connections()),)
     server = grpc.aio.server(options=(*rpc.SERVER_OPTIONS, *connection_options))
-    servicer = Servicer(conductor, security.authorizer, security.audit)
+    servicer = Servicer(calls, security.authorizer, security.audit)
     limits = CallLimits(security.authorizer)
     handlers = {
         rpc.ENROLL.name: limits.enrolment(security.enroll),
         rpc.JOIN.name: limits.unary(servicer.join),
         rpc.TASKS.name: limits.stream(servicer.tasks),
         rpc.DOWNLOAD.name: limits.stream(servicer.download),
-        rpc.UPLOAD.name: limits.stream(UploadCall(conductor, security.authorizer).serve),
-        rpc.SUMS.name: limits.stream(SumsCall(conductor, security.authorizer).serve),
+        rpc.UPLOAD.name: limits.stream(UploadCall(calls, security.authorizer).serve),
+        rpc.SUMS.name: limits.stream(SumsCall(calls, security.authorizer).serve),
         rpc.LEAVE.name: limits.unary(servicer.leave),
     }
     server.add_generic_rpc_handlers((rpc.generic_handler(handlers),))
@@ -384,8 +384,3 @@ def _stored_uid(state_dir: Path, new: bool) -> str:
         return uid
     except OSError as error:
         raise StateError(f"cannot use the state directory {state_dir}: {error}") from error
-
-
-def _write_endpoints(path: Path, grpc_address: Address, http_address: Address) -> None:
-    with replacing(path) as file:
-        file.write(json.dumps({"grpc": str(grpc_address), "http": str(http_address)}).encode())

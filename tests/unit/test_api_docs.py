@@ -44,8 +44,7 @@ def test_the_controller_gives_no_reason_as_a_plain_string() -> None:
     paths = [
         *(CONTROLLER / "rounds").rglob("*.py"),
         *(CONTROLLER / "conductor" / "summation").glob("*.py"),
-        *(CONTROLLER / "conductor" / name for name in ("conductor.py", "ending.py", "initial_model.py")),
-        CONTROLLER / "server" / "documents.py",
+        *(CONTROLLER / "conductor" / name for name in ("conductor.py", "ending.py", "initial_model.py", "view.py")),
     ]
     undocumented = [
         f"{path.name}:{node.lineno}: {node.value}"

@@ -81,7 +81,7 @@ def status_of(run: LocalRun) -> RunStatus:
 
 def site_evaluations(run: LocalRun) -> tuple[FederationDocument, Sequence[EvaluationDocument]]:
     """Return the run's last status document, and each learner's metrics for the version that it reports."""
-    from metisfl_controller.server.documents import evaluation_document  # It imports the whole controller.
+    from metisfl_controller.conductor.view import evaluation_document  # It imports the whole controller.
 
     if (document := status_of(run).document) is None:
         raise click.ClickException(f"the run in {run} has stored no status; continue it with `metisfl resume {run}`")

@@ -18,7 +18,6 @@ from typing import BinaryIO, assert_never
 
 from metisfl.federation.terms import required_capabilities
 from metisfl.logs import ContextLogger
-from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import Federation
 from metisfl_controller.clock import Clock
 from metisfl_controller.conductor.background import Background
@@ -30,7 +29,6 @@ from metisfl_controller.conductor.initial_model import InitialModelAdoption
 from metisfl_controller.conductor.learners.code_check import CodeCheck
 from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.conductor.learners.dispatcher import Dispatcher
-from metisfl_controller.conductor.learners.reports import evaluation_report
 from metisfl_controller.conductor.monitoring.active_time import ActiveTime
 from metisfl_controller.conductor.monitoring.gauges import update_gauges, update_learner_metrics, update_model_metrics
 from metisfl_controller.conductor.monitoring.monitor import Monitor
@@ -39,7 +37,6 @@ from metisfl_controller.conductor.requests.round_requests import RoundRequests
 from metisfl_controller.conductor.specs import Specs
 from metisfl_controller.conductor.summation.interface import Summation
 from metisfl_controller.conductor.tables.table_work import TableWork
-from metisfl_controller.conductor.versions.served_versions import ServedVersions
 from metisfl_controller.conductor.versions.upload_validation import UploadValidator
 from metisfl_controller.conductor.versions.versions import Versions
 from metisfl_controller.configuration import Configuration
@@ -48,11 +45,10 @@ from metisfl_controller.output.delivery import Delivery
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.machine import Machine
 from metisfl_controller.rounds.phases import Phase
-from metisfl_controller.rounds.values.tasks import Kind, TaskId
 from metisfl_controller.settings import TICK_SECONDS
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.records import StateError
-from metisfl_controller.state.registry import Learner, Registry
+from metisfl_controller.state.registry import Registry
 from metisfl_controller.tracking.trackers import Trackers
 from metisfl_controller.transfers.downloads import Download, frozen_download
 from metisfl_controller.transfers.frozen import FrozenUploads
@@ -257,49 +253,7 @@ class Conductor:
         """Wait until all commands have been executed. A simulation calls this instead of `run`, and gets its errors."""
         await self.background.settle()
 
-    # ---- what learners report
-
-    def evaluated(self, learner: Learner, evaluation: pb.Evaluation) -> None:
-        """Pass a learner's or an evaluator's metrics of a version to the state machine."""
-        is_final_evaluation = self.machine.phase is Phase.EVALUATING
-        is_from_training_task = f"/{Kind.TRAIN}/" in evaluation.task_id
-        if is_final_evaluation and self.committed.transport.holds and is_from_training_task:
-            return  # These metrics are those of the held model, and the learner was asked for the version's own.
-
-        is_repeated = evaluation.task_id == learner.evaluated_task
-        if not evaluation.only_for_means and not is_repeated:
-            self.metrics.undefined.inc(len(evaluation.undefined_metrics))
-        learner.evaluated_task = evaluation.task_id
-
-        report = evaluation_report(evaluation)
-        if learner.evaluator:
-            learner.message = ""
-            self.events.put(m.EvaluatorReported(learner.id, evaluation.model_version, report))
-        else:
-            self.events.put(m.Evaluated(learner.id, evaluation.model_version, report))
-
-    def failed(self, learner: Learner, failure: pb.TaskFailure) -> None:
-        """Tell the state machine that a learner's task has failed, or that its privacy budget is spent."""
-        if failure.budget_spent and self.privacy.noise.facts.at_learners and not learner.evaluator:
-            self.requests.budget_spent()
-            self.events.put(m.BudgetSpent(learner.id))
-            return
-
-        learner.fails(failure.message)
-        self.log.error("task failed: %s", failure.message, extra={"learner": learner.id, "task": failure.task_id})
-        try:
-            task = TaskId.parse(failure.task_id)
-        except ValueError:
-            return
-        if task.learner == learner.id:
-            self.events.put(m.TaskFailed(task, failure.message, failure.refused_update))
-
     # ---- what learners download
-
-    @property
-    def served(self) -> ServedVersions:
-        """The versions that learners may download."""
-        return self.versions.serving.served
 
     def frozen_download(self) -> Download | None:
         """Return the file with the frozen tensors, or None if there is none. Raises OSError or ValueError."""

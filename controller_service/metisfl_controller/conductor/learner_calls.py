@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass
 from typing import TypeAlias
 
@@ -35,10 +35,13 @@ from metisfl.wire.unsent import UnsentTensors
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.conductor.learners.connections import StreamRefusedError, TaskStream
 from metisfl_controller.conductor.learners.earlier_releases import warn_of_release
-from metisfl_controller.rounds.values.tasks import TaskId
+from metisfl_controller.conductor.learners.reports import evaluation_report
+from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.phases import Phase
+from metisfl_controller.rounds.values.tasks import Kind, TaskId
 from metisfl_controller.state.registry import JoinRefusedError, Learner, UnknownLeaseError
 from metisfl_controller.transfers.checks import UploadError, check_evaluation
-from metisfl_controller.transfers.downloads import GlobalModel, HeldDownload
+from metisfl_controller.transfers.downloads import Download, GlobalModel, HeldDownload
 from metisfl_controller.transfers.frozen import FrozenUpload, announced
 from metisfl_controller.transfers.uploads import Upload
 
@@ -104,6 +107,32 @@ class LearnerCalls:
 
     def __init__(self, conductor: Conductor) -> None:
         self._conductor = conductor
+        self.clock = conductor.clock
+        self.metrics = conductor.metrics
+        self.served = conductor.versions.serving.served
+        self.sums = conductor.tables.sums
+
+    async def admit(self, request: pb.JoinRequest) -> pb.JoinResponse:
+        """Check the code of a learner in another process, let it join, and return its terms. Raises
+        JoinRefusedError."""
+        code_check = self._conductor.code_check
+        if self._conductor.tables.given_preparation is not None:
+            await self._conductor.tables.given_preparation.settled()  # The call has the learner's deadline.
+        if refusal := code_check.refusal(request):
+            self._conductor.registry.refuse(request.group, request.ordinal, refusal)
+        learner = self.join(request)
+        code_check.joined(learner.id, request)
+
+        terms = self.terms(learner)
+        if code_check.needs_whole_partition(request):
+            terms.partition.CopyFrom(pb.Partition(index=0, count=1))
+        if not learner.evaluator:
+            code_check.check_partition(learner.id, request, terms.partition.count)
+        return terms
+
+    def holder(self, lease: str) -> Learner:
+        """Return the learner that holds a lease, and extend the lease. Raises UnknownLeaseError."""
+        return self._conductor.registry.holder(lease, self.clock())
 
     def join(self, request: pb.JoinRequest) -> Learner:
         """Give a learner its lease. Raises JoinRefusedError."""
@@ -213,10 +242,10 @@ class LearnerCalls:
                 conductor.connections.heartbeat(learner, message.heartbeat)
             case "evaluation":
                 check_evaluation(message.evaluation)
-                conductor.evaluated(learner, message.evaluation)
+                self._evaluated(learner, message.evaluation)
             case "failure":
                 message.failure.message = message.failure.message[:MAX_ERROR_CHARACTERS]
-                conductor.failed(learner, message.failure)
+                self._failed(learner, message.failure)
             case "masking":
                 try:
                     conductor.summation.receive(learner.id, message.masking)
@@ -224,6 +253,43 @@ class LearnerCalls:
                     raise UploadError(f"secure aggregation: {error}") from error
             case _:
                 raise UploadError("Ready must be sent once, as the first message")
+
+    def _evaluated(self, learner: Learner, evaluation: pb.Evaluation) -> None:
+        """Pass a learner's or an evaluator's metrics of a version to the state machine."""
+        conductor = self._conductor
+        is_final_evaluation = conductor.machine.phase is Phase.EVALUATING
+        is_from_training_task = f"/{Kind.TRAIN}/" in evaluation.task_id
+        if is_final_evaluation and conductor.committed.transport.holds and is_from_training_task:
+            return  # These metrics are those of the held model, and the learner was asked for the version's own.
+
+        is_repeated = evaluation.task_id == learner.evaluated_task
+        if not evaluation.only_for_means and not is_repeated:
+            self.metrics.undefined.inc(len(evaluation.undefined_metrics))
+        learner.evaluated_task = evaluation.task_id
+
+        report = evaluation_report(evaluation)
+        if learner.evaluator:
+            learner.message = ""
+            conductor.events.put(m.EvaluatorReported(learner.id, evaluation.model_version, report))
+        else:
+            conductor.events.put(m.Evaluated(learner.id, evaluation.model_version, report))
+
+    def _failed(self, learner: Learner, failure: pb.TaskFailure) -> None:
+        """Tell the state machine that a learner's task has failed, or that its privacy budget is spent."""
+        conductor = self._conductor
+        if failure.budget_spent and conductor.privacy.noise.facts.at_learners and not learner.evaluator:
+            conductor.requests.budget_spent()
+            conductor.events.put(m.BudgetSpent(learner.id))
+            return
+
+        learner.fails(failure.message)
+        conductor.log.error("task failed: %s", failure.message, extra={"learner": learner.id, "task": failure.task_id})
+        try:
+            task = TaskId.parse(failure.task_id)
+        except ValueError:
+            return
+        if task.learner == learner.id:
+            conductor.events.put(m.TaskFailed(task, failure.message, failure.refused_update))
 
     def warn(self, learner: Learner, warnings: Sequence[pb.LearnerWarning]) -> None:
         if warnings:
@@ -237,12 +303,18 @@ class LearnerCalls:
         if forget:
             del self._conductor.registry.learners[learner.id]
 
+    def drop(self, learner: Learner, lease: str) -> None:
+        """End the lease of a learner that has lost its connection before it was ready."""
+        self._conductor.connections.drop(learner, lease)
+
+    # ---- downloads
+
     async def version(self, number: int, *, unrounded: bool = False) -> GlobalModel | None:
         """Return a model version for a learner to download, or None if it is not served.
 
         With `unrounded`, it is in full precision. Raises StateError and OSError.
         """
-        versions = self._conductor.versions.serving.unrounded if unrounded else self._conductor.served
+        versions = self._conductor.versions.serving.unrounded if unrounded else self.served
         return await versions.of(number)
 
     def held_step(self, number: int, checksum: bytes) -> HeldDownload | None:
@@ -251,10 +323,40 @@ class LearnerCalls:
         `checksum` identifies the model that the learner holds, if any. Returns None if the learner has to download the
         version itself.
         """
-        held_models = self._conductor.served.held
+        held_models = self.served.held
         return None if held_models is None else held_models.step(number, checksum)
 
+    def frozen(self, sha256: bytes) -> Download | None:
+        """Return the frozen tensors, if they have this digest. Raises OSError and ValueError."""
+        download = self._conductor.frozen_download()
+        return download if sha256.hex() == self._conductor.committed.unsent.frozen_sha256 else None
+
+    async def published(self, sha256: str) -> Download | None:
+        return await self._conductor.handover.download(sha256)
+
+    def update(self, learner: Learner, task_id: str) -> AbstractAsyncContextManager[Download | None]:
+        return self._conductor.summation.update(learner.id, task_id)
+
+    @property
+    def newest_version(self) -> int | None:
+        latest = self._conductor.committed.latest
+        return None if latest is None else latest.version
+
+    @property
+    def max_downloads(self) -> int:
+        return self._conductor.committed.memory.downloads(self._conductor.committed.layout)
+
     # ---- uploads
+
+    def grant_in_advance(self, task_id: str) -> bool:
+        """Reserve space for the upload of a training task, if the memory budget allows that."""
+        committed = self._conductor.committed
+        assert committed.uploads is not None
+        assert committed.layout is not None
+        return self._conductor.uploads.grant_in_advance(task_id, committed.uploads, committed.layout)
+
+    def end_grant(self, task_id: str) -> None:
+        self._conductor.uploads.end_grant(task_id)
 
     def comes_too_early(self, task: TaskId) -> bool:
         """Whether the task counts in a round that has not begun yet."""
@@ -301,7 +403,7 @@ class LearnerCalls:
         if evaluation.task_id != learner.evaluated_task:
             with suppress(UploadError):  # reported when the same message arrives on the task stream
                 check_evaluation(evaluation)
-                self._conductor.evaluated(learner, evaluation)
+                self._evaluated(learner, evaluation)
 
     async def wait_for_space(self, attempt: Attempt, upload: Arriving) -> bool:
         """Wait until data can be received. Returns False if an earlier attempt has delivered them all. Raises as
@@ -333,7 +435,7 @@ class LearnerCalls:
             raise NotTakenError(pb.OUTCOME_LATE, self._conductor.machine.why_late(upload.task))
         if attempt.learner.lease != attempt.lease:
             raise UnknownLeaseError("the lease has ended: join again")
-        attempt.learner.last_seen = self._conductor.clock()
+        attempt.learner.last_seen = self.clock()
 
     async def finish_upload(self, upload: Arriving) -> tuple[pb.Outcome.ValueType, str]:
         """Validate an upload whose data have all been stored, and return the outcome and the text for the receipt.

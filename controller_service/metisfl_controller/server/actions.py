@@ -8,9 +8,8 @@ from fastapi import APIRouter, Depends, HTTPException, Request
 
 from metisfl.api import FederationDocument
 from metisfl.api.access import why_foreign
-from metisfl.api.changes import Action
 from metisfl_controller.conductor.conductor import Conductor
-from metisfl_controller.server.documents import federation_document
+from metisfl_controller.conductor.view import ConductorView
 
 _ELSEWHERE = (
     "only a controller of `metisfl run` can be asked to do this; in a cluster, use `metisfl suspend` and "
@@ -22,42 +21,33 @@ _ERRORS: dict[int | str, dict[str, Any]] = {
 }
 
 
-def possible_actions(conductor: Conductor) -> list[Action]:
-    """The actions that are possible now."""
-    if conductor.committed.outcome is not None:
-        return []
-    return [Action.RESUME if conductor.machine.paused else Action.PAUSE, Action.STOP]
-
-
 def action_routes(conductor: Conductor, allowed: bool) -> APIRouter:
     """Create the routes of the actions. Unless they are `allowed`, requests are answered with 404 and the reason."""
+    view = ConductorView(conductor)
 
     def check(request: Request) -> None:
         if not allowed:
             raise HTTPException(404, _ELSEWHERE)
         if refusal := why_foreign(request.headers):
             raise HTTPException(403, refusal)
-        if conductor.committed.outcome is not None:
+        if view.outcome is not None:
             raise HTTPException(409, "the run has ended")
 
     routes = APIRouter(dependencies=[Depends(check)], include_in_schema=allowed, responses=_ERRORS)
 
-    async def document() -> FederationDocument:
-        return federation_document(conductor, await conductor.committed.published())
-
     @routes.post("/v1/pause", summary="Finish the round under way and begin no other")
     async def pause() -> FederationDocument:
         conductor.pause(True)
-        return await document()
+        return await view.status()
 
     @routes.post("/v1/resume", summary="Go on after a pause")
     async def resume() -> FederationDocument:
         conductor.pause(False)
-        return await document()
+        return await view.status()
 
     @routes.post("/v1/stop", summary="End the run; the newest model version is its result")
     async def stop() -> FederationDocument:
         conductor.stop()
-        return await document()
+        return await view.status()
 
     return routes

@@ -12,7 +12,7 @@ import asyncio
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.limits import ATTACHED_BYTES
-from metisfl_controller.conductor.conductor import Conductor
+from metisfl_controller.conductor.learner_calls import LearnerCalls
 from metisfl_controller.state.registry import Learner
 from metisfl_controller.transfers.downloads import Download, RetiredError
 
@@ -24,9 +24,9 @@ class Attachments:
     """Completes the tasks on one stream of a learner with capability Attachments. Call `end_grant` when the stream
     ends."""
 
-    def __init__(self, conductor: Conductor, learner: Learner, turn: asyncio.Semaphore) -> None:
+    def __init__(self, calls: LearnerCalls, learner: Learner, turn: asyncio.Semaphore) -> None:
         """Prepare for one learner's stream. All streams share the semaphore `turn`, whose value is AT_A_TIME."""
-        self._conductor = conductor
+        self._calls = calls
         self._learner = learner
         self._turn = turn
         self._granted = ""
@@ -48,8 +48,15 @@ class Attachments:
             self.end_grant()
         if task.kind != pb.TASK_KIND_TRAIN:
             return []
-        task.granted = self._grant(task.task_id)
-        self._follow_measurement(task)
+        self._granted = task.task_id
+        task.granted = self._calls.grant_in_advance(task.task_id)
+
+        # A learner measures its connection by downloading its first model, and so learns how much of a deadline
+        # transfers take. Only the task's upload proves that this download was completed. A continued task does not
+        # count, because its time may include an outage.
+        self._has_measured |= self._learner.uploaded_task == self._measuring
+        if not task.continues:
+            self._measuring = task.task_id
         model = self._model_for(task.model_version)
         # The memory for the attached model is that of the grant, which is not used until the model has arrived.
         if task.granted and self._has_measured and not task.continues:
@@ -57,32 +64,14 @@ class Attachments:
         return []
 
     def end_grant(self) -> None:
-        self._conductor.uploads.end_grant(self._granted)
-
-    def _follow_measurement(self, task: pb.Task) -> None:
-        """Note whether the learner has measured the speed of its connection, after which models may be attached.
-
-        It measures by downloading its first model, and so learns how much of a deadline transfers take. Only the task's
-        upload proves that this download was completed. A continued task does not count, because its time may include an
-        outage.
-        """
-        self._has_measured |= self._learner.uploaded_task == self._measuring
-        if not task.continues:
-            self._measuring = task.task_id
-
-    def _grant(self, task_id: str) -> bool:
-        committed = self._conductor.committed
-        assert committed.uploads is not None
-        assert committed.layout is not None
-        self._granted = task_id
-        return self._conductor.uploads.grant_in_advance(task_id, committed.uploads, committed.layout)
+        self._calls.end_grant(self._granted)
 
     def _model_for(self, version: int) -> Download | None:
         """Return the download that the learner would request first for this version, or None if it is not at hand.
 
         If steps between versions are served, this also records that the learner will hold this version.
         """
-        served = self._conductor.served
+        served = self._calls.served
         if served.held is not None:
             previous_checksum = self._held
             self._held = served.held.checksum_of(version)
@@ -101,5 +90,5 @@ class Attachments:
             attachment = await model.attachment()
         except RetiredError:
             return []
-        self._conductor.metrics.sent(attachment.payload)
+        self._calls.metrics.sent(attachment.payload)
         return attachment.pieces

@@ -9,7 +9,7 @@ from typing import Any, NoReturn, Self, TypeAlias, TypeVar
 import grpc
 from google.protobuf.message import DecodeError
 
-from metisfl_controller.conductor.conductor import Conductor
+from metisfl_controller.conductor.learner_calls import LearnerCalls
 from metisfl_controller.security.authorization import Authorizer, NotAdmittedError
 from metisfl_controller.state.registry import Learner, UnknownLeaseError
 
@@ -65,10 +65,10 @@ async def next_message(messages: AsyncIterator[M], context: Context) -> M | None
         await abort(context, grpc.StatusCode.INVALID_ARGUMENT, str(error))
 
 
-async def holder(conductor: Conductor, authorizer: Authorizer, lease: str, context: Context) -> Learner:
+async def holder(calls: LearnerCalls, authorizer: Authorizer, lease: str, context: Context) -> Learner:
     """Return the learner that holds this lease. Aborts the call if the lease is unknown or is another client's."""
     try:
-        learner = conductor.registry.holder(lease, conductor.clock())
+        learner = calls.holder(lease)
     except UnknownLeaseError as error:
         await abort(context, grpc.StatusCode.UNAUTHENTICATED, str(error.args[0]))
     await admitted(authorizer, learner.id, context)

@@ -5,7 +5,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 
@@ -25,14 +26,7 @@ from metisfl.api.statistics import StatisticsDocument
 from metisfl.display.estimate import time_left
 from metisfl.page.content import settings_document
 from metisfl.publication.corrections import for_web_page
-from metisfl_controller.conductor.conductor import Conductor
-from metisfl_controller.server.documents import (
-    activity_document,
-    evaluation_document,
-    federation_document,
-    model_document,
-    round_document,
-)
+from metisfl_controller.conductor.view import ConductorView
 
 MAX_VIEWERS = 16
 _PAUSE_SECONDS = 0.5
@@ -83,11 +77,11 @@ class _Known:
 
 
 class Events:
-    """Serves all viewers of one federation. `actions`: returns what users can do now."""
+    """Serves all viewers of one federation. `user_actions` says whether they may pause and stop it."""
 
-    def __init__(self, conductor: Conductor, actions: Callable[[], list[Action]]) -> None:
-        self._conductor = conductor
-        self._actions = actions
+    def __init__(self, view: ConductorView, *, user_actions: bool) -> None:
+        self._view = view
+        self._user_actions = user_actions
         self._closing = asyncio.Event()
         self.viewers = 0
 
@@ -97,7 +91,7 @@ class Events:
 
     async def stream(self, last: Position | None) -> AsyncIterator[str]:
         """Events in text form, starting with the first one after `last`, or from the beginning."""
-        incarnation = self._conductor.committed.incarnation
+        incarnation = self._view.incarnation
         # A position that another incarnation of the controller gave out does not count.
         start = last if last is not None and last.incarnation == incarnation else Position(incarnation)
         known = _Known(start)
@@ -122,31 +116,27 @@ class Events:
                     last_sent_at = time.monotonic()
 
                 # Pause for longer if the changes took long to collect, so that a viewer takes a limited share of time.
-                await self._wait(max(_PAUSE_SECONDS, (time.monotonic() - began_at) / _MAX_SHARE))
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(max(_PAUSE_SECONDS, (time.monotonic() - began_at) / _MAX_SHARE)):
+                        await self._closing.wait()
         finally:
             self.viewers -= 1
 
-    async def _wait(self, seconds: float) -> None:
-        try:
-            async with asyncio.timeout(seconds):
-                await self._closing.wait()
-        except TimeoutError:
-            pass
-
     async def _changes(self, known: _Known) -> ChangesDocument:
         """Return the changes since this viewer's last event, and record in `known` that the viewer has them."""
-        conductor = self._conductor
+        view = self._view
         changes: dict[str, object] = {}
-        document = federation_document(conductor, await conductor.committed.published())
+        document = await view.status()
 
-        if (actions := self._actions()) != known.actions:
+        actions = view.possible_actions if self._user_actions else []
+        if actions != known.actions:
             changes["actions"] = known.actions = actions
         if (
             known.settings is None
             or known.federation is None
             or document.configuration != known.federation.configuration
         ):
-            changes["settings"] = known.settings = settings_document(conductor.specs.configuration.federation)
+            changes["settings"] = known.settings = settings_document(view.latest_federation)
 
         await self._add_rounds(known, document, changes)
         if (federation := head(document)) != known.federation:
@@ -154,27 +144,24 @@ class Events:
         if (ends_by := self._ends_by(known, document)) != known.ends_by:
             changes["ends_by"] = known.ends_by = ends_by
 
-        if conductor.tables.statistics is not None and conductor.tables.statistics.document is not known.statistics:
-            changes["statistics"] = known.statistics = conductor.tables.statistics.document
-        if conductor.tables.analyses is not None and conductor.tables.analyses.document is not known.analyses:
-            known.analyses = conductor.tables.analyses.document
-            changes["analyses"] = for_web_page(known.analyses)
+        if view.statistics is not known.statistics:
+            changes["statistics"] = known.statistics = view.statistics
+        if (analyses := view.analyses) is not None and analyses is not known.analyses:
+            known.analyses = analyses
+            changes["analyses"] = for_web_page(analyses)
 
         self._add_learners(known, document, changes)
-        activities = conductor.connections.activities
-        if new_activities := list(activities.after(known.position.activity, _MAX_ACTIVITIES)):
-            changes["activities"] = [activity_document(activity) for activity in new_activities]
-            known.position = replace(known.position, activity=new_activities[-1].number)
+        if activities := view.activities(known.position.activity, _MAX_ACTIVITIES):
+            changes["activities"] = activities
+            known.position = replace(known.position, activity=activities[-1].number)
 
-        known.complete = (
-            known.position.round >= document.committed_rounds and known.position.activity >= activities.newest
-        )
+        known.complete = known.position.round >= document.committed_rounds and len(activities) < _MAX_ACTIVITIES
         return ChangesDocument(**changes)
 
     def _ends_by(self, known: _Known, document: FederationDocument) -> datetime | None:
         """Return the time by which the run is expected to end, or None if there is none to send to the viewer."""
-        now = datetime.fromtimestamp(self._conductor.clock(), UTC)
-        limit = self._conductor.federation.spec.termination.max_duration_seconds
+        now = datetime.fromtimestamp(self._view.clock(), UTC)
+        limit = self._view.federation.spec.termination.max_duration_seconds
         remaining = time_left(document, list(known.rounds.values()), limit, now)
         if document.state.final:
             return None
@@ -204,15 +191,12 @@ class Events:
 
     async def _add_rounds(self, known: _Known, document: FederationDocument, found: dict[str, object]) -> None:
         """Add one page of rounds, and the latest rounds whose metrics have arrived since."""
-        committed = self._conductor.committed
         is_unchanged = known.federation is not None and _as_of(known.federation) == _as_of(document)
         if is_unchanged and known.position.round >= document.committed_rounds:
             return
 
-        history = committed.store.history
         after = max(0, known.position.round - RECENT)
-        records = await committed.in_store(lambda: history.rounds(after, PAGE))
-        rounds = [round_document(record, committed) for record in records]
+        rounds = await self._view.rounds(after, PAGE)
         changed = [entry for entry in rounds if known.rounds.get(entry.number) != entry]
         if changed:
             found["rounds"] = summaries(changed)
@@ -221,10 +205,8 @@ class Events:
         known.position = replace(known.position, round=last_round_read)
 
         # The stored models and the learners' evaluations change with the rounds.
-        found["models"] = [model_document(stored, committed) for stored in await committed.in_store(history.stored)]
-        version = evaluated_version(document)
-        reports = await committed.in_store(lambda: history.learner_evaluations(version, 1))
-        evaluations = [evaluation_document(report) for report in reports]
+        found["models"] = await self._view.models()
+        evaluations = await self._view.evaluations(evaluated_version(document), 1)
         if evaluations != known.evaluations:
             found["evaluations"] = known.evaluations = evaluations
 

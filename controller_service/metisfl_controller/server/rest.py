@@ -11,12 +11,11 @@ from typing import Annotated, Any, BinaryIO
 from fastapi import FastAPI, Header, HTTPException, Query, Request, Response
 from fastapi import Path as PathParameter
 from fastapi.responses import FileResponse, HTMLResponse, JSONResponse, PlainTextResponse, StreamingResponse
-from prometheus_client import CONTENT_TYPE_LATEST, generate_latest
+from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, generate_latest
 from pydantic import BaseModel, Field
 
 from metisfl.api import (
     ActivityDocument,
-    BestVersion,
     EvaluationDocument,
     FederationDocument,
     ModelDocument,
@@ -28,21 +27,14 @@ from metisfl.api.documents import MAX_ACTIVITIES
 from metisfl.host.downloads import SHA256_HEADER, VERSION_HEADER
 from metisfl.page import headers as page_headers
 from metisfl.page import live_page
-from metisfl_controller.conductor.conductor import Conductor
-from metisfl_controller.server.documents import (
-    activity_document,
-    evaluation_document,
-    federation_document,
-    model_document,
-    round_document,
-    update_document,
-)
+from metisfl_controller.conductor.view import ConductorView
 from metisfl_controller.server.events import MAX_VIEWERS, Events, Position
-from metisfl_controller.state.export import export, plan_of
+from metisfl_controller.state.history import HistoryReader
 from metisfl_controller.state.records import Outcome, StateError, StoredVersion
 
 _BINARY = "application/octet-stream"
 _PIECE_BYTES = 1 << 20
+_NO_BEST = "there is no best version: spec.evaluation.best must name a metric that was reported"
 
 _VERSION = PathParameter(
     description="A version number, `best`, or `latest`: the final version once there is one",
@@ -83,7 +75,7 @@ def _content(media_type: str, **errors: str) -> dict[int | str, dict[str, Any]]:
     return answers
 
 
-def build_app(conductor: Conductor, events: Events) -> FastAPI:
+def build_app(view: ConductorView, events: Events, metrics: CollectorRegistry) -> FastAPI:
     """Create the REST application for a conductor that has started. Close `events` before stopping its server."""
     app = FastAPI(
         title="MetisFL controller",
@@ -97,13 +89,13 @@ def build_app(conductor: Conductor, events: Events) -> FastAPI:
     async def disk_failed(_: Request, error: StateError) -> JSONResponse:
         return JSONResponse({"detail": str(error)}, status_code=503)
 
-    _add_service_routes(app, conductor)
-    _add_status_routes(app, conductor, events)
-    _add_model_routes(app, conductor)
+    _add_service_routes(app, metrics)
+    _add_status_routes(app, view, events)
+    _add_model_routes(app, view)
     return app
 
 
-def _add_service_routes(app: FastAPI, conductor: Conductor) -> None:
+def _add_service_routes(app: FastAPI, registry: CollectorRegistry) -> None:
     """Add the web page, the probes and the Prometheus metrics."""
 
     @app.get("/", response_class=HTMLResponse, summary="The web page")
@@ -120,32 +112,28 @@ def _add_service_routes(app: FastAPI, conductor: Conductor) -> None:
 
     @app.get("/metrics", summary="Prometheus metrics", response_class=PlainTextResponse)
     async def metrics() -> Response:
-        return Response(generate_latest(conductor.metrics.registry), media_type=CONTENT_TYPE_LATEST)
+        return Response(generate_latest(registry), media_type=CONTENT_TYPE_LATEST)
 
 
-def _add_status_routes(app: FastAPI, conductor: Conductor, events: Events) -> None:
+def _add_status_routes(app: FastAPI, view: ConductorView, events: Events) -> None:
     """Add the routes for the federation's state and its history."""
-    committed = conductor.committed
-    store = committed.store
 
     @app.get("/v1/federation", summary="State of the federation")
     async def federation() -> FederationDocument:
-        return federation_document(conductor, await committed.published())
+        return await view.status()
 
     @app.get("/v1/rounds", summary="Committed rounds, oldest first")
     async def rounds(after: _After = 0, limit: _Limit = 100) -> list[RoundDocument]:
-        records = await committed.in_store(lambda: store.history.rounds(after, limit))
-        return [round_document(record, committed) for record in records]
+        return await view.rounds(after, limit)
 
     @app.get("/v1/evaluations", summary="Each learner's metrics of the evaluated versions, oldest version first")
     async def evaluations(since: _Since = 0, limit: _Limit = 100) -> list[EvaluationDocument]:
         """`limit` counts versions. Learners that keep their metrics to themselves are not listed."""
-        found = await committed.in_store(lambda: store.history.learner_evaluations(since, limit))
-        return [evaluation_document(evaluation) for evaluation in found]
+        return await view.evaluations(since, limit)
 
     @app.get("/v1/activities", summary="What learners did when, as reported; the newest 20,000 changes are kept")
     async def activities(after: _AfterActivity = 0, limit: _ActivityLimit = 1000) -> list[ActivityDocument]:
-        return [activity_document(each) for each in conductor.connections.activities.after(after, limit)]
+        return view.activities(after, limit)
 
     @app.get(
         "/v1/events",
@@ -160,19 +148,16 @@ def _add_status_routes(app: FastAPI, conductor: Conductor, events: Events) -> No
         return StreamingResponse(stream, media_type="text/event-stream", headers=EVENT_HEADERS)
 
 
-def _add_model_routes(app: FastAPI, conductor: Conductor) -> None:
+def _add_model_routes(app: FastAPI, view: ConductorView) -> None:
     """Add the routes that list and download models, updates and archives."""
-    committed = conductor.committed
-    store = committed.store
 
     @app.get("/v1/models", summary="Stored model versions, oldest first")
     async def models() -> list[ModelDocument]:
-        return [model_document(version, committed) for version in await committed.in_store(store.history.stored)]
+        return await view.models()
 
     @app.get("/v1/updates", summary="The last updates of each learner, if spec.aggregation.keepUpdates is set")
     async def updates() -> list[UpdateDocument]:
-        kept = [] if conductor.versions.update_writer is None else await conductor.versions.update_writer.kept()
-        return [update_document(update) for update in kept]
+        return await view.updates()
 
     @app.get(
         "/v1/models/{version}",
@@ -182,13 +167,15 @@ def _add_model_routes(app: FastAPI, conductor: Conductor) -> None:
     )
     async def model(version: Annotated[str, _VERSION], sent_only: _SentOnly = False) -> Response:
         if version == "best":
-            version = str(_best(await committed.in_store(store.best)))
-        stored = _find(await committed.in_store(store.history.stored), version, committed.outcome)
+            if (best := await view.best()) is None:
+                raise HTTPException(404, _NO_BEST)
+            version = str(best.version)
+        stored = _find(await view.read(HistoryReader.stored), version, view.outcome)
         if sent_only:
             stored = replace(stored, whole=None)
-        name = f"{conductor.federation.metadata.name}-{stored.file}"
-        headers = _headers(stored)
-        content = await asyncio.to_thread(store.published, stored)
+        name = f"{view.federation.metadata.name}-{stored.file}"
+        headers = {SHA256_HEADER: stored.published.sha256, VERSION_HEADER: str(stored.version)}
+        content = await asyncio.to_thread(view.model_file, stored)
         if isinstance(content, Path):
             return FileResponse(content, media_type=_BINARY, filename=name, headers=headers)
         headers |= {
@@ -204,31 +191,19 @@ def _add_model_routes(app: FastAPI, conductor: Conductor) -> None:
         responses=_content("application/x-tar", _409="There is nothing to archive"),
     )
     async def archive() -> StreamingResponse:
-        name = conductor.federation.metadata.name
-        configuration = conductor.specs.configuration
-        plan = plan_of(configuration.plan, configuration.federation.spec, committed.learners)
+        name = view.federation.metadata.name
         try:
-            made = await committed.in_store(lambda: export(store, name, conductor.uid, plan))
+            made = await view.archive()
         except StateError as error:
             raise HTTPException(409, str(error)) from error
         headers = {"Content-Length": str(made.size), "Content-Disposition": f'attachment; filename="{name}.tar"'}
         return StreamingResponse(made.content(), media_type="application/x-tar", headers=headers)
 
 
-def _headers(stored: StoredVersion) -> dict[str, str]:
-    return {SHA256_HEADER: stored.published.sha256, VERSION_HEADER: str(stored.version)}
-
-
 def _pieces(file: BinaryIO) -> Iterator[bytes]:
     with file:
         while piece := file.read(_PIECE_BYTES):
             yield piece
-
-
-def _best(best: BestVersion | None) -> int:
-    if best is None:
-        raise HTTPException(404, "there is no best version: spec.evaluation.best must name a metric that was reported")
-    return best.version
 
 
 def _find(versions: list[StoredVersion], wanted: str, outcome: Outcome | None) -> StoredVersion:

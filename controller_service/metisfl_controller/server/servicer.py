@@ -20,7 +20,6 @@ from metisfl.wire.layout import Layout, LayoutError
 from metisfl.wire.limits import MAX_HELD_TASKS, PROTOCOL_VERSION
 from metisfl.wire.unsent import UnsentTensors
 from metisfl_controller.aggregation.memory import TINY_BYTES
-from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.conductor.learner_calls import LearnerCalls
 from metisfl_controller.conductor.learners.connections import StreamRefusedError, TaskStream
 from metisfl_controller.security.audit import Action, Audit
@@ -42,9 +41,8 @@ class DisconnectedError(Exception):
 class Servicer:
     """All calls of `metisfl.v1.Controller` except Enroll, Upload and Sums, which have separate modules."""
 
-    def __init__(self, conductor: Conductor, authorizer: Authorizer, audit: Audit) -> None:
-        self._conductor = conductor
-        self._calls = LearnerCalls(conductor)
+    def __init__(self, calls: LearnerCalls, authorizer: Authorizer, audit: Audit) -> None:
+        self._calls = calls
         self._authorizer = authorizer
         self._audit = audit
         self._attaching = asyncio.Semaphore(AT_A_TIME)
@@ -64,28 +62,16 @@ class Servicer:
 
         name = f"{request.group}-{request.ordinal}"
         await admitted(self._authorizer, name, context)
-        if self._conductor.tables.given_preparation is not None:
-            await self._conductor.tables.given_preparation.settled()  # The call has the learner's deadline.
-
         try:
-            if refusal := self._conductor.code_check.refusal(request):
-                self._conductor.registry.refuse(request.group, request.ordinal, refusal)
-            learner = self._calls.join(request)
+            terms = await self._calls.admit(request)
         except JoinRefusedError as error:
             self._audit.record(Action.JOIN_REFUSED, name, context.peer(), str(error))
             await abort(context, grpc.StatusCode.FAILED_PRECONDITION, str(error))
-        self._conductor.code_check.joined(learner.id, request)
         self._audit.record(Action.JOINED, name, context.peer())
-
-        terms = self._calls.terms(learner)
-        if self._conductor.code_check.needs_whole_partition(request):
-            terms.partition.CopyFrom(pb.Partition(index=0, count=1))
-        if not learner.evaluator:
-            self._conductor.code_check.check_partition(learner.id, request, terms.partition.count)
         return terms
 
     async def leave(self, request: pb.LeaveRequest, context: Context) -> pb.LeaveResponse:
-        learner = await holder(self._conductor, self._authorizer, request.lease_id, context)
+        learner = await holder(self._calls, self._authorizer, request.lease_id, context)
         self._calls.leave(learner, request.error, request.reason)
         return pb.LeaveResponse()
 
@@ -93,12 +79,10 @@ class Servicer:
 
     async def tasks(self, messages: AsyncIterator[pb.LearnerMessage], context: Context) -> None:
         """Send a learner its tasks, and handle its messages, until the stream or the lease ends."""
-        outbox = Outbox(self._conductor.clock)
+        outbox = Outbox(self._calls.clock)
         stream = await self._open(messages, context, outbox)
         reader = asyncio.ensure_future(self._read(stream, messages, context))
-        attachments = (
-            Attachments(self._conductor, stream.learner, self._attaching) if stream.learner.attachments else None
-        )
+        attachments = Attachments(self._calls, stream.learner, self._attaching) if stream.learner.attachments else None
         try:
             while isinstance(item := await outbox.get(), pb.Task):
                 await context.write(await _message_for(item, outbox, attachments))
@@ -125,25 +109,20 @@ class Servicer:
         if first.WhichOneof("message") != "ready":
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, "the first message of Tasks must be Ready")
         ready = first.ready
-        learner = await holder(self._conductor, self._authorizer, ready.lease_id, context)
+        learner = await holder(self._calls, self._authorizer, ready.lease_id, context)
         if len(ready.held_tasks) > MAX_HELD_TASKS:
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, f"more than {MAX_HELD_TASKS} held tasks")
         try:
-            layout = self._layout_of(ready)
+            # Thousands of learners describe the same layout, so they share one object.
+            if self._last_layout is None or not self._last_layout.is_described_by(ready.layout):
+                self._last_layout = Layout.from_proto(ready.layout)
             unsent = UnsentTensors.from_proto(ready.unsent)
             input_names = InputNames.from_proto(ready.input_names)
-            return self._calls.ready(learner, ready, (layout, unsent, input_names), outbox)
+            return self._calls.ready(learner, ready, (self._last_layout, unsent, input_names), outbox)
         except LayoutError as error:
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, f"the learner's model: {error}")
         except StreamRefusedError as error:
             await abort(context, grpc.StatusCode.FAILED_PRECONDITION, str(error))
-
-    def _layout_of(self, ready: pb.Ready) -> Layout:
-        """Return the layout that a learner describes. Thousands of learners describe the same one, so they share one
-        object. Raises LayoutError."""
-        if self._last_layout is None or not self._last_layout.is_described_by(ready.layout):
-            self._last_layout = Layout.from_proto(ready.layout)
-        return self._last_layout
 
     async def _read(self, stream: TaskStream, messages: AsyncIterator[pb.LearnerMessage], context: Context) -> None:
         """Read the learner's messages. When this ends, the reason is put into the stream's outbox."""
@@ -151,7 +130,7 @@ class Servicer:
         end: Exception = DisconnectedError()
         try:
             async for message in messages:
-                learner = self._conductor.registry.holder(lease, self._conductor.clock())
+                learner = self._calls.holder(lease)
                 # Checked again, because a stream may stay open after the certificate has expired.
                 self._authorizer.admit(learner.id, context)
                 self._calls.report(learner, message)
@@ -171,7 +150,7 @@ class Servicer:
 
     async def _send(self, request: pb.DownloadRequest, context: Context) -> None:
         """Answer one download request with frozen tensors, the final model, a swarm's update, or a model version."""
-        learner = await holder(self._conductor, self._authorizer, request.lease_id, context)
+        learner = await holder(self._calls, self._authorizer, request.lease_id, context)
         if request.frozen_sha256:
             await self._send_frozen(learner, request, context)
             return
@@ -204,8 +183,8 @@ class Servicer:
         except (StateError, OSError) as error:
             await abort(context, grpc.StatusCode.NOT_FOUND, str(error))
         if model is None:
-            latest = self._conductor.committed.latest
-            current = "there is none" if latest is None else f"the current one is {latest.version}"
+            newest = self._calls.newest_version
+            current = "there is none" if newest is None else f"the current one is {newest}"
             await abort(
                 context,
                 grpc.StatusCode.NOT_FOUND,
@@ -222,16 +201,16 @@ class Servicer:
 
     async def _send_frozen(self, learner: Learner, request: pb.DownloadRequest, context: Context) -> None:
         try:
-            model = self._conductor.frozen_download()
+            model = self._calls.frozen(request.frozen_sha256)
         except (OSError, ValueError) as error:
             await abort(context, grpc.StatusCode.UNAVAILABLE, str(error))
-        if model is None or request.frozen_sha256.hex() != self._conductor.committed.unsent.frozen_sha256:
+        if model is None:
             await abort(context, grpc.StatusCode.NOT_FOUND, "the federation's model has no such frozen tensors")
         await self._stream(model, learner, request, context)
 
     async def _send_published(self, learner: Learner, request: pb.DownloadRequest, context: Context) -> None:
         try:
-            model = await self._conductor.handover.download(request.published_sha256)
+            model = await self._calls.published(request.published_sha256)
         except (OSError, ValueError) as error:
             await abort(context, grpc.StatusCode.UNAVAILABLE, str(error))
         if model is None:
@@ -240,7 +219,7 @@ class Servicer:
         learner.model_sent = True
 
     async def _send_update(self, learner: Learner, request: pb.DownloadRequest, context: Context) -> None:
-        async with self._conductor.summation.update(learner.id, request.update) as update:
+        async with self._calls.update(learner, request.update) as update:
             if update is None:
                 await abort(context, grpc.StatusCode.NOT_FOUND, "this learner has no task to merge such an update")
             await self._stream(update, learner, request, context)
@@ -249,15 +228,14 @@ class Servicer:
     def _download_turns(self) -> DownloadTurns:
         """The turns that all downloads share. They are created for the first download, when the model's size is
         known."""
-        committed = self._conductor.committed
-        return DownloadTurns(committed.memory.downloads(committed.layout))
+        return DownloadTurns(self._calls.max_downloads)
 
     async def _stream(self, model: Download, learner: Learner, request: pb.DownloadRequest, context: Context) -> None:
         """Write a download's messages from the requested offsets on. Aborts the call if the lease ends meanwhile."""
         if problem := model.problem(request.offsets):
             await abort(context, grpc.StatusCode.OUT_OF_RANGE, problem)
         try:
-            async for message in model.stream(request.offsets, self._conductor.metrics.sent, learner.own_names):
+            async for message in model.stream(request.offsets, self._calls.metrics.sent, learner.own_names):
                 if learner.lease != request.lease_id:
                     # The learner may have been revoked in the meantime.
                     await abort(context, grpc.StatusCode.UNAUTHENTICATED, "the lease has ended: join again")
@@ -267,7 +245,7 @@ class Servicer:
                     await self._download_turns.write(context, message)
                 if request.published_sha256:
                     # After STOP, the learner sends no heartbeats.
-                    learner.last_seen = self._conductor.clock()
+                    learner.last_seen = self._calls.clock()
         except RetiredError as error:
             await abort(context, grpc.StatusCode.UNAVAILABLE, str(error))
 

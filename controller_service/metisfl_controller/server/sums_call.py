@@ -12,7 +12,6 @@ from google.protobuf.message import DecodeError
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS
-from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.conductor.learner_calls import LearnerCalls
 from metisfl_controller.conductor.tables.sums.streams import SumStream, SumStreams
 from metisfl_controller.security.authorization import Authorizer
@@ -23,16 +22,15 @@ WAIT_SECONDS = 1.0
 
 
 class SumsCall:
-    def __init__(self, conductor: Conductor, authorizer: Authorizer) -> None:
-        self._conductor = conductor
-        self._calls = LearnerCalls(conductor)
+    def __init__(self, calls: LearnerCalls, authorizer: Authorizer) -> None:
+        self._calls = calls
         self._authorizer = authorizer
 
     async def serve(self, messages: AsyncIterator[pb.SumMessage], context: Context) -> None:
         """Relay the steps of sums to a learner, and its replies back, until the statistics or analyses are known."""
         lease = (await first_message(messages, context)).lease_id
-        learner = await holder(self._conductor, self._authorizer, lease, context)
-        if (sums := self._conductor.tables.sums) is None:
+        learner = await holder(self._calls, self._authorizer, lease, context)
+        if (sums := self._calls.sums) is None:
             await abort(context, grpc.StatusCode.FAILED_PRECONDITION, "this federation has no spec.table")
         streams = sums.rounds.streams
         stream = streams.add(learner.id)
@@ -42,7 +40,7 @@ class SumsCall:
             while not task.HasField("end"):
                 await context.write(task)
                 queued = await _next_task(stream)
-                await holder(self._conductor, self._authorizer, lease, context)
+                await holder(self._calls, self._authorizer, lease, context)
                 if not streams.is_open(stream):
                     return
                 task = sums.last_task() or queued or pb.SumTask(wait=sums.progress)
@@ -51,7 +49,7 @@ class SumsCall:
             reader.cancel()
             streams.remove(stream)
             if sums.last_task() is None:
-                self._conductor.connections.drop(learner, lease)
+                self._calls.drop(learner, lease)
 
 
 async def _next_task(stream: SumStream) -> pb.SumTask | None:

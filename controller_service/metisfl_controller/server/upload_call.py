@@ -17,7 +17,6 @@ import grpc
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.frames import Chunk, ChunkFrame, FrameError, PackedChunk, WholeUpload
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS
-from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.conductor.learner_calls import Arriving, Attempt, LearnerCalls, NotTakenError, TooEarlyError
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.security.authorization import Authorizer
@@ -37,10 +36,8 @@ Begin: TypeAlias = Callable[[Messages, Context], Awaitable[Message | None]]
 class UploadCall:
     """Receives uploads for a conductor."""
 
-    def __init__(self, conductor: Conductor, authorizer: Authorizer) -> None:
-        self._conductor = conductor
-        self._calls = LearnerCalls(conductor)
-        self._metrics = conductor.metrics
+    def __init__(self, calls: LearnerCalls, authorizer: Authorizer) -> None:
+        self._calls = calls
         self._authorizer = authorizer
 
     async def serve(self, messages: Messages, context: Context) -> None:
@@ -61,7 +58,7 @@ class UploadCall:
         calls = self._calls
         header = first.header
         has_received_chunks = False
-        attempt = Attempt(await holder(self._conductor, self._authorizer, header.lease_id, context), header.lease_id)
+        attempt = Attempt(await holder(self._calls, self._authorizer, header.lease_id, context), header.lease_id)
         task = await _task_of(header, attempt.learner, context)
 
         async with self._reporting_failures(context):
@@ -108,7 +105,7 @@ class UploadCall:
                         self._calls.continue_upload(attempt, upload)
                     if isinstance(message, ChunkFrame):
                         await upload.take(message)
-                        self._metrics.received(message.payload)
+                        self._calls.metrics.received(message.payload)
                         continue
                     if isinstance(message, FrameError):
                         raise message
@@ -130,7 +127,7 @@ class UploadCall:
         raise UploadError("the stream ended before the upload was complete")
 
     def _receipt(self, outcome: pb.Outcome.ValueType, message: str) -> pb.UploadResponse:
-        self._metrics.upload(pb.Outcome.Name(outcome).removeprefix("OUTCOME_").lower())
+        self._calls.metrics.upload(pb.Outcome.Name(outcome).removeprefix("OUTCOME_").lower())
         return pb.UploadResponse(receipt=pb.Receipt(outcome=outcome, message=message[:MAX_ERROR_CHARACTERS]))
 
 

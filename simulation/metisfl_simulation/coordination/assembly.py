@@ -24,6 +24,7 @@ from metisfl.text import plural
 from metisfl.wire.held import difference_sections
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.conductor.monitoring.final_version.account import Population
+from metisfl_controller.conductor.view import ConductorView
 from metisfl_controller.configuration import Configuration
 from metisfl_controller.cpus import available_cpus
 from metisfl_controller.libraries import allow_scipy
@@ -115,10 +116,14 @@ class Coordination:
         async with AsyncExitStack() as stack:
             setup = self._setup()
             conductor = None
-            # Learners must fit a stored model. Without one, workers start while the conductor is being created.
+            # Learners must fit a stored model, which an earlier release may have written. Without one, workers start
+            # while the conductor is being created.
             if (self._request.folder.root / HISTORY).exists():
                 conductor = await self._start_conductor(stack)
-                setup = replace(setup, layout_flags=self._stored_layout_flags(conductor))
+                stored = conductor.committed
+                flags = LayoutFlags.of_new_federation(plain_mean=is_plain_mean(self._scenario.whole.spec))
+                flags = replace(flags, wrapped_name=stored.wrapped_name, frozen_scales=stored.frozen_scales)
+                setup = replace(setup, layout_flags=flags)
             workers = self._start_workers(stack, setup)
             introducing = workers.submit(jobs.Introduce(self._scenario.clients.first_name, self._scenario.training))
             conductor = conductor or await self._start_conductor(stack)
@@ -146,7 +151,7 @@ class Coordination:
             failure = Failure(str(error))
         return await write_results(
             scenario=self._scenario,
-            conductor=conductor,
+            view=ConductorView(conductor),
             folder=self._request.folder,
             clock=self._clock,
             tally=self._tally,
@@ -163,12 +168,6 @@ class Coordination:
             frozen_file=folder.versions / FROZEN_FILE,
             stable_split=not began_by_position(folder.history),
         )
-
-    def _stored_layout_flags(self, conductor: Conductor) -> LayoutFlags:
-        """Return the flags with which learners fit the stored model, which an earlier release may have written."""
-        flags = LayoutFlags.of_new_federation(plain_mean=is_plain_mean(self._scenario.whole.spec))
-        stored = conductor.committed
-        return replace(flags, wrapped_name=stored.wrapped_name, frozen_scales=stored.frozen_scales)
 
     def _start_workers(self, stack: AsyncExitStack, setup: jobs.Setup) -> Workers:
         deadline_seconds = self._scenario.federation.spec.protocol.member.round_deadline_seconds

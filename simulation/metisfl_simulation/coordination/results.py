@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import shutil
-from functools import partial
-from itertools import islice
 from pathlib import Path
 
 import numpy as np
@@ -12,9 +10,7 @@ import numpy as np
 from metisfl.api.changes import evaluated_version
 from metisfl.api.reasons import RunReason
 from metisfl.host.files import replacing, write_text
-from metisfl_controller.conductor.conductor import Conductor
-from metisfl_controller.server import documents
-from metisfl_controller.state.store import Store
+from metisfl_controller.conductor.view import ConductorView
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.results.record import RunRecord
 from metisfl_driver.local.results.report import write_report
@@ -32,7 +28,7 @@ MAX_LISTED = 1000
 
 async def write_results(
     scenario: Scenario,
-    conductor: Conductor,
+    view: ConductorView,
     folder: RunFolder,
     clock: SimulatedClock,
     tally: Tally,
@@ -40,7 +36,7 @@ async def write_results(
     failure: Failure | None,
 ) -> Ended:
     """Write the results of a simulation that took `seconds` of real time. Raises OSError and StateError."""
-    findings = await _findings(conductor, folder if scenario.training else None)
+    findings = await _findings(view, folder if scenario.training else None)
     never_chosen = {
         name: np.flatnonzero(~tally.chosen[rows.start : rows.stop]) for name, rows in scenario.clients.ranges.items()
     }
@@ -74,51 +70,36 @@ async def write_results(
     return Ended(outcome, summary)
 
 
-async def _findings(conductor: Conductor, folder: RunFolder | None) -> CollectedResults:
+async def _findings(view: ConductorView, folder: RunFolder | None) -> CollectedResults:
     """Return the controller's documents. With a `folder`, also save the published and the best model in it."""
-    committed = conductor.committed
-    store = committed.store
-
-    # Only some learners are listed: evaluators first, and then those that have contributed most.
-    ranked_learners = sorted(
-        conductor.registry.learners.values(),
-        key=lambda learner: (not learner.evaluator, -committed.contributions.get(learner.id, 0)),
-    )
-    listed_learners = {learner.id: learner for learner in islice(ranked_learners, MAX_LISTED)}
-
-    published = await committed.published()
-    document = documents.federation_document(conductor, published, listed_learners.values())
-    evaluations = await committed.in_store(lambda: store.history.learner_evaluations(evaluated_version(document), 1))
+    document = await view.status(MAX_LISTED)
+    listed = {learner.id for learner in (*document.learners, *document.evaluators)}
+    evaluations = await view.evaluations(evaluated_version(document), 1)
 
     model = best = None
     if folder is not None and document.global_model is not None:
-        model = await committed.in_store(partial(_save_version, store, document.global_model.version, folder.model))
+        model = await _save_version(view, document.global_model.version, folder.model)
     if folder is not None and document.best is not None:
-        best = await committed.in_store(partial(_save_version, store, document.best.version, folder.best))
+        best = await _save_version(view, document.best.version, folder.best)
     elif folder is not None:
         folder.best.unlink(missing_ok=True)  # A resumed simulation may have an earlier one.
 
-    round_records = await committed.in_store(store.history.rounds)
-    rounds = [documents.round_document(record, committed) for record in round_records]
-    stored_versions = await committed.in_store(store.history.stored)
-    models = [documents.model_document(version, committed) for version in stored_versions]
-    activities = conductor.connections.activities.after(0)
     return CollectedResults(
         document=document,
-        rounds=rounds,
-        models=models,
-        activities=[documents.activity_document(entry) for entry in activities if entry.learner in listed_learners],
-        evaluations=[documents.evaluation_document(entry) for entry in evaluations if entry.learner in listed_learners],
+        rounds=await view.rounds(),
+        models=await view.models(),
+        activities=[entry for entry in view.activities() if entry.learner in listed],
+        evaluations=[entry for entry in evaluations if entry.learner in listed],
         model=model,
         best=best,
     )
 
 
-def _save_version(store: Store, number: int, file: Path) -> Path:
+async def _save_version(view: ConductorView, number: int, file: Path) -> Path:
     """Write the published file of version `number` to `file`, and return that path."""
-    version = store.history.version(number)
+    version = await view.read(lambda history: history.version(number))
     assert version is not None
-    content = store.published(version)
+    content = view.model_file(version)
     source = content.open("rb") if isinstance(content, Path) else content
     with source, replacing(file) as target:
         shutil.copyfileobj(source, target)

@@ -15,6 +15,7 @@ from metisfl.spec.protocol import ProtocolType
 from metisfl.spec.selection import SelectionType
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.conductor.learner_calls import LearnerCalls, StreamRefusedError
+from metisfl_controller.conductor.view import ConductorView
 from metisfl_controller.rounds.phases import Phase
 from metisfl_controller.settings import LEASE_SECONDS, TICK_SECONDS
 from metisfl_simulation.coordination.clock import SimulatedClock
@@ -57,11 +58,11 @@ class Simulation:
     ) -> None:
         self._scenario = scenario
         self._conductor = conductor
-        self._machine = conductor.machine
+        self._view = ConductorView(conductor)
         self._learners = learners
         self._clock = clock
         self._tally = tally
-        rng = np.random.default_rng([scenario.population.seed, self._machine.version or 0])
+        rng = np.random.default_rng([scenario.population.seed, self._view.version or 0])
         self._pool = Pool(scenario.clients, rng)
         self._link = Link(LearnerCalls(conductor), learners.introduction)
         self._tasks = Tasks(
@@ -70,7 +71,6 @@ class Simulation:
             learners=learners,
             clock=clock,
             tally=tally,
-            metrics=conductor.metrics,
             traffic=traffic,
             rng=rng,
             on_end=self._on_task_end,
@@ -100,8 +100,7 @@ class Simulation:
         self._tally.forget_uncommitted()
         if self._version:
             # A resumed simulation continues at the time at which its last round ended.
-            committed = self._conductor.committed
-            (last_round,) = await committed.in_store(partial(committed.store.history.rounds, self._version - 1))
+            (last_round,) = await self._view.read(lambda history: history.rounds(self._version - 1))
             self._clock.now = self._waiting_since = round(last_round.ended_at - self._clock.epoch, 6)
         self._tally.save()
         self._clock.at(self._clock.now + TICK_SECONDS, self._tick)
@@ -124,20 +123,20 @@ class Simulation:
     async def _step(self) -> bool:
         """Do everything that takes no simulated time. Returns whether the federation continues."""
         while True:
-            if self._machine.phase is Phase.COMMITTING:
+            if self._view.phase is Phase.COMMITTING:
                 self._tally.save()  # so that the round is counted even if the process is killed just after the commit
             # The controller's work takes no simulated time. Only updates of an open round are folded in the background.
-            if self._machine.phase is not Phase.TRAINING or self._machine.version != self._settled_version:
+            if self._view.phase is not Phase.TRAINING or self._view.version != self._settled_version:
                 await self._conductor.settle()
-                self._settled_version = self._machine.version
+                self._settled_version = self._view.version
 
             # Do the most urgent thing that is pending, and then look again.
-            if (self._machine.version or 0) > self._version:
+            if (self._view.version or 0) > self._version:
                 await self._count_rounds()
                 self._dismiss_idle()
             elif self._inbox:
                 await self._read_inbox()
-            elif self._machine.phase is Phase.ENDED:
+            elif self._view.phase is Phase.ENDED:
                 return False
             elif self._finished:
                 self._dismiss_finished()
@@ -153,21 +152,20 @@ class Simulation:
         now = self._clock.now
         self._clock.at(now + TICK_SECONDS, self._tick)
         self._conductor.tick()
-        if self._machine.phase not in (Phase.GATHERING, Phase.BETWEEN):
+        if self._view.phase not in (Phase.GATHERING, Phase.BETWEEN):
             self._waiting_since = now
         elif now - self._waiting_since > self._patience_seconds:
             hours = self._patience_seconds / 3600
             raise SimulationError(
                 f"no round has begun for {hours:g} simulated hours: {len(self._sessions)} clients are "
-                f"connected, and a round needs {self._machine.plan.min_learners}; lower spec.selection.minLearners"
+                f"connected, and a round needs {self._view.min_learners}; lower spec.selection.minLearners"
             )
         # Progress is reported, and interrupts are noticed, even if no client has anything to do.
         await asyncio.sleep(0)
 
     async def _count_rounds(self) -> None:
         """Add the rounds that have been committed since the last call to the tally, and save it."""
-        committed = self._conductor.committed
-        records = await committed.in_store(partial(committed.store.history.rounds, self._version))
+        records = await self._view.read(lambda history: history.rounds(self._version))
         for record in records:
             are_participants_secret = self._scenario.federation.spec.noise.facts.secret_participants
             self._tally.committed(record.version, None if are_participants_secret else record.tasks)
@@ -198,7 +196,7 @@ class Simulation:
                     self._tasks.abort(session)
             elif message.kind not in ACTIVITIES:
                 raise SimulationError(f"tasks of kind {pb.TaskKind.Name(message.kind)} cannot be simulated")
-            elif session.responds and running_task_id != message.task_id and self._machine.phase is not Phase.ENDED:
+            elif session.responds and running_task_id != message.task_id and self._view.phase is not Phase.ENDED:
                 await self._start(session, message)
 
     async def _start(self, session: Session, task: pb.Task) -> None:
@@ -222,7 +220,7 @@ class Simulation:
     async def _connect_clients(self) -> bool:
         """Connect available clients up to the simulation's capacity, and return whether any has connected."""
         # The last evaluation asks every client that connects, so it would never end if new ones kept arriving.
-        if self._machine.phase is Phase.EVALUATING and self._sessions:
+        if self._view.phase is Phase.EVALUATING and self._sessions:
             return False
 
         free_places = self._scenario.capacity - len(self._sessions)
@@ -273,12 +271,12 @@ class Simulation:
         self._finished = []
         for session in finished:
             is_idle = session.work is None and session.responds
-            if is_idle and self._machine.phase is not Phase.EVALUATING:
+            if is_idle and self._view.phase is not Phase.EVALUATING:
                 self._disconnect(session)
 
     def _dismiss_idle(self) -> None:
         """Let clients leave that have long been idle. Those that a selection avoids would otherwise take all places."""
-        if self._scenario.rotates and self._machine.phase is Phase.TRAINING:
+        if self._scenario.rotates and self._view.phase is Phase.TRAINING:
             cutoff_version = self._version - self._scenario.population.max_idle_rounds
             self._finished += takewhile(lambda session: session.since <= cutoff_version, self._sessions)
 

@@ -19,7 +19,6 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec.protocol import AsynchronousSpec
 from metisfl.wire.limits import ATTACHED_BYTES
 from metisfl_controller.conductor.learner_calls import Learner, TaskId
-from metisfl_controller.metrics import ControllerMetrics
 from metisfl_controller.settings import TICK_SECONDS
 from metisfl_learner.tasks.steps import PaidTraining
 from metisfl_simulation.coordination.clock import SimulatedClock
@@ -136,7 +135,6 @@ class Tasks:
         learners: Learners,
         clock: SimulatedClock,
         tally: Tally,
-        metrics: ControllerMetrics,
         traffic: Traffic,
         rng: np.random.Generator,
         on_end: Callable[[Session], None],
@@ -147,7 +145,6 @@ class Tasks:
         self._learners = learners
         self._clock = clock
         self._tally = tally
-        self._metrics = metrics
         self._traffic = traffic
         self._rng = rng
         self._on_end = on_end
@@ -381,12 +378,12 @@ class Tasks:
         if work.version is not None:
             bytes_sent = round(work.bytes_down * _fraction_done(now, work.began_at, work.downloaded_at))
             counts.bytes_sent += bytes_sent
-            self._metrics.sent(bytes_sent)
+            self._link.calls.metrics.sent(bytes_sent)
         if work.trains:
             assert session.client is not None
             bytes_received = round(self._traffic.up * _fraction_done(now, work.trained_at, work.ends_at))
             counts.bytes_received += bytes_received
-            self._metrics.received(bytes_received)
+            self._link.calls.metrics.received(bytes_received)
             self._tally.worked(session.client, now - work.began_at)
             session.has_trained = True
 

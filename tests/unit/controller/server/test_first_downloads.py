@@ -16,10 +16,10 @@ from metisfl_controller.state.registry import Learner
 async def test_a_task_that_continues_another_does_not_measure_the_line(continues: str, expected: list[bool]) -> None:
     """A masked round begins again with such tasks after the controller's restart."""
     model = Mock(version=0, nbytes=1, attachment=AsyncMock(return_value=Mock(pieces=[b"model"])))
-    conductor = Mock(served=Mock(held=None, newest=model))
-    conductor.uploads.grant_in_advance.return_value = True
+    calls = Mock(served=Mock(held=None, newest=model))
+    calls.grant_in_advance.return_value = True
     learner = Learner("a-0", "a", 0, 0, 1, {})
-    attachments, attached = Attachments(conductor, learner, asyncio.Semaphore()), []
+    attachments, attached = Attachments(calls, learner, asyncio.Semaphore()), []
     for task_id, earlier in (("first", continues), ("second", ""), ("third", "")):
         task = pb.Task(task_id=task_id, kind=pb.TASK_KIND_TRAIN, continues=earlier)
         attached.append(bool(await attachments.add_to(task)))

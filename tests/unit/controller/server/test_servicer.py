@@ -15,6 +15,8 @@ from metisfl.wire.codecs import Codec, Encoding
 from metisfl.wire.layout import Layout
 from metisfl.wire.limits import CHUNK_BYTES
 from metisfl.wire.sections import Sections
+from metisfl_controller.conductor.learner_calls import LearnerCalls
+from metisfl_controller.conductor.tables.table_work import TableWork
 from metisfl_controller.security.authorization import OpenAuthorizer
 from metisfl_controller.server.servicer import Servicer
 from metisfl_controller.state.records import DiskFailedError
@@ -57,11 +59,12 @@ async def test_a_download_under_way_ends_with_the_lease() -> None:
         registry=SimpleNamespace(holder=lambda lease, now: learner),
         clock=lambda: 0.0,
         committed=SimpleNamespace(layout=LAYOUT, memory=SimpleNamespace(downloads=lambda layout: 1)),
-        served=SimpleNamespace(of=served),
+        versions=SimpleNamespace(serving=SimpleNamespace(served=SimpleNamespace(of=served))),
+        tables=TableWork(),
         metrics=SimpleNamespace(sent=lambda count: None),
     )
     audit: Any = None
-    servicer = Servicer(conductor, OpenAuthorizer(), audit)
+    servicer = Servicer(LearnerCalls(conductor), OpenAuthorizer(), audit)
     request = pb.DownloadRequest(lease_id="mine", model_version=1, codec=encoding.codec.number)
 
     async def requests() -> AsyncIterator[pb.DownloadRequest]:
@@ -82,7 +85,9 @@ async def test_a_download_that_the_disk_fails_is_tried_again() -> None:
     conductor: Any = SimpleNamespace(
         registry=SimpleNamespace(holder=lambda lease, now: SimpleNamespace(id="a-0", lease="mine")),
         clock=lambda: 0.0,
-        served=SimpleNamespace(of=served),
+        versions=SimpleNamespace(serving=SimpleNamespace(served=SimpleNamespace(of=served))),
+        tables=TableWork(),
+        metrics=None,
     )
     audit: Any = None
 
@@ -91,5 +96,5 @@ async def test_a_download_that_the_disk_fails_is_tried_again() -> None:
 
     context: Any = Context(SimpleNamespace(), messages=0)
     with pytest.raises(AbortedError) as error:
-        await Servicer(conductor, OpenAuthorizer(), audit).download(requests(), context)
+        await Servicer(LearnerCalls(conductor), OpenAuthorizer(), audit).download(requests(), context)
     assert error.value.args == (grpc.StatusCode.UNAVAILABLE, "/state cannot be written: the disk is full")

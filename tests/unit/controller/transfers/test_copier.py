@@ -7,7 +7,7 @@ import threading
 from contextlib import suppress
 from dataclasses import replace
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import numpy as np
 import pytest
@@ -178,7 +178,7 @@ async def test_an_upload_without_a_finish_message_is_not_validated_if_a_chunk_wa
     monkeypatch.setattr(upload.searches[0], "finds", fail)
     await send(upload, chunks(values(0)))
     await upload.settled()
-    conductor = SimpleNamespace(validator=SimpleNamespace(validate=AsyncMock()))
+    conductor = Mock(validator=SimpleNamespace(validate=AsyncMock()))
     with pytest.raises(FrameError, match="no memory left"):
         await LearnerCalls(conductor).finish_upload(upload)
     conductor.validator.validate.assert_not_called()

@@ -1,15 +1,17 @@
-"""Creates the REST documents from the conductor's state. Read-only."""
+"""A read-only view of the conductor for the REST server and the simulator. It creates the documents of the API."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import UTC, datetime
-from typing import Any
+from pathlib import Path
+from typing import Any, BinaryIO, TypeVar
 
 import numpy as np
 
 from metisfl.api import (
     ActivityDocument,
+    BestVersion,
     CalibrationBin,
     CalibrationCurve,
     ConfusionMatrix,
@@ -29,17 +31,20 @@ from metisfl.api import (
     TrainedOn,
     UpdateDocument,
 )
+from metisfl.api.analyses import AnalysesDocument
+from metisfl.api.changes import Action
 from metisfl.api.documents import LearnerState
 from metisfl.api.reasons import RunReason
+from metisfl.api.statistics import StatisticsDocument
 from metisfl.api.warnings import WarningReason
 from metisfl.disclosure.counts import hidden_cells
 from metisfl.metrics import calibration, roc
 from metisfl.metrics.pooled import AUC, CALIBRATION, CONFUSION_MATRIX, Sums
+from metisfl.spec import Federation
 from metisfl.spec.termination import MetricSource
 from metisfl.text import listed
 from metisfl.wire.input_names import CLASSES
 from metisfl_controller.conductor.conductor import Conductor
-from metisfl_controller.conductor.learners.activities import Activity
 from metisfl_controller.conductor.monitoring.final_version.account import Account
 from metisfl_controller.rounds.evaluation.evaluators import Evaluator
 from metisfl_controller.rounds.phases import Phase
@@ -48,9 +53,12 @@ from metisfl_controller.rounds.values.evaluation import Mean, Total, noisy_count
 from metisfl_controller.rounds.values.names import by_number, group_of
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.state.committed import CommittedState
-from metisfl_controller.state.kept_updates import KeptUpdate
-from metisfl_controller.state.records import LearnerEvaluation, RoundRecord, StoredVersion
+from metisfl_controller.state.export import Export, export, plan_of
+from metisfl_controller.state.history import HistoryReader
+from metisfl_controller.state.records import LearnerEvaluation, Outcome, RoundRecord, StoredVersion
 from metisfl_controller.state.registry import Learner
+
+T = TypeVar("T")
 
 _STATES = {
     Phase.INITIALISING: FederationState.INITIALISING,
@@ -68,11 +76,139 @@ _State = tuple[FederationState, str, str]
 """The state of a federation, its reason, and a message for users."""
 
 
-def federation_document(
-    conductor: Conductor, published_version: StoredVersion | None, listed: Iterable[Learner] | None = None
+class ConductorView:
+    """Reads a conductor's state. Nothing that it returns can change the run. Its coroutines raise StateError."""
+
+    def __init__(self, conductor: Conductor) -> None:
+        self._conductor = conductor
+        self._committed = conductor.committed
+        self.clock = conductor.clock
+        self.incarnation = conductor.committed.incarnation
+
+    @property
+    def federation(self) -> Federation:
+        """The federation in effect."""
+        return self._conductor.federation
+
+    @property
+    def latest_federation(self) -> Federation:
+        return self._conductor.specs.configuration.federation
+
+    @property
+    def phase(self) -> Phase:
+        return self._conductor.machine.phase
+
+    @property
+    def version(self) -> int | None:
+        return self._conductor.machine.version
+
+    @property
+    def min_learners(self) -> int:
+        return self._conductor.machine.plan.min_learners
+
+    @property
+    def outcome(self) -> Outcome | None:
+        return self._committed.outcome
+
+    @property
+    def possible_actions(self) -> list[Action]:
+        if self.outcome is not None:
+            return []
+        return [Action.RESUME if self._conductor.machine.paused else Action.PAUSE, Action.STOP]
+
+    @property
+    def statistics(self) -> StatisticsDocument | None:
+        statistics = self._conductor.tables.statistics
+        return None if statistics is None else statistics.document
+
+    @property
+    def analyses(self) -> AnalysesDocument | None:
+        analyses = self._conductor.tables.analyses
+        return None if analyses is None else analyses.document
+
+    async def status(self, most_listed: int | None = None) -> FederationDocument:
+        """Return the document of `GET /v1/federation`. With `most_listed`, it lists only that many learners:
+        evaluators first, and then those that have contributed most."""
+        listed = None
+        if most_listed is not None:
+            contributions = self._committed.contributions
+            listed = sorted(
+                self._conductor.registry.learners.values(),
+                key=lambda learner: (not learner.evaluator, -contributions.get(learner.id, 0)),
+            )[:most_listed]
+        return _federation_document(self._conductor, await self._committed.published(), listed)
+
+    async def read(self, query: Callable[[HistoryReader], T]) -> T:
+        """Run a query of the history in the store's thread."""
+        return await self._committed.in_store(lambda: query(self._committed.store.history))
+
+    async def rounds(self, after: int = 0, limit: int | None = None) -> list[RoundDocument]:
+        records = await self.read(lambda history: history.rounds(after, limit))
+        return [_round_document(record, self._committed) for record in records]
+
+    async def evaluations(self, since: int, limit: int) -> list[EvaluationDocument]:
+        found = await self.read(lambda history: history.learner_evaluations(since, limit))
+        return [evaluation_document(evaluation) for evaluation in found]
+
+    def activities(self, after: int = 0, limit: int | None = None) -> list[ActivityDocument]:
+        return [
+            ActivityDocument(
+                number=change.number,
+                learner=change.learner,
+                activity=change.activity,
+                started_at=datetime.fromtimestamp(change.started_at, UTC),
+            )
+            for change in self._conductor.connections.activities.after(after, limit)
+        ]
+
+    async def models(self) -> list[ModelDocument]:
+        stored_versions = await self.read(HistoryReader.stored)
+        committed = self._committed
+        published = committed.outcome.published_version if committed.outcome else None
+        return [
+            ModelDocument(
+                version=version.version,
+                sha256=version.published.sha256,
+                bytes=version.published.bytes,
+                created_at=datetime.fromtimestamp(version.created_at, UTC),
+                metrics=_values(committed.version_metrics, version.version),
+                evaluator_metrics=_values(committed.evaluator_metrics, version.version),
+                published=version.version == published,
+                encrypted=committed.transport.of_version(version.version).scheme.facts.encrypted,
+            )
+            for version in stored_versions
+        ]
+
+    async def updates(self) -> list[UpdateDocument]:
+        writer = self._conductor.versions.update_writer
+        return [
+            UpdateDocument(
+                learner=update.learner,
+                base_version=update.base_version,
+                file=update.file,
+                bytes=update.bytes,
+                created_at=datetime.fromtimestamp(update.created_at, UTC),
+            )
+            for update in (await writer.kept() if writer else ())
+        ]
+
+    async def best(self) -> BestVersion | None:
+        return await self._committed.in_store(self._committed.store.best)
+
+    def model_file(self, version: StoredVersion) -> Path | BinaryIO:
+        """See `Store.published`. This blocks."""
+        return self._committed.store.published(version)
+
+    async def archive(self) -> Export:
+        configuration = self._conductor.specs.configuration
+        plan = plan_of(configuration.plan, configuration.federation.spec, self._committed.learners)
+        name = self.federation.metadata.name
+        return await self._committed.in_store(lambda: export(self._committed.store, name, self._conductor.uid, plan))
+
+
+def _federation_document(
+    conductor: Conductor, published_version: StoredVersion | None, listed: Iterable[Learner] | None
 ) -> FederationDocument:
-    """Create the document of `GET /v1/federation`. `published_version` is the final version, if there is one. `listed`
-    are the learners and evaluators in the document; by default, all."""
     account = conductor.monitor.account(conductor.machine.plan)
     not_returned = _not_returned(conductor, account) if listed is None else []
     earlier_evaluators = _earlier_evaluators(conductor) if listed is None else []
@@ -254,8 +390,7 @@ def _not_joined(conductor: Conductor, account: Account | None) -> list[str]:
     return [name for name in external_groups if name not in seen_groups]
 
 
-def round_document(record: RoundRecord, committed: CommittedState) -> RoundDocument:
-    """One entry of `GET /v1/rounds`."""
+def _round_document(record: RoundRecord, committed: CommittedState) -> RoundDocument:
     return RoundDocument(
         number=record.number,
         version=record.version,
@@ -289,31 +424,6 @@ def _staleness(record: RoundRecord) -> float:
     return sum(record.version - 1 - base for base in bases) / len(bases)
 
 
-def activity_document(activity: Activity) -> ActivityDocument:
-    """One entry of `GET /v1/activities`."""
-    return ActivityDocument(
-        number=activity.number,
-        learner=activity.learner,
-        activity=activity.activity,
-        started_at=datetime.fromtimestamp(activity.started_at, UTC),
-    )
-
-
-def model_document(version: StoredVersion, committed: CommittedState) -> ModelDocument:
-    """One entry of `GET /v1/models`."""
-    published = committed.outcome.published_version if committed.outcome else None
-    return ModelDocument(
-        version=version.version,
-        sha256=version.published.sha256,
-        bytes=version.published.bytes,
-        created_at=datetime.fromtimestamp(version.created_at, UTC),
-        metrics=_values(committed.version_metrics, version.version),
-        evaluator_metrics=_values(committed.evaluator_metrics, version.version),
-        published=version.version == published,
-        encrypted=committed.transport.of_version(version.version).scheme.facts.encrypted,
-    )
-
-
 def evaluation_document(evaluation: LearnerEvaluation) -> EvaluationDocument:
     """One entry of `GET /v1/evaluations`."""
     return EvaluationDocument(
@@ -322,17 +432,6 @@ def evaluation_document(evaluation: LearnerEvaluation) -> EvaluationDocument:
         examples=evaluation.examples,
         metrics=dict(evaluation.metrics),
         local_baseline=dict(evaluation.local_baseline),
-    )
-
-
-def update_document(update: KeptUpdate) -> UpdateDocument:
-    """One entry of `GET /v1/updates`."""
-    return UpdateDocument(
-        learner=update.learner,
-        base_version=update.base_version,
-        file=update.file,
-        bytes=update.bytes,
-        created_at=datetime.fromtimestamp(update.created_at, UTC),
     )
 
 
