@@ -220,6 +220,7 @@ async def create_conductor(
             federation.spec, configuration.plan, settings.lease_seconds, on_one_machine=settings.one_machine
         )
     return assemble_conductor(
+        settings=settings,
         configuration=configuration,
         uid=uid,
         registry=registry,
@@ -231,8 +232,6 @@ async def create_conductor(
         metrics=ControllerMetrics(CollectorRegistry(), federation.metadata.name, log, secret_rounds=secret_rounds),
         clock=clock,
         plan=plan,
-        code_sha256=settings.code_sha256,
-        code_folders=settings.code_folders,
         log=log,
         open_given_model=_given_model_opener(federation, settings, memory.directory, log),
         requested=RequestedRound.stored(request, clock()) if request else None,

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
-from pathlib import Path
 from typing import BinaryIO
 
 from metisfl.federation.terms import required_capabilities
@@ -35,7 +34,7 @@ from metisfl_controller.conductor.requests.requested_round import RequestedRound
 from metisfl_controller.conductor.requests.round_requests import RoundRequests
 from metisfl_controller.conductor.schemes import training_and_summation
 from metisfl_controller.conductor.specs import Specs
-from metisfl_controller.conductor.summation.interface import Summation
+from metisfl_controller.conductor.summation.base import Summation
 from metisfl_controller.conductor.tables.sums.host import Services
 from metisfl_controller.conductor.tables.table_work import TableWork
 from metisfl_controller.conductor.versions.fold_order import order_of
@@ -51,6 +50,7 @@ from metisfl_controller.rounds.machine import Machine
 from metisfl_controller.rounds.phases import Resumed
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.values.tasks import incarnation
+from metisfl_controller.settings import Settings
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.kept_updates import KeptUpdates
 from metisfl_controller.state.registry import Registry
@@ -61,6 +61,7 @@ from metisfl_controller.transfers.uploads import Uploads
 
 def assemble_conductor(
     *,
+    settings: Settings,
     configuration: Configuration,
     uid: str,
     registry: Registry,
@@ -74,14 +75,11 @@ def assemble_conductor(
     open_given_model: Callable[[], Awaitable[BinaryIO]] | None = None,
     requested: RequestedRound | None = None,
     plan: Plan | None = None,
-    code_sha256: str = "",
-    code_folders: Sequence[Path] = (),
 ) -> Conductor:
     """Return a conductor that has not been started yet. Call this on the event loop.
 
     `open_given_model` opens the initial model, if that does not come from a learner. `requested` is the round that an
-    aggregator requested from an earlier controller. `plan` replaces that of the configuration. For `code_sha256` and
-    `code_folders`, see `CodeCheck`.
+    aggregator requested from an earlier controller. `plan` replaces that of the configuration.
     """
     spec = configuration.federation.spec
     specs = Specs(configuration)
@@ -92,7 +90,7 @@ def assemble_conductor(
     monitor = Monitor(spec, registry, committed)
     privacy = PrivacyAccount(spec, committed, metrics, background)
     handover = Handover(specs.latest, registry, committed)
-    code_check = CodeCheck(specs.latest, committed, registry, code_sha256, code_folders)
+    code_check = CodeCheck(specs.latest, committed, registry, settings.code_sha256, settings.code_folders)
     connections = Connections(
         registry=registry,
         committed=committed,
@@ -168,7 +166,7 @@ def assemble_conductor(
         clock=clock,
         log=log,
     )
-    tables = TableWork.of(spec, Services(lambda: machine.plan, connections, background, log), privacy, events.put)
+    tables = TableWork.of(spec, Services(lambda: machine.plan, connections, background, log), privacy)
     dispatcher = Dispatcher(
         specs=specs,
         machine=machine,
@@ -188,7 +186,6 @@ def assemble_conductor(
         privacy=privacy,
         delivery=delivery,
         background=background,
-        handle=events.put,
     )
     ending = Ending(
         specs=specs,
@@ -204,7 +201,6 @@ def assemble_conductor(
         handover=handover,
         clock=clock,
         log=log,
-        hides_participants=spec.noise.facts.secret_participants,
     )
 
     return Conductor(

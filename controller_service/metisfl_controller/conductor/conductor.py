@@ -13,8 +13,8 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from dataclasses import dataclass, field
-from typing import BinaryIO, assert_never
+from dataclasses import dataclass
+from typing import assert_never
 
 from metisfl.federation.terms import required_capabilities
 from metisfl.logs import ContextLogger
@@ -35,7 +35,7 @@ from metisfl_controller.conductor.monitoring.monitor import Monitor
 from metisfl_controller.conductor.privacy.spending import PrivacyAccount
 from metisfl_controller.conductor.requests.round_requests import RoundRequests
 from metisfl_controller.conductor.specs import Specs
-from metisfl_controller.conductor.summation.interface import Summation
+from metisfl_controller.conductor.summation.base import Summation
 from metisfl_controller.conductor.tables.table_work import TableWork
 from metisfl_controller.conductor.versions.upload_validation import UploadValidator
 from metisfl_controller.conductor.versions.versions import Versions
@@ -50,7 +50,6 @@ from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.records import StateError
 from metisfl_controller.state.registry import Registry
 from metisfl_controller.tracking.trackers import Trackers
-from metisfl_controller.transfers.downloads import Download, frozen_download
 from metisfl_controller.transfers.frozen import FrozenUploads
 from metisfl_controller.transfers.uploads import Uploads
 
@@ -105,7 +104,6 @@ class Conductor:
     background: Background
     clock: Clock
     log: ContextLogger
-    _frozen_download: Download | None = field(default=None, init=False)
 
     def __post_init__(self) -> None:
         self.events.receiver = self._handle
@@ -253,20 +251,6 @@ class Conductor:
         """Wait until all commands have been executed. A simulation calls this instead of `run`, and gets its errors."""
         await self.background.settle()
 
-    # ---- what learners download
-
-    def frozen_download(self) -> Download | None:
-        """Return the file with the frozen tensors, or None if there is none. Raises OSError or ValueError."""
-        frozen = self.committed.unsent.frozen
-        if frozen is not None and self._frozen_download is None:
-            self._frozen_download = frozen_download(self.committed.store.frozen, frozen.nbytes)
-        return self._frozen_download
-
-    async def replace_frozen(self, file: BinaryIO) -> None:
-        """Serve the frozen tensors of a group's parent from now on. Raises ValueError and StateError."""
-        await self.committed.replace_frozen(file)
-        self._frozen_download = None
-
     # ---- what users ask for
 
     @property
@@ -351,7 +335,6 @@ class Conductor:
         """Wait for pending commits, then release threads and files."""
         self.handover.close()
         await asyncio.gather(self.delivery.close(), self.trackers.close())
-        self.initial_model.cancel_fetching()
         self.validator.close()
         self.background.start(self.committed.save_warnings())
         self.background.start(self.committed.save_members())

@@ -41,8 +41,6 @@ class Ending:
     handover: Handover
     clock: Clock
     log: ContextLogger
-    hides_participants: bool
-    """Whether it is secret who takes part in a round, so that a message must not name learners."""
     is_delivering: bool = field(default=False, init=False)
     """The run has ended, but it only becomes Complete after its model has been copied to spec.output and its metrics
     to spec.tracking, or if that takes too long."""
@@ -74,7 +72,7 @@ class Ending:
         This also updates the learners' weights, so that they describe the published version.
         """
         published, message = await self.committed.publishable(command.published, command.message)
-        may_name_learners = not command.complete and not self.hides_participants
+        may_name_learners = not command.complete and not self.specs.in_effect().noise.facts.secret_participants
         if may_name_learners and (causes := self.connections.registry.causes(message)):
             message = f"{message}; {causes}"
 

@@ -22,7 +22,7 @@ from metisfl_controller.transfers.given_model import GivenModelError, is_from_a_
 
 @dataclass(eq=False, kw_only=True)
 class InitialModelAdoption:
-    """Commits version 0, and passes the result to `handle` as an event of the state machine."""
+    """Commits version 0, and reports the result as an event of the state machine."""
 
     open_given: Callable[[], Awaitable[BinaryIO]] | None
     """Opens the file that the spec names, or raises GivenModelError. None if a learner creates the model."""
@@ -33,18 +33,13 @@ class InitialModelAdoption:
     privacy: PrivacyAccount
     delivery: Delivery
     background: Background
-    handle: Callable[[m.Event], None]
     given: asyncio.Task[BinaryIO | None] | None = field(default=None, init=False)
     """The task that fetches the file. Its result is None if the file cannot be loaded."""
 
     def start_fetching(self) -> None:
         """Begin to fetch the file that the spec names, if it names one."""
         if self.open_given is not None:
-            self.given = self.background.start(self._fetch(self.open_given()))
-
-    def cancel_fetching(self) -> None:
-        if self.given is not None:
-            self.given.cancel()
+            self.given = self.background.start_cancellable(self._fetch(self.open_given()))
 
     async def adopt_upload(self, task: TaskId) -> None:
         """Commit the model that a learner has uploaded for this task."""
@@ -74,7 +69,7 @@ class InitialModelAdoption:
         try:
             return await opening
         except GivenModelError as error:
-            self.handle(m.InitialModelUnusable(f"the initial model cannot be loaded: {error}"))
+            self.connections.handle(m.InitialModelUnusable(f"the initial model cannot be loaded: {error}"))
             return None
 
     def _report(self, result: m.Event) -> None:
@@ -83,5 +78,5 @@ class InitialModelAdoption:
         if layout is not None:
             self.connections.refuse_other_models()
             self.monitor.after_initial_model(self.specs.in_effect(), layout)
-        self.handle(result)
+        self.connections.handle(result)
         self.delivery.notify()

@@ -41,7 +41,7 @@ from metisfl_controller.rounds.phases import Phase
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 from metisfl_controller.state.registry import JoinRefusedError, Learner, UnknownLeaseError
 from metisfl_controller.transfers.checks import UploadError, check_evaluation
-from metisfl_controller.transfers.downloads import Download, GlobalModel, HeldDownload
+from metisfl_controller.transfers.downloads import Download, GlobalModel, HeldDownload, frozen_download
 from metisfl_controller.transfers.frozen import FrozenUpload, announced
 from metisfl_controller.transfers.uploads import Upload
 
@@ -103,7 +103,7 @@ class Attempt:
 
 
 class LearnerCalls:
-    """Executes the calls of learners on a conductor. It has no state of its own."""
+    """Executes the calls of learners on a conductor."""
 
     def __init__(self, conductor: Conductor) -> None:
         self._conductor = conductor
@@ -111,6 +111,7 @@ class LearnerCalls:
         self.metrics = conductor.metrics
         self.served = conductor.versions.serving.served
         self.sums = conductor.tables.sums
+        self._frozen: dict[bytes, Download] = {}
 
     async def admit(self, request: pb.JoinRequest) -> pb.JoinResponse:
         """Check the code of a learner in another process, let it join, and return its terms. Raises
@@ -328,8 +329,13 @@ class LearnerCalls:
 
     def frozen(self, sha256: bytes) -> Download | None:
         """Return the frozen tensors, if they have this digest. Raises OSError and ValueError."""
-        download = self._conductor.frozen_download()
-        return download if sha256.hex() == self._conductor.committed.unsent.frozen_sha256 else None
+        committed = self._conductor.committed
+        frozen = committed.unsent.frozen
+        if frozen is None or frozen.sha256 != sha256.hex():
+            return None
+        if sha256 not in self._frozen:  # A group's parent can replace the tensors.
+            self._frozen = {sha256: frozen_download(committed.store.frozen, frozen.nbytes)}
+        return self._frozen[sha256]
 
     async def published(self, sha256: str) -> Download | None:
         return await self._conductor.handover.download(sha256)

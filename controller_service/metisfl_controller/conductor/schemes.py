@@ -10,9 +10,8 @@ from metisfl.spec.noise import Noise
 from metisfl_controller.conductor.background import Background
 from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.conductor.privacy.spending import PrivacyAccount
+from metisfl_controller.conductor.summation.base import Summation
 from metisfl_controller.conductor.summation.ckks import CkksSummation
-from metisfl_controller.conductor.summation.clear import ClearSummation
-from metisfl_controller.conductor.summation.interface import Summation
 from metisfl_controller.conductor.summation.masked import MaskedSummation
 from metisfl_controller.conductor.summation.noisy import NoisySummation
 from metisfl_controller.conductor.summation.restarted import RestartedSummation
@@ -32,18 +31,17 @@ def training_and_summation(
 
     If the spec's kind of noise has an entry in the table, that takes precedence over the entry of its scheme.
     """
-    shared_steps = privacy.shared
-
-    def masked(versions: Versions) -> Summation:
-        return MaskedSummation(spec, versions, connections, background, shared_steps)
-
+    steps = privacy.shared
     table: dict[Scheme | Noise, tuple[type[RoundTraining], Callable[[Versions], Summation]]] = {
-        Scheme.CLEAR: (RoundTraining, lambda _: ClearSummation()),
-        Scheme.MASKS: (MaskedTraining, masked),
+        Scheme.CLEAR: (RoundTraining, lambda _: Summation()),
+        Scheme.MASKS: (
+            MaskedTraining,
+            lambda versions: MaskedSummation(spec, versions, connections, background, steps),
+        ),
         Scheme.SWARM: (SwarmTraining, lambda versions: SwarmSummation(versions, connections)),
         Scheme.CKKS: (RoundTraining, lambda _: CkksSummation()),
         Noise.CONTROLLER: (SampledTraining, lambda _: NoisySummation(privacy)),
     }
-    if shared_steps is not None:  # Only simulations share the noise without masks.
-        table[Scheme.CLEAR] = RestartedTraining, lambda versions: RestartedSummation(versions, shared_steps)
+    if steps is not None:  # Only simulations share the noise without masks.
+        table[Scheme.CLEAR] = RestartedTraining, lambda versions: RestartedSummation(versions, steps)
     return table.get(spec.noise) or table[spec.scheme]

@@ -32,7 +32,7 @@ from metisfl_controller.rounds.phases import Phase, Resumed
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.policies.parameters import Validating
 from metisfl_controller.rounds.policies.termination.conclusion import STOPPED_WITHOUT_MODEL, Conclusion
-from metisfl_controller.rounds.sources import Due, source_of
+from metisfl_controller.rounds.sources import Due, RequestedRounds, RoundSource
 from metisfl_controller.rounds.start.gathering import Gathering
 from metisfl_controller.rounds.start.initial_model import InitialModelRequest
 from metisfl_controller.rounds.training.choice import training_of
@@ -89,7 +89,7 @@ class Machine:
         self.evaluators = Evaluators(self._learners, self._commands.append, resumed.version)
         self.validation = Validation(self.evaluators, self.termination, self._commands.append)
         self._final: FinalEvaluation | None = None
-        self._source = source_of(plan, self._commands.append, resumed.request)
+        self._source = RequestedRounds(self._commands.append, resumed.request) if plan.on_request else RoundSource()
         self._returning = resumed.version is not None
         """The controller was restarted, and learners are reconnecting."""
         self._early_reports: dict[str, EvaluationReport] = {}
@@ -216,7 +216,10 @@ class Machine:
             case m.TaskFailed(task, why, update) if update and task.kind is Kind.MERGE:
                 self._training.refused(task, update, why)
             case m.TaskFailed(task, why):
-                self._task_failed(task, why)
+                self._initial.failed(task)
+                self._training.failed(task, why)
+                if self._final is not None:
+                    self._final.failed(task)
             case m.BudgetSpent(learner):
                 self._out_of_budget(f"another training would exceed the privacy budget of {learner}")
             case m.Evaluated():
@@ -263,12 +266,6 @@ class Machine:
         if self.phase is Phase.EVALUATING and self._final is not None:
             return self._final.appeared(learner, self._now)
         return False
-
-    def _task_failed(self, task: TaskId, why: str) -> None:
-        self._initial.failed(task)
-        self._training.failed(task, why)
-        if self._final is not None:
-            self._final.failed(task)
 
     def _out_of_budget(self, message: str) -> None:
         """Handle a learner whose privacy budget is spent.

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from enum import Enum, auto
-from typing import Protocol
 
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.plan import Plan
@@ -31,52 +30,40 @@ class Due(Enum):
     """Fail the round: its deadline passed before it could begin."""
 
 
-class RoundSource(Protocol):
-    """Decides what is due between two rounds. Times are on the clock of the machine's `now`."""
+class RoundSource:
+    """Decides what is due between two rounds. Times are on the clock of the machine's `now`.
+
+    In this class, each round follows the previous one, and a failed round or the final evaluation ends the federation.
+    """
 
     @property
     def why_idle(self) -> str:
         """What the source is waiting for; empty if it has work."""
+        return ""
 
     def accept(self, request: Request) -> bool:
         """Take a request for a round. Returns whether it replaces the current work."""
+        return False
 
     def next(self, version: int, now: float) -> Due:
         """Return what the state machine has to do now. `version` is the newest version."""
-
-    def plan(self, plan: Plan, now: float) -> Plan:
-        """The federation's plan, with the settings for the work that is due."""
-
-    def ended(self) -> bool:
-        """Note that an evaluation without training has ended, and return whether the federation continues."""
-
-    def failed(self, message: str) -> bool:
-        """Note that a round has created no version, and return whether the federation continues."""
-
-
-class OwnRounds:
-    """Each round follows the previous one. A failed round or the final evaluation ends the federation."""
-
-    why_idle = ""
-
-    def accept(self, request: Request) -> bool:
-        return False
-
-    def next(self, version: int, now: float) -> Due:
         return Due.ROUND
 
     def plan(self, plan: Plan, now: float) -> Plan:
+        """The federation's plan, with the settings for the work that is due."""
         return plan
 
     def ended(self) -> bool:
+        """Note that an evaluation without training has ended, and return whether the federation continues."""
         return False
 
     def failed(self, message: str) -> bool:
+        """Note that a round has created no version, and return whether the federation continues."""
         return False
 
 
 @dataclass
-class RequestedRounds:
+class RequestedRounds(RoundSource):
     """The model of each request is committed as a version, and then trained for one round or only evaluated. A failure
     ends only the request, because the parent decides whether to repeat it."""
 
@@ -124,8 +111,3 @@ class RequestedRounds:
         self.request = None
         self.emit(m.RequestEnded(request, failure))
         return True
-
-
-def source_of(plan: Plan, emit: Callable[[m.Command], None], resumed: Request | None) -> RoundSource:
-    """Create the source of rounds for a plan. `resumed` is the last request that an earlier controller received."""
-    return RequestedRounds(emit, resumed) if plan.on_request else OwnRounds()

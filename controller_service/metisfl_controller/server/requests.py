@@ -48,7 +48,7 @@ def request_routes(conductor: Conductor) -> APIRouter:
         with tempfile.TemporaryFile(dir=committed.store.directory) as file:
             await _receive(request, file, committed.unsent.frozen.nbytes + MAX_HEADER_BYTES)
             try:
-                await conductor.replace_frozen(file)
+                await committed.replace_frozen(file)
             except (ValueError, TypeError) as error:
                 raise HTTPException(422, f"the frozen tensors cannot be used: {error}") from error
         return Response(status_code=204)

@@ -1,4 +1,4 @@
-"""How the controller sums a round's updates: one module for each scheme, behind `interface.Summation`.
+"""How the controller sums a round's updates: one module for each scheme, with a subclass of `base.Summation`.
 
 The state machine and the conductor know nothing about masks or encryption. A `Training` (`rounds/training`) decides the
 steps of a scheme, and a `Summation` executes them.

@@ -7,11 +7,11 @@ import asyncio
 from metisfl.wire.layout import Buffer
 from metisfl_controller.aggregation.ckks import EncryptedSum, flaw
 from metisfl_controller.aggregation.rule import Rule, RuleContext
-from metisfl_controller.conductor.summation.clear import ClearSummation
+from metisfl_controller.conductor.summation.base import Summation
 
 
-class CkksSummation(ClearSummation):
-    """Implements `Summation`. The sum is the next version as it is, so rounds have no further steps."""
+class CkksSummation(Summation):
+    """The sum is the next version as it is, so rounds have no further steps."""
 
     def rule_of(self, context: RuleContext) -> Rule:
         return EncryptedSum(context.encoding.layout, context.allocate)

@@ -21,7 +21,7 @@ from metisfl_controller.aggregation.rule import Rule, RuleContext
 from metisfl_controller.conductor.background import Background
 from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.conductor.privacy.shared_noise import SharedSteps, shared_sum
-from metisfl_controller.conductor.summation.clear import ClearSummation
+from metisfl_controller.conductor.summation.base import Summation
 from metisfl_controller.conductor.summation.masking_steps import StepEncoder, event_of
 from metisfl_controller.conductor.versions.versions import Versions
 from metisfl_controller.rounds import messages as m
@@ -50,8 +50,8 @@ async def stored_progress(committed: CommittedState) -> masks.SumStored | masks.
     return masks.SumStored(masked_sum) if is_readable else masks.SumDiscarded(masked_sum.commit)
 
 
-class MaskedSummation(ClearSummation):
-    """Implements `Summation` for `MaskedTraining`."""
+class MaskedSummation(Summation):
+    """The summation for `MaskedTraining`."""
 
     _rule: MaskedMean
     """The rule that adds the masked updates. `rule_of` sets it before the first round."""

@@ -5,11 +5,11 @@ from __future__ import annotations
 from metisfl_controller.aggregation.noisy import NoisyMean
 from metisfl_controller.aggregation.rule import Rule, RuleContext
 from metisfl_controller.conductor.privacy.spending import PrivacyAccount
-from metisfl_controller.conductor.summation.clear import ClearSummation
+from metisfl_controller.conductor.summation.base import Summation
 from metisfl_controller.rounds import messages as m
 
 
-class NoisySummation(ClearSummation):
+class NoisySummation(Summation):
     def __init__(self, privacy: PrivacyAccount) -> None:
         self._privacy = privacy
         self._rule: NoisyMean | None = None

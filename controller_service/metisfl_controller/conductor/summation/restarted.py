@@ -5,7 +5,7 @@ from __future__ import annotations
 from metisfl_controller.aggregation.rule import Rule, RuleContext
 from metisfl_controller.aggregation.rules.mean import MeanOptions, WeightedMean
 from metisfl_controller.conductor.privacy.shared_noise import SharedSteps
-from metisfl_controller.conductor.summation.clear import ClearSummation
+from metisfl_controller.conductor.summation.base import Summation
 from metisfl_controller.conductor.versions.versions import Versions
 
 
@@ -21,8 +21,8 @@ class PlannedMean(WeightedMean):
         return max(self.total_weight, self._shared.planned_examples)
 
 
-class RestartedSummation(ClearSummation):
-    """Implements `Summation` for `RestartedTraining`."""
+class RestartedSummation(Summation):
+    """The summation for `RestartedTraining`."""
 
     def __init__(self, versions: Versions, shared: SharedSteps) -> None:
         self._versions = versions

@@ -11,7 +11,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.layout import Buffer
 from metisfl_controller.aggregation.rule import Rule, RuleContext, Staged
 from metisfl_controller.conductor.learners.connections import Connections
-from metisfl_controller.conductor.summation.clear import ClearSummation
+from metisfl_controller.conductor.summation.base import Summation
 from metisfl_controller.conductor.versions.versions import Versions
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.training.swarm import messages as swarm
@@ -35,8 +35,8 @@ class _Merged(Rule):
         return version
 
 
-class SwarmSummation(ClearSummation):
-    """Implements `Summation` for `SwarmTraining`. Updates stay in their staging slots, or in files if the memory budget
+class SwarmSummation(Summation):
+    """The summation for `SwarmTraining`. Updates stay in their staging slots, or in files if the memory budget
     is too small, until their round ends."""
 
     def __init__(self, versions: Versions, connections: Connections) -> None:

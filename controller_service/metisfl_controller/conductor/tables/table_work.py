@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass
 
 from metisfl.spec import FederationSpec
@@ -12,7 +11,6 @@ from metisfl_controller.conductor.tables.given_preparation import GivenPreparati
 from metisfl_controller.conductor.tables.private_statistics import PrivateStatistics
 from metisfl_controller.conductor.tables.statistics import Statistics
 from metisfl_controller.conductor.tables.sums.host import Services
-from metisfl_controller.rounds import messages as m
 
 
 @dataclass(frozen=True)
@@ -24,9 +22,7 @@ class TableWork:
     given_preparation: GivenPreparation | None = None
 
     @classmethod
-    def of(
-        cls, spec: FederationSpec, services: Services, privacy: PrivacyAccount, handle: Callable[[m.Event], None]
-    ) -> TableWork:
+    def of(cls, spec: FederationSpec, services: Services, privacy: PrivacyAccount) -> TableWork:
         """Create the work that the spec asks for."""
         if spec.analyses is not None:
             return cls(analyses=Analyses(spec, services))
@@ -35,7 +31,7 @@ class TableWork:
             return cls()
         committed = services.connections.committed
         if spec.evaluates_only:
-            return cls(given_preparation=GivenPreparation(table, committed, handle))
+            return cls(given_preparation=GivenPreparation(table, committed, services.connections.handle))
         private = PrivateStatistics(spec, privacy, committed) if table.is_private else None
         return cls(statistics=Statistics(table, services, private))
 
