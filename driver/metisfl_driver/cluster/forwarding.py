@@ -15,7 +15,6 @@ from threading import Thread
 from typing import Any
 
 from kubernetes.client import Configuration
-from kubernetes.client.exceptions import ApiException
 from kubernetes.stream import ws_client
 from urllib3 import HTTPResponse
 
@@ -87,20 +86,31 @@ class ForwardedPort:
         self._socket.close()
 
 
+class _PortForward(ws_client.PortForward):  # type: ignore[misc]
+    """The library's class, whose thread would print a traceback if the connection breaks, and leave readers waiting."""
+
+    def _proxy(self) -> None:
+        try:
+            super()._proxy()
+        except OSError:
+            self.websocket.shutdown()
+        finally:
+            for port in self.local_ports.values():
+                port.python.close()
+
+
 def _open(configuration: Configuration, credentials: Mapping[str, str], pod: str, port: int) -> Any:
     """Open the library's PortForward. This connects in a thread, because the library sets no time limit."""
     headers = {name.lower(): value for name, value in credentials.items()}
     headers["sec-websocket-protocol"] = _PROTOCOL
-    url = f"{configuration.host}{pod}/portforward"
+    url = ws_client.get_websocket_url(f"{configuration.host}{pod}/portforward", [("ports", str(port))])
     opened: Future[Any] = Future()
 
     def connect() -> None:
-        query = [("ports", str(port))]
         try:
-            opened.set_result(
-                ws_client.portforward_call(configuration, "GET", url, query_params=query, headers=headers)
-            )
-        except ApiException as error:
+            websocket = ws_client.create_websocket(configuration, url, headers)
+            opened.set_result(_PortForward(websocket, [port]))
+        except Exception as error:  # noqa: BLE001 - the library passes on the errors of sockets, TLS and websockets
             opened.set_exception(_forwarding_error(error))
 
     Thread(target=connect, name="port-forward", daemon=True).start()
@@ -110,9 +120,9 @@ def _open(configuration: Configuration, credentials: Mapping[str, str], pod: str
         raise ForwardingError(f"no answer within {_OPEN_SECONDS} s") from None
 
 
-def _forwarding_error(error: ApiException) -> ForwardingError:
+def _forwarding_error(error: Exception) -> ForwardingError:
     """Convert the library's error to a ForwardingError, without the part of its text that quotes the response."""
-    summary = str(error.reason).partition(" -+-+- ")[0]
+    summary = str(error).partition(" -+-+- ")[0]
     if "status 403" in summary:
         return ForwardingError("you have no permission to get and create pods/portforward", forbidden=True)
     return ForwardingError(summary)

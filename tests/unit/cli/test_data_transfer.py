@@ -60,7 +60,6 @@ def connected(volume: Path) -> Iterator[socket.socket]:
     thread = threading.Thread(target=receiver.serve, args=(theirs, receiver.Volume(volume)))
     thread.start()
     try:
-        assert ours.recv(1) == b"\n"
         yield ours
     finally:
         ours.close()

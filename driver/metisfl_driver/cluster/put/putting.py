@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import socket
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
@@ -17,7 +16,7 @@ from metisfl_driver.cluster.put.transfer import Outcome, Progress, Receiver, tra
 from metisfl_driver.cluster.volume_pods import Claim, collection, create_or_roll_back, default_user, why_not_ready
 
 _POLL_SECONDS = 0.5
-_GREETING_SECONDS = 20
+_LISTENING_SECONDS = 60
 _REMOVAL_SECONDS = 60
 _IMAGE_FAILURES = ("ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName")
 _PERMISSIONS = "`metisfl data put --help` lists the permissions that you need, which the role edit has"
@@ -66,8 +65,8 @@ def _put(cluster: Cluster, listing: Listing, request: Request, progress: Progres
         pod = _running_pod(cluster, request.claim, uid, deadline)
         # From now on, the receiver ends by itself when the connection closes or is silent.
         cluster.merge(f"{_jobs(cluster)}/{job.job_name(request.claim)}", {"spec": {"activeDeadlineSeconds": None}})
-        connection = stack.enter_context(_connection(cluster, pod))
-        return transfer(Receiver(connection), listing, progress, overwrite=request.overwrite)
+        receiver = stack.enter_context(_receiver(cluster, pod))
+        return transfer(receiver, listing, progress, overwrite=request.overwrite)
 
 
 def _new_claim(cluster: Cluster, request: Request) -> Json:
@@ -167,9 +166,9 @@ def _last_warning(cluster: Cluster, uid: str) -> str | None:
 
 
 @contextmanager
-def _connection(cluster: Cluster, pod: str) -> Iterator[socket.socket]:
+def _receiver(cluster: Cluster, pod: str) -> Iterator[Receiver]:
     """Connect to the receiver, which only listens a moment after its pod has started. Raises ClusterError."""
-    deadline = time.monotonic() + _GREETING_SECONDS
+    deadline = time.monotonic() + _LISTENING_SECONDS
     while True:
         try:
             forwarded = cluster.forward(pod, job.PORT)
@@ -177,20 +176,15 @@ def _connection(cluster: Cluster, pod: str) -> Iterator[socket.socket]:
             advice = f"; {_PERMISSIONS}" if error.forbidden else ""
             raise ClusterError(f"pod '{pod}' cannot be reached: {error}{advice}") from error
         with closing(forwarded), forwarded.open_socket() as connection:
-            if _is_greeted(connection):
-                yield connection
+            receiver = Receiver(connection)
+            if receiver.answers():
+                yield receiver
                 return
         if time.monotonic() > deadline:
-            raise ClusterError(f"pod '{pod}' does not answer on a forwarded port: {forwarded.error() or 'no greeting'}")
+            raise ClusterError(
+                f"pod '{pod}' does not answer on a forwarded port: {forwarded.error() or 'it is closed'}"
+            )
         time.sleep(_POLL_SECONDS)
-
-
-def _is_greeted(connection: socket.socket) -> bool:
-    connection.settimeout(_GREETING_SECONDS)
-    try:
-        return connection.recv(1) == b"\n"
-    except OSError:
-        return False
 
 
 def _find(cluster: Cluster, path: str) -> Json | None:

@@ -3,11 +3,10 @@
 The pod gets this file's text as its command, so that it works with the image of any release. The file may therefore
 only import the standard library, and must not contain a dollar sign, which Kubernetes would expand.
 
-The receiver listens on the loopback address, so reaching it takes the permission to forward ports. It greets with an
-empty line. A request is a line of JSON with the name of a method of `Volume` and its arguments, followed by the number
-of bytes that it announces. The response is a line of JSON with `result` or `error`. Files are collected in a staging
-folder, and only `commit` moves them to their places. When the connection ends, the receiver removes that folder, and
-exits.
+The receiver listens on the loopback address, so reaching it takes the permission to forward ports. A request is a
+line of JSON with the name of a method of `Volume` and its arguments, followed by the number of bytes that it announces.
+The response is a line of JSON with `result` or `error`. Files are collected in a staging folder, and only `commit`
+moves them to their places. When the connection ends, the receiver removes that folder, and exits.
 """
 
 from __future__ import annotations
@@ -85,7 +84,6 @@ def serve(connection: socket.socket, volume: Volume) -> None:
     connection.settimeout(SILENCE_SECONDS)
     try:
         with connection.makefile("rb") as requests:
-            connection.sendall(b"\n")
             while request := _next_request(requests):
                 connection.sendall(json.dumps(_response(volume, *request)).encode() + b"\n")
     finally:

@@ -1,7 +1,8 @@
 """The sender's side of a connection to the receiver.
 
 The sender waits for the response to each batch. This bounds its memory, because the library that forwards the port
-would buffer any amount of data.
+would buffer any amount of data. The sender also speaks first, because that library overlooks data that arrives together
+with its handshake.
 """
 
 from __future__ import annotations
@@ -37,18 +38,24 @@ class Outcome:
 
 
 class Receiver:
-    """The receiver at the other end of a connection, whose greeting has been read."""
+    """The receiver at the other end of a connection."""
 
     def __init__(self, connection: socket.socket) -> None:
         self._connection = connection
         connection.settimeout(_RESPONSE_SECONDS)
 
+    def answers(self) -> bool:
+        """Return whether the receiver responds. A forwarded port also accepts connections before anything listens."""
+        try:
+            self._exchange("free_bytes")
+        except OSError:
+            return False
+        return True
+
     def call(self, method: str, *arguments: Any, content: bytearray | None = None) -> Any:
         """Call a method of `receiver.Volume`, and return its result. Raises ClusterError."""
-        request = {"method": method, "arguments": arguments, "bytes": None if content is None else len(content)}
         try:
-            self._connection.sendall(json.dumps(request).encode() + b"\n" + (content or b""))
-            response = json.loads(self._read_line())
+            response = self._exchange(method, *arguments, content=content)
         except OSError as error:
             raise ClusterError(f"the connection to the pod was interrupted: {error}; run the command again") from error
         if "error" in response:
@@ -56,14 +63,17 @@ class Receiver:
             raise ClusterError(f"the volume cannot be written: {response['error']}{advice}")
         return response["result"]
 
-    def _read_line(self) -> bytes:
+    def _exchange(self, method: str, *arguments: Any, content: bytearray | None = None) -> Any:
+        """Send a request, and return the decoded response. Raises OSError."""
+        request = {"method": method, "arguments": arguments, "bytes": None if content is None else len(content)}
+        self._connection.sendall(json.dumps(request).encode() + b"\n" + (content or b""))
         line = b""
         while not line.endswith(b"\n"):
             received = self._connection.recv(1 << 16)
             if not received:
                 raise ConnectionError("the pod has closed it")
             line += received
-        return line
+        return json.loads(line)
 
 
 def transfer(receiver: Receiver, listing: Listing, progress: Progress, *, overwrite: bool) -> Outcome:
