@@ -208,13 +208,13 @@ def _free_port() -> Callable[[], int]:
 
 
 @pytest.fixture
-def namespace(control_plane: Server, request: pytest.FixtureRequest) -> Iterator[Namespace]:
+def namespace(control_plane: Server) -> Namespace:
+    """It is not deleted. Kubernetes would search it for every type of resource, which costs more than most tests."""
     name = f"t-{uuid.uuid4().hex[:8]}"
     control_plane.request("POST", "/api/v1/namespaces", {"metadata": {"name": name}})
     made = Namespace(control_plane, name)
     eventually(lambda: made.find("serviceaccounts", "default"), "the default service account")
-    yield made
-    control_plane.request("DELETE", f"/api/v1/namespaces/{name}")
+    return made
 
 
 @pytest.fixture

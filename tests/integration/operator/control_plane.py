@@ -6,11 +6,8 @@ import functools
 import json
 import os
 import socket
-import ssl
 import subprocess
 import sys
-import urllib.error
-import urllib.request
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -18,6 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import urllib3
 import yaml
 
 from metisfl_driver.cluster.crd import crd
@@ -34,10 +32,10 @@ omitStages: [RequestReceived, ResponseStarted]
 rules: [{level: Metadata, users: [operator]}, {level: Metadata, userGroups: ["system:serviceaccounts"]}, {level: None}]
 """
 COLLECTION_SECONDS = 90
-"""A new server's garbage collector needs up to 30 s to learn of Federations, and then retries with a backoff."""
+"""The garbage collector needs up to 30 s to learn of a new resource type, and then retries with a backoff."""
 
 CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
-CONTROLLERS = ("statefulset", "garbagecollector", "serviceaccount", "namespace", "endpoint", "pvc-protection")
+CONTROLLERS = ("statefulset", "garbagecollector", "serviceaccount", "endpoint", "pvc-protection")
 
 
 def free_port() -> int:
@@ -75,19 +73,21 @@ class Server:
         accept: str = "application/json",
     ) -> Any:
         """The decoded answer of a plain REST call; RefusedError for anything but success."""
-        request = urllib.request.Request(
+        answer = self._connections.request(
+            method,
             self.url + path,
-            method=method,
-            data=None if body is None else json.dumps(body).encode(),
+            body=None if body is None else json.dumps(body).encode(),
             headers={"Authorization": f"Bearer {TOKEN}", "Content-Type": content_type, "Accept": accept},
         )
-        trust = ssl.create_default_context(cafile=str(self.ca))
-        try:
-            with urllib.request.urlopen(request, context=trust, timeout=30) as answer:
-                text = answer.read()
-                return json.loads(text) if answer.headers.get_content_type() == "application/json" else text.decode()
-        except urllib.error.HTTPError as error:
-            raise RefusedError(error.code, _message(error.read())) from error
+        if answer.status >= 300:
+            raise RefusedError(answer.status, _message(answer.data))
+        is_json = answer.headers.get("Content-Type", "").startswith("application/json")
+        return json.loads(answer.data) if is_json else answer.data.decode()
+
+    @functools.cached_property
+    def _connections(self) -> urllib3.PoolManager:
+        """They stay open, because a TLS handshake costs both sides more than a request."""
+        return urllib3.PoolManager(ca_certs=str(self.ca), maxsize=4, retries=False, timeout=30)
 
     @functools.cached_property
     def minor(self) -> int:
@@ -113,7 +113,7 @@ class Server:
     def ready(self) -> bool:
         try:
             return bool(self.request("GET", "/readyz") == "ok")
-        except (OSError, RefusedError):
+        except (urllib3.exceptions.HTTPError, RefusedError):
             return False
 
 
@@ -133,7 +133,9 @@ class Processes:
 
     def start(self, name: str, *command: str | Path) -> None:
         with (self._logs / f"{name}.log").open("wb") as log:
-            self._running.append(subprocess.Popen([str(part) for part in command], stdout=log, stderr=log))
+            # Go then collects garbage a third as often.
+            environment = os.environ | {"GOGC": "300"}
+            self._running.append(subprocess.Popen(list(map(str, command)), env=environment, stdout=log, stderr=log))
 
     def stop(self) -> None:
         for process in reversed(self._running):
@@ -177,13 +179,14 @@ def running_control_plane(home: Path) -> Iterator[Server]:
             f"--audit-policy-file={home / 'audit-policy.yaml'}", f"--audit-log-path={server.audit}",
         )  # fmt: skip
         eventually(server.ready, "the API server is ready", 60)
+        # The garbage collector looks for new resource types at its start, and then only every 30 s.
+        if is_new:
+            install(server, crd(rules=server.accepts_rules))
         processes.start(
             "controller-manager", manager, f"--kubeconfig={server.kubeconfig}", "--leader-elect=false",
             f"--controllers={','.join(CONTROLLERS)}", "--secure-port=0", "--kube-api-qps=200",
             f"--service-account-private-key-file={home / 'sa.key'}", *(["--port=0"] if server.minor < 24 else []),
         )  # fmt: skip
-        if is_new:
-            install(server, crd(rules=server.accepts_rules))
         eventually(lambda: _exists(server, "serviceaccounts/default"), "the default service account")
         yield server
     finally:

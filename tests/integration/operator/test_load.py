@@ -9,21 +9,10 @@ from typing import Any
 
 import pytest
 
-from tests.integration.operator.conftest import need
-from tests.integration.operator.control_plane import PROGRAMS, running_control_plane
 from tests.integration.operator.world import FEDERATION
 from tests.support.waiting import eventually
 
 SECONDS = 10.0
-
-
-@pytest.fixture(scope="module")
-def control_plane(tmp_path_factory: pytest.TempPathFactory) -> Any:
-    """A separate server, because deleting hundreds of pods would delay the controllers for the following tests."""
-    for program in PROGRAMS:
-        need(program)
-    with running_control_plane(tmp_path_factory.mktemp("control-plane")) as server:
-        yield server
 
 
 @pytest.mark.timeout(600)

@@ -32,4 +32,3 @@ def test_a_refused_namespace_is_reported_and_served_again(helm, namespace, tmp_p
         eventually(lambda: operator.total('metisfl_operator_federations{state="suspended"}') == 2, "its watch", 60)
         assert operator.total('metisfl_operator_reconciles_total{result="error"}') == 0
     assert operator.log.read_text().count("is not served") == 1
-    server.request("DELETE", f"/api/v1/namespaces/{other.name}")
