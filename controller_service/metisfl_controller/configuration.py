@@ -12,11 +12,13 @@ from pathlib import Path
 
 from metisfl.api.configuration import configuration_digest
 from metisfl.extensions.loading import ExtensionError, load_all
+from metisfl.federation.configuration import SOURCES_FILE, without_operator_fields
 from metisfl.federation.earlier_defaults import with_earlier_defaults
 from metisfl.federation.partitions import PartitionPlan
+from metisfl.federation.sources import Sources
 from metisfl.logs import ContextLogger
 from metisfl.settings import SettingsError
-from metisfl.spec import Federation, FederationFile, SpecError
+from metisfl.spec import Federation, FederationFile, FederationSpec, SpecError
 from metisfl.spec.constraints import immutable_changes
 from metisfl.variables import ControllerVariable
 from metisfl_controller.libraries import allow_scipy
@@ -27,11 +29,15 @@ POLL_SECONDS = 2.0
 
 @dataclass(frozen=True)
 class Configuration:
-    """A Federation, the partition plan, and the digest of both files."""
+    """A Federation, who reads which data, and the digest of the files that say so."""
 
     federation: Federation
-    plan: PartitionPlan
+    sources: Sources
     digest: str
+
+    @property
+    def plan(self) -> PartitionPlan:
+        return self.sources.plan
 
     def with_earlier_defaults(self) -> Configuration:
         """Return this configuration for a run that keeps the defaults of the release with which it began."""
@@ -47,24 +53,37 @@ class ConfigurationFiles:
     plan: Path | None = None
 
     def digest(self) -> str:
-        """Return the digest of both files. Raises SettingsError if a file cannot be read."""
-        return configuration_digest(self._federation_text(), self._plan_text())
+        """Return the digest of the files. Raises SettingsError if a file cannot be read."""
+        return configuration_digest(*self._texts())
 
     def read(self) -> Configuration:
-        """Read and validate both files. Raises SettingsError if a file cannot be read or a class of the user cannot be
+        """Read and validate the files. Raises SettingsError if a file cannot be read or a class of the user cannot be
         loaded, and SpecError if the Federation is invalid."""
-        federation_text = self._federation_text()
-        plan_text = self._plan_text()
-        federation = FederationFile(federation_text).federation()
+        federation_text, plan_text, sources_text = self._texts()
+        # Every controller sees only what one in a pod gets, so that local runs and tests cannot rely on more.
+        federation = without_operator_fields(FederationFile(federation_text).federation())
         _load_custom_classes(federation)
-        plan = PartitionPlan.of(federation.spec) if self.plan is None else _parse_partition_plan(self.plan, plan_text)
-        return Configuration(federation, plan, configuration_digest(federation_text, plan_text))
+        sources = self._sources(federation.spec, plan_text, sources_text)
+        return Configuration(federation, sources, configuration_digest(federation_text, plan_text, sources_text))
 
-    def _federation_text(self) -> str:
-        return text_in(ControllerVariable.FEDERATION_FILE, self.federation)
+    def _texts(self) -> tuple[str, str, str]:
+        """Return the Federation, the plan and the sources. The text of a file that is not given is empty."""
+        federation_text = text_in(ControllerVariable.FEDERATION_FILE, self.federation)
+        if self.plan is None:
+            return federation_text, "", ""
+        sources_file = self.plan.with_name(SOURCES_FILE)
+        sources_text = text_in(ControllerVariable.PARTITION_PLAN, sources_file) if sources_file.exists() else ""
+        return federation_text, text_in(ControllerVariable.PARTITION_PLAN, self.plan), sources_text
 
-    def _plan_text(self) -> str:
-        return "" if self.plan is None else text_in(ControllerVariable.PARTITION_PLAN, self.plan)
+    def _sources(self, spec: FederationSpec, plan_text: str, sources_text: str) -> Sources:
+        """Return who reads which data. Unless the pods are described, equal paths count as the same data."""
+        try:
+            if sources_text:
+                return Sources.parse(spec, sources_text)
+            return Sources.on_one_machine(spec, None if self.plan is None else PartitionPlan.of_controller(plan_text))
+        except ValueError as error:
+            file = f" ({SOURCES_FILE} beside it)" if sources_text else ""
+            raise SettingsError(f"METISFL_PARTITION_PLAN={self.plan}{file}: {error}") from error
 
 
 def _load_custom_classes(federation: Federation) -> None:
@@ -75,13 +94,6 @@ def _load_custom_classes(federation: Federation) -> None:
             load_all(federation.spec)
         except ExtensionError as error:
             raise SettingsError(str(error)) from error
-
-
-def _parse_partition_plan(file: Path, text: str) -> PartitionPlan:
-    try:
-        return PartitionPlan.of_controller(text)
-    except ValueError as error:
-        raise SettingsError(f"METISFL_PARTITION_PLAN={file}: {error}") from error
 
 
 async def follow(

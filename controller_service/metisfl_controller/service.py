@@ -154,13 +154,12 @@ async def create_conductor(
     log: ContextLogger,
     compiler: CompilerProcess | None = None,
     *,
-    registry: Registry | None = None,
     plan: Plan | None = None,
     simulated: bool = False,
 ) -> Conductor:
     """Create a conductor with the state in `settings.state_dir`. The caller starts and closes it.
 
-    A simulation passes its own `registry` and `plan`, because only some of its learners are connected. With
+    A simulation passes its own `plan`, because only some of its learners are connected. With
     `simulated`, the times of rounds are recorded even if participants are secret, because they are among the results.
     Raises StateError and OSError.
     """
@@ -215,15 +214,11 @@ async def create_conductor(
     newest_version = committed.latest.version if committed.latest else None
     request = read_request(settings.state_dir, newest_version) if spec.parent else None
     secret_rounds = federation.spec.noise.facts.secret_participants and not simulated
-    if registry is None:
-        registry = Registry.of(
-            federation.spec, configuration.plan, settings.lease_seconds, on_one_machine=settings.one_machine
-        )
     return assemble_conductor(
         settings=settings,
         configuration=configuration,
         uid=uid,
-        registry=registry,
+        registry=Registry(configuration.sources, settings.lease_seconds),
         engine=Engine(settings.threads, compiler),
         committed=committed,
         resumed=resumed,

@@ -62,7 +62,6 @@ class Settings:
     announced_pods: bool = False
     api_token_file: Path | None = None
     user_actions: bool = False
-    one_machine: bool = False
     earlier_controller: str | None = None
     earlier_token_file: Path | None = None
     log_format: LogFormat = "json"
@@ -94,7 +93,6 @@ class Settings:
             announced_pods=reader.flag(Variable.ANNOUNCED_PODS),
             api_token_file=reader.path(Variable.API_TOKEN_FILE),
             user_actions=reader.flag(Variable.USER_ACTIONS),
-            one_machine=reader.flag(Variable.ONE_MACHINE),
             earlier_controller=reader.text(Variable.EARLIER_CONTROLLER) or None,
             earlier_token_file=reader.path(Variable.EARLIER_TOKEN_FILE),
             log_format=reader.log_format(Variable.LOG_FORMAT, "json"),

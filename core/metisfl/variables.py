@@ -44,7 +44,8 @@ class ControllerVariable(Variable):
     PARTITION_PLAN = (
         "METISFL_PARTITION_PLAN",
         "JSON file that assigns shares of the data to learner groups: "
-        '`{"count": 4, "offsets": {"silo-a": 0, "silo-b": 2}}`',
+        '`{"count": 4, "offsets": {"silo-a": 0, "silo-b": 2}}`. The operator describes the volumes in '
+        "`data-sources.json` beside it; without that file, equal paths count as the same data",
         "derived from the federation",
     )
     FEDERATION_UID = (
@@ -88,12 +89,6 @@ class ControllerVariable(Variable):
         "METISFL_USER_ACTIONS",
         "`true`: users can pause, resume and stop the run on the web page and with `POST /v1/pause` and the like. "
         "Only for clients on the same machine; requires `METISFL_API_TOKEN_FILE`. `metisfl run` sets this",
-        "`false`",
-    )
-    ONE_MACHINE = (
-        "METISFL_ONE_MACHINE",
-        "`true`: the learners that are not external run on this machine, so equal paths are the same file, whatever "
-        "the volumes of their groups. `metisfl run` sets this",
         "`false`",
     )
     EARLIER_CONTROLLER = (
@@ -313,6 +308,11 @@ class LearnerVariable(Variable):
         "is a policy. "
         "`metisfl run` sets this",
         "`true`",
+    )
+    FINGERPRINT_KEY = (
+        "METISFL_FINGERPRINT_KEY",
+        "Secret with which learners that divide one source show that they have the same data. The operator sets this",
+        "none: they are not compared",
     )
     FIXED_SEEDS = (
         "METISFL_FIXED_SEEDS",

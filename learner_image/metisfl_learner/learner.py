@@ -9,9 +9,11 @@ from __future__ import annotations
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import astuple, dataclass, field
+from dataclasses import dataclass, field
 from enum import StrEnum
+from functools import partial
 from itertools import islice
+from os import PathLike
 from pathlib import Path
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, ClassVar
@@ -25,14 +27,14 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.script_command import CANCEL_SECONDS
 from metisfl.tables.threads import limit_threads
 from metisfl_learner.context.devices import Placement, automatic_device
-from metisfl_learner.context.parameters import with_prefix
+from metisfl_learner.context.parameters import unobserved, with_prefix
 from metisfl_learner.context.persons import PersonIds
 from metisfl_learner.context.row_tally import RowTally
 from metisfl_learner.context.sources import SourcePartitions, parameters_naming
 from metisfl_learner.context.timeline import Timeline
 from metisfl_learner.context.usage import Usage
 from metisfl_learner.private_training import PrivateTraining
-from metisfl_learner.tables.access import TableAccess
+from metisfl_learner.tables.access import TableAccess, TablePartition
 from metisfl_learner.tables.options import PREFIX, FileOptions
 from metisfl_learner.tables.splitting import EVALUATE_ON, Share
 from metisfl_learner.warnings.lost_state import StateWarnings
@@ -85,7 +87,11 @@ class ParameterError(ValueError):
 @dataclass(frozen=True)
 class PartitionPlace:
     """Identifies this learner's part of the data set. There are `count` partitions, and `index` is between 0 and
-    `count` - 1."""
+    `count` - 1.
+
+    A site that was added with data of its own may have no part of the common data set. Its `context.partition` then has
+    an `index` of at least `count`, which only tells it apart from the other learners.
+    """
 
     index: int
     count: int
@@ -193,6 +199,14 @@ class LearnerContext:
 
         `partition`, in contrast, numbers all learners of the federation, whatever data they have.
         """
+        name, place = self._place_in(source)
+        path = source if isinstance(source, str | PathLike) else unobserved(self.parameters).get(name)
+        if place.count > 1 and path:
+            self.sources.fingerprints.add_path(name, path)
+        return place
+
+    def _place_in(self, source: Any) -> tuple[str, PartitionPlace]:
+        """Return the parameter that names a source, and this learner's partition of it."""
         planned = (self.partition.index, self.partition.count)
         names = parameters_naming(source, self.parameters)
         # Of several paths, the learner's data is the one that the fewest learners share.
@@ -202,12 +216,12 @@ class LearnerContext:
                 "ExamplesRepeated",
                 f"this site uses all data at the path in the parameter {name}, which other learners are given too; if "
                 "they read the same data, its examples count several times. If the data is the site's own, confirm "
-                f"this by joining with -p {name}=PATH",
+                f"this by setting the parameter in its learner group, or by joining with -p {name}=PATH",
                 harmless=True,
             )
         place = PartitionPlace(*self.sources.place(name, planned))
         self.row_tally.partitions.add(place.count)
-        return place
+        return name, place
 
     def table(
         self,
@@ -264,7 +278,10 @@ class LearnerContext:
         table_parameters = with_prefix(self.parameters, PREFIX)
         evaluate_on = table_parameters.pop(EVALUATE_ON, None)
         file_options = FileOptions(**options).overridden_by(table_parameters)
-        partition = astuple(self.partition_of(source)) if divide else None
+        partition = None
+        if divide:
+            name, place = self._place_in(source)
+            partition = TablePartition(place.index, place.count, partial(self.sources.fingerprints.add_rows, name))
         share = Share.of(held_out, fold)
 
         table = self.tables.read(source, share, file_options, evaluate_on, self.logger, self.warn, partition)

@@ -62,7 +62,7 @@ class Terms:
     stable_split: bool = field(default=True, kw_only=True)
     """False if the rows of the table are held out by their position."""
     trained_on: Mapping[str, bool] = field(default_factory=dict, compare=False, kw_only=True)
-    """See `metisfl.federation.terms.trained_on`. Not compared, so that an evaluator keeps its rows."""
+    """See `metisfl.federation.sources.Sources.trained_on`. Not compared, so that an evaluator keeps its rows."""
 
     @classmethod
     def of(cls, response: pb.JoinResponse) -> Terms:

@@ -28,6 +28,7 @@ HTTP_PORT = 8080
 
 CONFIG_FILE = "federation.json"
 PLAN_FILE = "partition-plan.json"
+FINGERPRINT_KEY = "fingerprint-key"
 
 
 def exposure_name(federation: str) -> str:

@@ -16,12 +16,12 @@ from metisfl.variables import OperatorVariable as Variable
 
 USER = 10001
 PULL_POLICIES = ("Always", "IfNotPresent", "Never")
-TEMPLATE_VERSION = 2
+TEMPLATE_VERSION = 3
 """The version of the pod templates for a federation that starts now. Releases up to 0.5.0 have version 1.
 
 In version 2, the controller is probed more often and can be reached before it is ready, learners request more memory,
 and the files of a plain ConfigMap are in the learners' working directory. A controller with external sites also mounts
-the learners' code.
+the learners' code. In version 3, learners get the key for the fingerprints of their data.
 """
 _OWN_NAMESPACE = Path("/var/run/secrets/kubernetes.io/serviceaccount/namespace")
 

@@ -98,7 +98,9 @@ async def learn(
 
     def make(terms: Any) -> Any:
         tables = TableAccess(terms.table, terms.statistics, terms.evaluator, preparation=terms.preparation)
-        context = context_of(terms, log, tables, state_dir=folder / str(ordinal), fixed_seeds=True, parameters={})
+        context = context_of(
+            terms, log, tables, state_dir=folder / str(ordinal), fixed_seeds=True, parameters={}, fingerprint_key="key"
+        )
         return prepare("test:Class", learner_class, context, terms.transport)
 
     gate = gate or Gate(safeguards=Safeguards(identities), budgets=Budgets(folder / str(ordinal)), **sharing)

@@ -3,7 +3,7 @@
 import pytest
 
 from metisfl.encryption.keys import ModelKey
-from metisfl.federation.terms import encryption_of, required_capabilities, secure_aggregation_of, transport_of
+from metisfl.federation.terms import common_terms, required_capabilities
 from metisfl.logs import logger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
@@ -43,8 +43,7 @@ def test_a_scheme_gets_from_the_spec_to_the_learner(scheme, settings):
     assert set(SETTINGS) == set(Scheme)
     spec = federation({"name": "a", "replicas": 4}, **settings).spec
     assert spec.scheme is scheme
-    response = pb.JoinResponse(secure_aggregation=secure_aggregation_of(spec), encryption=encryption_of(spec, "key"))
-    transport_of(spec).tell(response)
+    response = common_terms(spec)
     fields = [name for name in ("secure_aggregation", "encryption") if response.HasField(name)]
     needs = [need.capability.number for need in required_capabilities(spec)]
     assert (fields, needs, Terms.of(response).transport.scheme) == JOINS[scheme]

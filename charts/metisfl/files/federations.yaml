@@ -127,7 +127,8 @@ spec:
                     type: integer
                     description: Number of partitions that a data set is divided into. Each learner uses one. Fixed when the
                       federation is created; by default the sum of replicas and maxLearners at that time, over all groups
-                      that train. Set a higher number to leave room for more learners.
+                      that train. Set a higher number to leave room for more learners. If it is not set, groups with data
+                      of their own can always be added.
                   sameCode:
                     type: boolean
                     description: Refuse learners whose code differs from the federation's, or changes during the run. By default,

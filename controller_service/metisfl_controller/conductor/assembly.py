@@ -27,6 +27,7 @@ from metisfl_controller.conductor.initial_model import InitialModelAdoption
 from metisfl_controller.conductor.learners.code_check import CodeCheck
 from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.conductor.learners.dispatcher import Dispatcher
+from metisfl_controller.conductor.learners.source_check import SourceCheck
 from metisfl_controller.conductor.monitoring.active_time import ActiveTime
 from metisfl_controller.conductor.monitoring.monitor import Monitor
 from metisfl_controller.conductor.privacy.spending import PrivacyAccount
@@ -216,6 +217,7 @@ def assemble_conductor(
         registry=registry,
         connections=connections,
         code_check=code_check,
+        source_check=SourceCheck(registry, committed, events.put),
         uploads=uploads,
         frozen=FrozenUploads(committed.store.frozen),
         privacy=privacy,

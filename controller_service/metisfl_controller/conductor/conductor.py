@@ -29,6 +29,7 @@ from metisfl_controller.conductor.initial_model import InitialModelAdoption
 from metisfl_controller.conductor.learners.code_check import CodeCheck
 from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.conductor.learners.dispatcher import Dispatcher
+from metisfl_controller.conductor.learners.source_check import SourceCheck
 from metisfl_controller.conductor.monitoring.active_time import ActiveTime
 from metisfl_controller.conductor.monitoring.gauges import update_gauges, update_learner_metrics, update_model_metrics
 from metisfl_controller.conductor.monitoring.monitor import Monitor
@@ -80,6 +81,7 @@ class Conductor:
     registry: Registry
     connections: Connections
     code_check: CodeCheck
+    source_check: SourceCheck
     uploads: Uploads
     frozen: FrozenUploads
 
@@ -276,7 +278,7 @@ class Conductor:
         if self.committed.store.has_earlier_defaults:
             configuration = configuration.with_earlier_defaults()
         self.specs.configuration = configuration
-        self.registry.amend(configuration.federation.spec, configuration.plan)
+        self.registry.amend(configuration.sources)
         self.background.start(self.privacy.divide(self.registry.sources))
         self.events.put(m.PlanChanged(self.specs.latest_plan(self.committed.members)))
         self.connections.end_removed()

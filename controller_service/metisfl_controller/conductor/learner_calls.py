@@ -15,18 +15,8 @@ from typing import TypeAlias
 
 from metisfl.api.warnings import WarningReason
 from metisfl.federation.inheritance import inherited_settings
-from metisfl.federation.terms import (
-    differential_privacy_of,
-    encryption_of,
-    is_plain_mean,
-    secure_aggregation_of,
-    table_of,
-    tolerates_earlier_layout,
-    trained_on,
-)
+from metisfl.federation.terms import common_terms, join_response, tolerates_earlier_layout
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.spec.studies import analyses_json
-from metisfl.wire.capabilities import announced as announced_capabilities
 from metisfl.wire.input_names import InputNames
 from metisfl.wire.layout import Layout
 from metisfl.wire.limits import MAX_DELAYED_HEARTBEATS, MAX_ERROR_CHARACTERS
@@ -161,52 +151,28 @@ class LearnerCalls:
         spec = conductor.federation.spec
         registry = conductor.registry
         committed = conductor.committed
-        plain_mean = is_plain_mean(spec)
-        if committed.layout is None:
-            all_trainable = plain_mean
-        else:
-            all_trainable = all(tensor.trainable for tensor in committed.layout.tensors)
+        terms = join_response(common_terms(spec), registry.sources, learner.group, learner.ordinal)
+        terms.federation = conductor.federation.metadata.name
+        terms.federation_uid = conductor.uid
+        terms.lease.id = learner.lease
+        terms.lease.seconds = int(registry.lease_seconds)
+        terms.lease.heartbeat_seconds = registry.heartbeat_seconds
 
-        terms = pb.JoinResponse(
-            learner_id=learner.id,
-            lease=pb.Lease(
-                id=learner.lease, seconds=int(registry.lease_seconds), heartbeat_seconds=registry.heartbeat_seconds
-            ),
-            parameters=learner.parameters,
-            partition=pb.Partition(index=learner.partition, count=learner.partitions),
-            source_partitions={
-                source: pb.Partition(index=partition.index, count=partition.count)
-                for source, partition in learner.source_partitions.items()
-            },
-            possibly_shared=registry.sources.possibly_shared(learner.group),
-            federation=conductor.federation.metadata.name,
-            federation_uid=conductor.uid,
-            earlier_uids=committed.store.earlier_uids,
-            all_trainable=all_trainable,
-            wrapped_name=committed.wrapped_name,
-            frozen_scales=committed.frozen_scales,
-            plain_mean=plain_mean,
-            has_contributed=learner.id in committed.contributions,
-            evaluator=learner.evaluator,
-            capabilities=announced_capabilities(),
-            seed=spec.training.seed,
-            table=table_of(spec),
-            analyses=analyses_json(spec.analyses),
-            stable_split=spec.analyses is not None,
-            secure_aggregation=secure_aggregation_of(spec),
-            differential_privacy=differential_privacy_of(spec.differential_privacy),
-            encryption=encryption_of(spec, committed.key_fingerprint),
-        )
-
-        conductor.committed.transport.tell(terms)
+        # Add what depends on the stored state.
+        terms.earlier_uids.extend(committed.store.earlier_uids)
+        terms.has_contributed = learner.id in committed.contributions
+        if committed.layout is not None:
+            terms.all_trainable = all(tensor.trainable for tensor in committed.layout.tensors)
+        terms.wrapped_name = committed.wrapped_name
+        terms.frozen_scales = committed.frozen_scales
+        if terms.HasField("encryption"):
+            terms.encryption.key_fingerprint = committed.key_fingerprint
         terms.sends_model = conductor.handover.allowed
         if conductor.tables.statistics is not None:
             terms.statistics = conductor.tables.statistics.for_join
             terms.stable_split = conductor.tables.statistics.splits.is_stable(learner)
         elif conductor.tables.given_preparation is not None:
             terms.preparation = conductor.tables.given_preparation.for_join
-            terms.stable_split = True
-        terms.trained_on.update(trained_on(spec, learner.group))
         if learner.framework == AGGREGATOR:
             terms.group_settings = json.dumps(inherited_settings(spec, at_site=True))
         return terms
@@ -222,7 +188,12 @@ class LearnerCalls:
         model does not match the federation's."""
         spec = self._conductor.federation.spec
         learner.offers_earlier_layout = ready.offers_earlier_layout and tolerates_earlier_layout(spec)
+        self.compare_sources(learner, ready.fingerprints)
         return self._conductor.connections.open_stream(learner, ready, *model, outbox)
+
+    def compare_sources(self, learner: Learner, fingerprints: Sequence[pb.SourceFingerprint]) -> None:
+        """Check the sources that a learner divides against those of the others. This may end the federation."""
+        self._conductor.source_check.compare(learner, fingerprints)
 
     def disconnect(self, stream: TaskStream) -> None:
         """Close a learner's stream. The learner can return until its lease ends."""

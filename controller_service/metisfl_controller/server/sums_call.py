@@ -28,10 +28,12 @@ class SumsCall:
 
     async def serve(self, messages: AsyncIterator[pb.SumMessage], context: Context) -> None:
         """Relay the steps of sums to a learner, and its replies back, until the statistics or analyses are known."""
-        lease = (await first_message(messages, context)).lease_id
+        first = await first_message(messages, context)
+        lease = first.lease_id
         learner = await holder(self._calls, self._authorizer, lease, context)
         if (sums := self._calls.sums) is None:
             await abort(context, grpc.StatusCode.FAILED_PRECONDITION, "this federation has no spec.table")
+        self._calls.compare_sources(learner, first.fingerprints)
         streams = sums.rounds.streams
         stream = streams.add(learner.id)
         reader = asyncio.ensure_future(_read(streams, stream, messages, partial(self._calls.warn, learner)))

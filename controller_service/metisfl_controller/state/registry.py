@@ -10,9 +10,7 @@ from dataclasses import dataclass, field
 from typing import NoReturn
 
 from metisfl.api.documents import LearnerState
-from metisfl.federation.partitions import PartitionPlan
 from metisfl.federation.sources import Sources
-from metisfl.spec import FederationSpec
 from metisfl.spec.aggregators import PartitionSpec
 from metisfl.text import listed, shortened
 from metisfl.wire.input_names import NO_NAMES, InputNames
@@ -141,17 +139,14 @@ class Registry:
     """All learners of a federation, by id and by lease. A lease ends after `lease_seconds` without a message, or after
     SETUP_SECONDS if the learner has not been ready yet, because it sends nothing while it loads its data."""
 
-    plan: PartitionPlan
-    sizes: Mapping[str, int]
-    """Maximum number of learners in each group."""
-    awaited: Mapping[str, int]
-    """Number of learners to wait for in each group."""
-    evaluators: Set[str]
-    """Groups that only evaluate."""
-    parameters: Mapping[str, Mapping[str, str]]
+    sources: Sources
     lease_seconds: float
-    on_one_machine: bool = False
-    sources: Sources = field(init=False)
+    sizes: Mapping[str, int] = field(init=False)
+    """Maximum number of learners in each group."""
+    awaited: Mapping[str, int] = field(init=False)
+    """Number of learners to wait for in each group."""
+    evaluators: Set[str] = field(init=False)
+    """Groups that only evaluate."""
     learners: dict[str, Learner] = field(default_factory=dict)
     refusals: dict[str, str] = field(default_factory=dict)
     has_personal_tensors: bool = False
@@ -162,37 +157,23 @@ class Registry:
     _all_seen_since: float = -math.inf
     """No learner with a lease has an earlier `last_seen`."""
 
-    @classmethod
-    def of(
-        cls, spec: FederationSpec, plan: PartitionPlan, lease_seconds: float, *, on_one_machine: bool = False
-    ) -> Registry:
-        registry = cls(
-            plan=plan,
-            sizes={},
-            awaited={},
-            evaluators=frozenset(),
-            parameters={},
-            lease_seconds=lease_seconds,
-            on_one_machine=on_one_machine,
-        )
-        registry.amend(spec, plan)
-        return registry
+    def __post_init__(self) -> None:
+        self.amend(self.sources)
 
-    def amend(self, spec: FederationSpec, plan: PartitionPlan) -> None:
+    def amend(self, sources: Sources) -> None:
         """Take the groups and their sizes from a changed spec. Learners that are disconnected and no longer belong to a
         group are removed."""
-        self.plan = plan
-        self.sources = Sources(spec, plan, on_one_machine=self.on_one_machine)
+        self.sources = sources
+        spec = sources.spec
         self.sizes = {group.name: group.size for group in spec.learner_groups}
 
         # A group cannot wait for more learners than the plan has partitions for.
-        rooms = {group.name: plan.room(group.name) for group in spec.training_groups}
+        rooms = {group.name: sources.plan.room(group.name) for group in spec.training_groups}
         self.awaited = {
             group.name: min(group.awaited, rooms.get(group.name, group.awaited)) for group in spec.learner_groups
         }
 
         self.evaluators = frozenset(group.name for group in spec.evaluator_groups)
-        self.parameters = {group.name: {**spec.learner.parameters, **group.parameters} for group in spec.learner_groups}
         for learner in list(self.learners.values()):
             self._forget_if_gone(learner)
 
@@ -230,11 +211,11 @@ class Registry:
     def _is_outdated(self, learner: Learner) -> bool:
         """Return whether a learner's parameters, role or partitions have changed since it joined."""
         group = learner.group
-        if group not in self.parameters:
+        if group not in self.sources.parameters:
             return False
-        if learner.parameters != self.parameters[group] or learner.evaluator != (group in self.evaluators):
+        if learner.parameters != self.sources.parameters[group] or learner.evaluator != (group in self.evaluators):
             return True
-        has_partition = self._is_member(learner) and learner.ordinal < self.plan.room(group)
+        has_partition = self._is_member(learner) and learner.ordinal < self.sources.plan.room(group)
         return has_partition and learner.source_partitions != self.sources.partitions(group, learner.ordinal)
 
     def removed(self) -> list[Learner]:
@@ -276,20 +257,20 @@ class Registry:
         evaluator = group in self.evaluators
         try:
             # Evaluators get the whole data set, because they measure on all of its held-out examples.
-            index, count = (0, 1) if evaluator else (self.plan.index(group, ordinal), self.plan.count)
+            index, count = (0, 1) if evaluator else (self.sources.plan.index(group, ordinal), self.sources.plan.count)
         except ValueError as error:
             self.refuse(group, ordinal, str(error))
 
         learner = self.learners.get(learner_id)
         if learner is None:
             learner = Learner(
-                learner_id, group, ordinal, partition=index, partitions=count, parameters=self.parameters[group]
+                learner_id, group, ordinal, partition=index, partitions=count, parameters=self.sources.parameters[group]
             )
             self.learners[learner_id] = learner
         learner.partition = index
         learner.partitions = count
         learner.evaluator = evaluator
-        learner.parameters = self.parameters[group]
+        learner.parameters = self.sources.parameters[group]
         learner.source_partitions = self.sources.partitions(group, ordinal)
 
         self.refusals.pop(learner_id, None)

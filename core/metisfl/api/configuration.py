@@ -5,10 +5,11 @@ from __future__ import annotations
 import hashlib
 
 
-def configuration_digest(federation: str, partition_plan: str) -> str:
-    """Digest of the contents of the two configuration files, in hexadecimal. The controller reports the digest of what
+def configuration_digest(federation: str, partition_plan: str, sources: str = "") -> str:
+    """Digest of the contents of the configuration files, in hexadecimal. The controller reports the digest of what
     it has read, and the operator compares it with the digest of what it has written."""
     content = hashlib.sha256(federation.encode())
     content.update(b"\0")
     content.update(partition_plan.encode())
+    content.update(sources.encode())
     return content.hexdigest()[:16]

@@ -40,6 +40,8 @@ class RunReason(StrEnum):
     """termination.tooFewLearnersSeconds have passed with fewer learners than a round needs."""
     INITIAL_MODEL_FAILED = "InitialModelFailed"
     """No learner could provide the initial model, or the one in spec.initialModel cannot be used."""
+    SOURCES_DIFFER = "SourcesDiffer"
+    """Learners that divide one file or folder have found different data there."""
     MODEL_EVALUATED = "ModelEvaluated"
     """All groups are evaluators, and they have evaluated spec.initialModel."""
     EVALUATORS_FAILED = "EvaluatorsFailed"

@@ -11,7 +11,6 @@ from typing import Any
 
 from metisfl.federation.aggregator_pods import pod_settings
 from metisfl.federation.inheritance import Settings, inherited_settings
-from metisfl.federation.partitions import PartitionPlan
 from metisfl.federation.sources import Sources
 from metisfl.spec import API_GROUP, API_VERSION, KIND, Federation, LearnerGroup, parse_federation
 from metisfl.spec.aggregators import ParentSpec, PartitionSpec
@@ -25,13 +24,12 @@ AGGREGATORS = "groups"
 """The name of that learner group if its members are further aggregators."""
 
 
-def groups_of(federation: Federation, plan: PartitionPlan, *, on_one_machine: bool = False) -> dict[str, Federation]:
+def groups_of(federation: Federation, sources: Sources) -> dict[str, Federation]:
     """Derive the federation of the group behind each aggregator, and return them by the aggregators' ids.
 
-    An aggregator for which `plan` has no partition of the data is left out. `on_one_machine` says that the learners run
-    without pods, as in `Sources`.
+    An aggregator that has no partition of the data is left out.
     """
-    sources = Sources(federation.spec, plan, on_one_machine=on_one_machine)
+    plan = sources.plan
     groups = {}
     for group in federation.spec.training_groups:
         if group.aggregator is None:

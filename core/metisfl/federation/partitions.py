@@ -3,6 +3,9 @@
 Groups get consecutive partitions, in the order of the spec, and keep them, so scaling never moves data from one site to
 another. If a group grows and the next partitions belong to another group, it gets an additional block of partitions.
 Blocks are stored by name: `silo` is the first block of this group, and `silo+2` begins with its learner 2.
+
+Learners with data of their own can still be added when no partition is left. Their blocks begin at `count` or later, so
+they have numbers of their own, but no share of the data that was divided.
 """
 
 from __future__ import annotations
@@ -21,6 +24,11 @@ _BLOCK_SEPARATOR = "+"
 EARLIER_PLAN = "earlier-partitions.json"
 """The file in the state directory of a local run whose release recorded no plan. It has the plan of that release."""
 
+_ADVICE = (
+    "a learner that is added later needs data of its own, such as another volume or another value of the parameter "
+    "data, or a federation that was created with a larger learner.partitions"
+)
+
 _Count = Annotated[int, Field(ge=0, lt=1 << 60)]
 
 
@@ -38,7 +46,7 @@ class PartitionPlan(BaseModel):
     """Number of partitions of the data."""
 
     offsets: dict[str, _Count]
-    """First partition of each block. A block ends where the next one begins."""
+    """First partition of each block. A block below `count` ends where the next one begins."""
 
     sizes: dict[str, _Count]
     """The largest number of learners that each block ever had. These partitions stay reserved if it has fewer."""
@@ -72,22 +80,24 @@ class PartitionPlan(BaseModel):
 
         # The learner is in the last block that begins at or before its ordinal.
         blocks = reversed(self._blocks(group))
-        first_ordinal, offset = next((first, start) for first, start in blocks if first <= ordinal)
-        index = offset + ordinal - first_ordinal
-        if index >= self._block_end(offset):
+        first_ordinal, name = next((first, name) for first, name in blocks if first <= ordinal)
+        if ordinal - first_ordinal >= self._room_in(name):
             raise ValueError(
                 f"no share of the data is left for learner {ordinal} of group '{group}': it was divided into "
-                f"{self.count} when the federation was created; to add learners later, create a federation with a "
-                "larger learner.partitions"
+                f"{self.count} when the federation was created; {_ADVICE}"
             )
-        return index
+        return self.offsets[name] + ordinal - first_ordinal
 
     def room(self, group: str) -> int:
         """Return the largest number of learners for which a group has partitions."""
         if group not in self.offsets:
             return 0
-        first_ordinal, offset = self._blocks(group)[-1]
-        return first_ordinal + self._block_end(offset) - offset
+        first_ordinal, name = self._blocks(group)[-1]
+        return first_ordinal + self._room_in(name)
+
+    def has_added(self, group: str) -> bool:
+        """Return whether a group was added with data of its own when no partition was left."""
+        return self.offsets.get(group, 0) >= self.count
 
     def moves(self, learners: Iterable[str], new: PartitionPlan) -> bool:
         """Return whether the plan `new` gives rows that one of these learners had to another learner.
@@ -118,27 +128,37 @@ class PartitionPlan(BaseModel):
             plan = plan._with_room(group.name, group.size)
         return plan
 
+    def with_added(self, group: str, wanted: int) -> Self:
+        """Return the plan with a block beyond `count`, so that the group can have `wanted` learners."""
+        first_ordinal = self.room(group)
+        name = f"{group}{_BLOCK_SEPARATOR}{first_ordinal}" if first_ordinal else group
+        offset = max([self.count, *(start + self.sizes[block] for block, start in self.offsets.items())])
+        offsets = {**self.offsets, name: offset}
+        return self.model_copy(update={"offsets": offsets, "sizes": {**self.sizes, name: wanted - first_ordinal}})
+
     def used_by(self, learners: Mapping[str, int]) -> Self:
         """Return a copy of the plan whose block sizes fit the number of learners that each group has or had."""
-        sizes = {}
-        for name, offset in self.offsets.items():
+        sizes = dict(self.sizes)
+        for name in self._partitions:
             group, first_ordinal = _parse_block(name)
-            room = self._block_end(offset) - offset
-            sizes[name] = max(0, min(learners.get(group, 0) - first_ordinal, room))
+            sizes[name] = max(0, min(learners.get(group, 0) - first_ordinal, self._room_in(name)))
         return self.model_copy(update={"sizes": sizes})
 
-    def _blocks(self, group: str) -> list[tuple[int, int]]:
-        """First ordinal and offset of each block of a group, in order."""
-        blocks = []
-        for name, offset in self.offsets.items():
-            if _group_of_block(name) == group:
-                _, first_ordinal = _parse_block(name)
-                blocks.append((first_ordinal, offset))
-        return sorted(blocks)
+    def _blocks(self, group: str) -> list[tuple[int, str]]:
+        """First ordinal and name of each block of a group, in order."""
+        return sorted((_parse_block(name)[1], name) for name in self.offsets if _group_of_block(name) == group)
 
-    def _block_end(self, offset: int) -> int:
-        """Return the index after the last partition that the block beginning at `offset` can have."""
-        return min((other for other in self.offsets.values() if other > offset), default=self.count)
+    @property
+    def _partitions(self) -> dict[str, int]:
+        """The offsets of the blocks that are partitions of the divided data."""
+        return {name: offset for name, offset in self.offsets.items() if offset < self.count}
+
+    def _room_in(self, block: str) -> int:
+        """Return the largest number of learners that a block can have."""
+        offset = self.offsets[block]
+        if offset >= self.count:
+            return self.sizes[block]
+        return min([self.count, *(other for other in self.offsets.values() if other > offset)]) - offset
 
     def _with_room(self, group: str, wanted: int) -> Self:
         """The plan with partitions for `wanted` learners of a group, as far as there are any left."""
@@ -148,7 +168,7 @@ class PartitionPlan(BaseModel):
         first_ordinal = 0
         while True:
             offset = plan.offsets.get(block_name, plan._first_free)
-            room = plan._block_end(offset) - offset
+            room = plan._room_in(block_name) if block_name in plan.offsets else plan.count - offset
             size = min(max(wanted - first_ordinal, 0), room)
             if block_name not in plan.offsets and size <= 0:
                 return plan
@@ -164,7 +184,7 @@ class PartitionPlan(BaseModel):
     @property
     def _first_free(self) -> int:
         """The index of the first partition after all reserved ones."""
-        return max((offset + self.sizes[name] for name, offset in self.offsets.items()), default=0)
+        return max((offset + self.sizes[name] for name, offset in self._partitions.items()), default=0)
 
     # ---- as it is stored, and as the controller is told of it
 
@@ -188,10 +208,25 @@ class PartitionPlan(BaseModel):
         return plan.used_by({_group_of_block(name): plan.count for name in plan.offsets})
 
     def for_controller(self) -> dict[str, Any]:
-        """Content of METISFL_PARTITION_PLAN: `{"count": 4, "offsets": {"silo-a": 0, "silo-b": 2}}`."""
-        has_further_blocks = any(_BLOCK_SEPARATOR in name for name in self.offsets)
-        file = _ControllerFile(count=self.count, offsets=self.offsets, further_blocks=has_further_blocks or None)
+        """Content of METISFL_PARTITION_PLAN: `{"count": 4, "offsets": {"silo-a": 0, "silo-b": 2}}`.
+
+        Blocks beyond `count` are left out, so that controllers up to 0.6.0 refuse their learners.
+        """
+        has_further_blocks = any(_BLOCK_SEPARATOR in name for name in self._partitions)
+        file = _ControllerFile(count=self.count, offsets=self._partitions, further_blocks=has_further_blocks or None)
         return file.model_dump(exclude_none=True)
+
+
+def without_partitions(rooms: Mapping[str, int]) -> str:
+    """Say which learners cannot take part, and what to do. `rooms` is `Sources.short_of_partitions`, and the text is
+    empty if that is."""
+    problems = [
+        f"only {room} of the learners of group {group} can take part" if room else f"group {group} cannot take part"
+        for group, room in rooms.items()
+    ]
+    if not problems:
+        return ""
+    return f"{', and '.join(problems)}, because the data is already divided among the others; {_ADVICE}"
 
 
 def _group_of_block(name: str) -> str:

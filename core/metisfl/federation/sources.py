@@ -7,18 +7,29 @@ every parameter is treated as one, and the learner picks the parameter from whic
 from __future__ import annotations
 
 import json
+import math
+from collections import Counter
 from collections.abc import Collection, Mapping
-from pathlib import PurePosixPath
 from posixpath import isabs, normpath
-from typing import Any, NamedTuple, TypeAlias
+from typing import NamedTuple, Self, TypeAlias
 
+from pydantic import BaseModel
+
+from metisfl.federation.locations import (
+    IMAGE,
+    ONE_MACHINE,
+    OWN_MACHINES,
+    Location,
+    Mounts,
+    is_on_volume,
+    locate,
+    locate_unnamed,
+    may_overlap,
+)
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import FederationSpec, LearnerGroup
 from metisfl.spec.aggregators import PartitionSpec
 from metisfl.wire.sources import DATA, UNNAMED
-
-_OF_ONE_NODE = {"hostPath", "emptyDir", "ephemeral"}
-"""The kinds of volume whose content depends on where a pod runs, or on what its init containers write."""
 
 
 class Block(NamedTuple):
@@ -34,19 +45,87 @@ Division: TypeAlias = Mapping[str, Block | None]
 """Each group's partitions of its main source, by the group's name. None stands for those of the partition plan."""
 
 
+class SourcesFile(BaseModel):
+    """What `Sources.text` writes."""
+
+    plan: PartitionPlan
+    mounts: dict[str, Mounts]
+
+
 class Sources:
     """Works out which learners of a federation read the same source of data, and their partitions of it.
 
-    `on_one_machine` says that there are no pods, so that images and volumes have no effect.
+    `mounts` has an entry for each learner group. The images and volumes in `spec` are not used, because a controller
+    does not get them.
     """
 
-    def __init__(self, spec: FederationSpec, plan: PartitionPlan, *, on_one_machine: bool = False) -> None:
-        self._spec = spec
+    def __init__(self, spec: FederationSpec, plan: PartitionPlan, mounts: Mapping[str, Mounts]) -> None:
+        self.spec = spec
         self.plan = plan
+        self.mounts = mounts
+        self.parameters = {group.name: {**spec.learner.parameters, **group.parameters} for group in spec.learner_groups}
+        """The learner parameters of each group."""
+        self.locations: dict[str, dict[str, Location | None]] = {}
+        """For each group, where its parameters and UNNAMED lead. None means that each learner has its own data."""
+        for name, parameters in self.parameters.items():
+            named = {parameter: locate(mounts[name], value) for parameter, value in parameters.items()}
+            self.locations[name] = named | {UNNAMED: locate_unnamed(mounts[name])}
+
         groups = [group for group in spec.training_groups if group.name in plan.offsets]
         self._groups = {group.name: group for group in sorted(groups, key=lambda group: plan.offsets[group.name])}
-        self._locations = {group.name: _locations(spec, group, on_one_machine) for group in groups}
-        self._blocks = {group.name: self._blocks_of(group) for group in groups}
+        self._blocks = {
+            group.name: {name: self._block(group, name) for name in self.locations[group.name]} for group in groups
+        }
+
+    @classmethod
+    def on_one_machine(cls, spec: FederationSpec, plan: PartitionPlan | None = None) -> Self:
+        """Return the sources of a federation without pods. `plan` is by default that of a new federation."""
+        mounts = {group.name: OWN_MACHINES if group.external else ONE_MACHINE for group in spec.learner_groups}
+        return cls(spec, plan or PartitionPlan.of(spec), mounts)
+
+    @classmethod
+    def parse(cls, spec: FederationSpec, text: str) -> Self:
+        """Read what `text()` has written for this spec. Raises ValueError."""
+        file = SourcesFile.model_validate_json(text)
+        if unknown := [group.name for group in spec.learner_groups if "/" not in file.mounts.get(group.name, ())]:
+            raise ValueError(f"the mounts of the groups {unknown} are missing")
+        return cls(spec, file.plan, file.mounts)
+
+    def text(self) -> str:
+        """Return the plan and the mounts as JSON with a stable order."""
+        return json.dumps({"plan": self.plan.model_dump(), "mounts": self.mounts}, sort_keys=True) + "\n"
+
+    def extended(self) -> Self:
+        """Return the sources with a plan that also has the learners that were added, as far as that is possible.
+
+        They get the partitions that are still free. After that, only learners with data of their own can be added.
+        """
+        plan = self.plan.extended(self.spec.training_groups)
+        for group in self.spec.training_groups:
+            if plan.room(group.name) < group.size and self._adds_own_data(group, plan):
+                plan = plan.with_added(group.name, group.size)
+        return self if plan == self.plan else type(self)(self.spec, plan, self.mounts)
+
+    def _adds_own_data(self, group: LearnerGroup, plan: PartitionPlan) -> bool:
+        """Return whether the group's learners that `plan` lacks would read data that no learner in it reads."""
+        source = self._main_source(group.name)
+        if source is None:
+            return True
+        # Without any other group, nothing shows that the source is not the one that earlier groups have divided.
+        divided = [self._main_source(other.name) for other in self.spec.training_groups if plan.room(other.name)]
+        return bool(divided) and source not in divided
+
+    def _main_source(self, group: str) -> Location | None:
+        return self.locations[group][self._main_name(group)]
+
+    def _main_name(self, group: str) -> str:
+        return DATA if DATA in self.locations[group] else UNNAMED
+
+    @property
+    def short_of_partitions(self) -> dict[str, int]:
+        """The groups that have more learners than the plan, each with the number of learners that it can have."""
+        rooms = ((group, self.plan.room(group.name)) for group in self.spec.training_groups)
+        return {group.name: room for group, room in rooms if room < group.size}
 
     def partitions(self, group: str, ordinal: int) -> dict[str, PartitionSpec]:
         """Return a learner's partition of each source of data, by the name of the parameter that gives the source.
@@ -67,24 +146,59 @@ class Sources:
         return partitions
 
     def possibly_shared(self, group: str) -> list[str]:
-        """Return the parameters with which the spec gives one absolute path to a learner of this external group and to
-        other learners. Only the sites know whether that path is the same file on all of their machines."""
+        """Return the parameters that give this group and other learners one path, which may or may not lead to copies
+        of the same file. That is an absolute path at an external site, or a path in different images."""
         learner_group = self._groups.get(group)
-        if learner_group is None or not learner_group.external:
+        if learner_group is None:
             return []
 
         names = []
-        for name, value in {**self._spec.learner.parameters, **learner_group.parameters}.items():
+        for name, value in self.parameters[group].items():
             groups_without_override = [other for other in self._groups.values() if name not in other.parameters]
             receivers = [learner_group] if name in learner_group.parameters else groups_without_override
-            if isabs(value) and sum(other.size for other in receivers) > 1:
+            if learner_group.external:
+                is_unclear = isabs(value) and sum(other.size for other in receivers) > 1
+            else:
+                locations = {self.locations[other.name][name] for other in receivers}
+                images = {location for location in locations if location and location.kind == IMAGE}
+                is_unclear = len(images) > 1 and self.locations[group][name] in images
+            if is_unclear:
                 names.append(name)
         return names
+
+    def trained_on(self, evaluators: str) -> dict[str, bool]:
+        """Return whether learners train on each file that the group `evaluators` has as a parameter.
+
+        The keys are normalised paths. A path is left out if the spec does not give the answer.
+        """
+        trained = [source for group in self.spec.training_groups for source in self._named_sources(group.name)]
+        trained_locations = {location for _, location in trained if location is not None}
+        is_trained_on = {}
+        for value, location in self._named_sources(evaluators):
+            if location in trained_locations:
+                is_trained_on[normpath(value)] = True
+            elif not any(may_overlap((value, location), other) for other in trained):
+                is_trained_on[normpath(value)] = False
+        return is_trained_on
+
+    def _named_sources(self, group: str) -> list[tuple[str, Location | None]]:
+        return [(value, self.locations[group][name]) for name, value in self.parameters[group].items() if value]
+
+    def sharing_data(self) -> list[str]:
+        """Return the groups in which a learner's parameter `data` leads to the same data as another learner's."""
+        readers: Counter[Location | None] = Counter()
+        sources = {}
+        for group in self.spec.learner_groups:
+            if group.pods and self.parameters[group.name].get(DATA):
+                source = sources[group.name] = self.locations[group.name][DATA]
+                behind_each = [] if group.aggregator is None else [group.aggregator.learners, *group.aggregator.levels]
+                readers[source] += group.pods * math.prod(behind_each)
+        return [group for group, source in sources.items() if source is not None and readers[source] > 1]
 
     @property
     def division(self) -> Division:
         """How the main sources are divided. The main source of a group is its parameter `data`, if it has that."""
-        return {group: blocks.get(DATA, blocks[UNNAMED]) for group, blocks in self._blocks.items()}
+        return {group: blocks[self._main_name(group)] for group, blocks in self._blocks.items()}
 
     def moves(self, learners: Collection[str], plan: PartitionPlan, division: Division | None) -> bool:
         """Return whether rows that one of these learners had under an earlier plan and division now go to another
@@ -107,88 +221,46 @@ class Sources:
                 has_moved = True
             else:
                 # Code without a table may divide the source by context.partition.
-                has_moved = self._spec.table is None and plan.moves(members, self.plan)
+                has_moved = self.spec.table is None and plan.moves(members, self.plan)
             if has_moved:
                 return True
         return False
-
-    def _blocks_of(self, group: LearnerGroup) -> dict[str, Block | None]:
-        return {name: self._block(group, name) for name in self._locations[group.name]}
 
     def _block(self, group: LearnerGroup, name: str) -> Block | None:
         """Return the group's partitions of the source that the parameter `name` gives it.
 
         Returns None if the partition plan applies.
         """
-        location = self._locations[group.name][name]
+        location = self.locations[group.name][name]
         if location is None:
             return _WHOLE
 
         # The groups that read this source get consecutive partitions, one for each learner.
-        readers = [reader for reader in self._groups.values() if self._locations[reader.name].get(name) == location]
+        readers = [group]
+        if self._may_share(group, name):
+            candidates = [other for other in self._groups.values() if self._may_share(other, name)]
+            readers = [other for other in candidates if self.locations[other.name].get(name) == location]
         sizes = [min(reader.size, self.plan.room(reader.name)) for reader in readers]
         first = sum(sizes[: readers.index(group)])
         total = max(sum(sizes), 1)
 
         # Below a parent, they subdivide the partition that the parent has given to this federation.
-        if (parent := self._spec.parent) is not None:
+        if (parent := self.spec.parent) is not None:
             parent_partition = (parent.source_partitions or {}).get(name, parent.partition)
             return Block(parent_partition.index * total + first, parent_partition.count * total)
 
-        has_single_reader = total == 1 and (name in group.parameters or len(self.plan.offsets) > 1)
-        if len(readers) == len(self._groups) and not has_single_reader:
+        planned_groups = [other for other in self._groups.values() if not self.plan.has_added(other.name)]
+        is_given_to_group = name in group.parameters or is_on_volume(location)
+        has_single_reader = total == 1 and (is_given_to_group or len(self.plan.offsets) > 1)
+        if readers == planned_groups and not has_single_reader:
             # The plan reserves partitions, so that no rows move when learners are added or removed.
             return None
         return Block(first, total)
 
-
-def _locations(spec: FederationSpec, group: LearnerGroup, on_one_machine: bool) -> dict[str, object]:
-    """Identify the data that each parameter of a group points to, and under UNNAMED the data on its volumes.
-
-    The values are only meant to be compared: they are equal for groups that read the same data. A value is None if each
-    learner has files of its own.
-    """
-    parameters = {**spec.learner.parameters, **group.parameters}
-    if group.external:
-        return dict.fromkeys([*parameters, UNNAMED])
-    if on_one_machine:
-        return {name: normpath(value) for name, value in parameters.items()} | {UNNAMED: []}
-
-    mounts = {normpath(str(mount.get("mountPath"))): mount for mount in group.volume_mounts}
-    locations = {name: _location(normpath(value), group, mounts) for name, value in parameters.items()}
-    # The code may read from any volume, except for scratch space such as /dev/shm.
-    data_mounts = [path for path in sorted(mounts) if "emptyDir" not in _volume(group, mounts[path])]
-    data_locations = [_location(path, group, mounts) for path in data_mounts]
-    return locations | {UNNAMED: None if None in data_locations else data_locations}
-
-
-def _location(path: str, group: LearnerGroup, mounts: Mapping[str, Mapping[str, Any]]) -> object:
-    """Return where a path in the group's pods leads, or None if that differs between the pods."""
-    enclosing_mounts = [folder for folder in mounts if PurePosixPath(path).is_relative_to(folder)]
-    if not enclosing_mounts:
-        # A relative path is part of the project, which all groups share.
-        return (group.image, path) if isabs(path) else path
-
-    # The innermost mount hides the others.
-    folder = max(enclosing_mounts, key=len)
-    mount = mounts[folder]
-    if "subPathExpr" in mount:
-        return None
-    volume = _volume(group, mount)
-    path_in_volume = PurePosixPath(str(mount.get("subPath", ""))) / PurePosixPath(path).relative_to(folder)
-    if _OF_ONE_NODE.isdisjoint(volume):
-        return volume, path_in_volume
-    return volume, path_in_volume, group.node_selector, group.affinity, group.init_containers
-
-
-def _volume(group: LearnerGroup, mount: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the mounted volume without the fields that do not affect its content."""
-    volume = next((declared for declared in group.volumes if declared.get("name") == mount.get("name")), {})
-    content = {}
-    for kind, fields in volume.items():
-        if isinstance(fields, dict):
-            content[kind] = {field: value for field, value in fields.items() if field != "readOnly"}
-    return content
+    def _may_share(self, group: LearnerGroup, name: str) -> bool:
+        """Return whether a group counts among the readers of a source. A group that was added with its own data does
+        not change how the others divide their further sources."""
+        return name == self._main_name(group.name) or not self.plan.has_added(group.name)
 
 
 def division_text(division: Division) -> str:

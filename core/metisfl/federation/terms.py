@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import hashlib
-import math
 from collections.abc import Iterator
-from pathlib import PurePosixPath
-from posixpath import normpath
 
+from metisfl.federation.sources import Sources
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
 from metisfl.spec.aggregation_rules import AggregationRule
-from metisfl.spec.groups import LearnerGroup
 from metisfl.spec.noise import noise_of
 from metisfl.spec.privacy import DifferentialPrivacySpec, PrivacyUnit
 from metisfl.spec.server_optimizer import ServerOptimizerType
+from metisfl.spec.studies import analyses_json
 from metisfl.spec.training import TrainingSpec
 from metisfl.wire.capabilities import (
     ANALYSED_ROWS,
@@ -35,6 +33,7 @@ from metisfl.wire.capabilities import (
     TABLES,
     VALIDATION,
     Need,
+    announced,
 )
 from metisfl.wire.codecs import Codec
 from metisfl.wire.compression import Compression
@@ -43,6 +42,53 @@ from metisfl.wire.transport import Transport
 
 _CREATE_WITHOUT_IT = "create the federation without it"
 _LEAVE_OUT = "leave this learner out"
+
+
+def common_terms(spec: FederationSpec) -> pb.JoinResponse:
+    """Return the part of the response to a Join that is the same for all learners of a federation without a model."""
+    plain_mean = is_plain_mean(spec)
+    terms = pb.JoinResponse(
+        all_trainable=plain_mean,
+        wrapped_name="",
+        frozen_scales=True,
+        plain_mean=plain_mean,
+        capabilities=announced(),
+        seed=spec.training.seed,
+        table=table_of(spec),
+        analyses=analyses_json(spec.analyses),
+        stable_split=spec.table is not None,
+        secure_aggregation=secure_aggregation_of(spec),
+        differential_privacy=differential_privacy_of(spec.differential_privacy),
+        encryption=_encryption_of(spec),
+    )
+    transport_of(spec).tell(terms)
+    return terms
+
+
+def join_response(common: pb.JoinResponse, sources: Sources, group: str, ordinal: int) -> pb.JoinResponse:
+    """Return `common_terms` together with one learner's name, parameters and partitions.
+
+    Real and local learners both get their settings from here. A controller adds the lease and its stored state. Raises
+    ValueError if the learner has no partition.
+    """
+    is_evaluator = any(evaluators.name == group for evaluators in sources.spec.evaluator_groups)
+    terms = pb.JoinResponse(
+        learner_id=f"{group}-{ordinal}",
+        parameters=sources.parameters[group],
+        evaluator=is_evaluator,
+        possibly_shared=sources.possibly_shared(group),
+    )
+    if is_evaluator:
+        # Evaluators get the whole data set, because they measure on all of its held-out examples.
+        terms.partition.count = 1
+        terms.trained_on.update(sources.trained_on(group) if common.table else {})
+    else:
+        terms.partition.index = sources.plan.index(group, ordinal)
+        terms.partition.count = sources.plan.count
+    for name, partition in sources.partitions(group, ordinal).items():
+        terms.source_partitions[name].CopyFrom(pb.Partition(index=partition.index, count=partition.count))
+    terms.MergeFrom(common)
+    return terms
 
 
 def transport_of(spec: FederationSpec) -> Transport:
@@ -61,13 +107,12 @@ def transport_of(spec: FederationSpec) -> Transport:
     )
 
 
-def encryption_of(spec: FederationSpec, key_fingerprint: str) -> pb.Encryption | None:
+def _encryption_of(spec: FederationSpec) -> pb.Encryption | None:
     """How learners encrypt their models; None if they do not."""
     if not spec.scheme.facts.encrypted:
         return None
     return pb.Encryption(
         scheme=spec.scheme,
-        key_fingerprint=key_fingerprint,
         weighting=spec.aggregation.weighting,
         min_contributors=spec.secure_aggregation.min_contributors if spec.secure_aggregation else 0,
     )
@@ -112,77 +157,6 @@ def table_of(spec: FederationSpec) -> str:
     """`spec.table` with `derived` and `where`, as JSON; empty if it is not set."""
     recipe = spec.recipe
     return recipe.declaration() if recipe else ""
-
-
-def trained_on(spec: FederationSpec, evaluators: str) -> dict[str, bool]:
-    """Return whether learners train on each file that the evaluator group `evaluators` has as a parameter.
-
-    The keys are normalised paths. A path is left out if the spec does not give the answer: learners have a path that
-    ends alike, or the same path on other volumes or machines.
-    """
-    matching = (group for group in spec.learner_groups if group.name == evaluators and group.evaluates_only)
-    evaluator_group = next(matching, None)
-    if spec.table is None or evaluator_group is None:
-        return {}
-
-    learners_paths = set()
-    on_same_volumes = set()
-    for group in spec.training_groups:
-        paths = _parameter_paths(spec, group)
-        learners_paths |= paths
-        both_run_in_pods = not (evaluator_group.external or group.external)
-        if both_run_in_pods and _volumes(group) == _volumes(evaluator_group):
-            on_same_volumes |= paths
-
-    is_trained_on = {}
-    for path in _parameter_paths(spec, evaluator_group):
-        if path in on_same_volumes:
-            is_trained_on[path] = True
-        elif not any(_may_overlap(path, other) for other in learners_paths):
-            is_trained_on[path] = False
-    return is_trained_on
-
-
-def _parameter_paths(spec: FederationSpec, group: LearnerGroup) -> set[str]:
-    """The values of a group's parameters, as normalised paths."""
-    parameters = {**spec.learner.parameters, **group.parameters}
-    return {normpath(value) for value in parameters.values()}
-
-
-def sharing_a_table(spec: FederationSpec) -> list[str]:
-    """Return the names of the groups in which a learner reads the same table as some other learner.
-
-    Two learners read the same table if they have the same parameter `data` and the same volumes.
-    """
-    readers = []
-    for group in spec.learner_groups:
-        path = {**spec.learner.parameters, **group.parameters}.get("data")
-        if path:
-            table = (normpath(path), _volumes(group))
-            # Two learners are enough to show that a group shares its table within itself.
-            learners = min(group.pods * _learners_per_replica(group), 2)
-            readers += [(group.name, table)] * learners
-    tables = [table for _, table in readers]
-    return list(dict.fromkeys(name for name, table in readers if tables.count(table) > 1))
-
-
-def _learners_per_replica(group: LearnerGroup) -> int:
-    """Return the number of learners behind each aggregator of the group, or 1 if it has no aggregators."""
-    return 1 if group.aggregator is None else math.prod([group.aggregator.learners, *group.aggregator.levels])
-
-
-def _volumes(group: LearnerGroup) -> object:
-    return group.volumes, group.volume_mounts
-
-
-def _may_overlap(one: str, other: str) -> bool:
-    """Return whether two paths may lead to the same data, because one is the beginning or the end of the other."""
-    short, long = sorted((PurePosixPath(one).parts, PurePosixPath(other).parts), key=len)
-    if not short:
-        return False
-    beginning = long[: len(short)]
-    end = long[-len(short) :]
-    return short in (beginning, end)
 
 
 def differential_privacy_of(privacy: DifferentialPrivacySpec | None) -> pb.DifferentialPrivacy | None:

@@ -48,7 +48,7 @@ class LearnerSpec(SpecModel):
     partitions: Annotated[int, Field(ge=1, le=100_000)] | None = None
     """Number of partitions that a data set is divided into. Each learner uses one. Fixed when the federation is
     created; by default the sum of replicas and maxLearners at that time, over all groups that train. Set a higher
-    number to leave room for more learners."""
+    number to leave room for more learners. If it is not set, groups with data of their own can always be added."""
 
     same_code: bool | None = None
     """Refuse learners whose code differs from the federation's, or changes during the run. By default, such learners

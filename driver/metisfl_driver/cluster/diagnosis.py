@@ -40,7 +40,7 @@ ADVICE: Mapping[str, str] = {
     "WaitingForCleanup": "wait until the objects of the deleted federation of this name are gone",
     "ApplyRejected": "correct the field that the message names, or request a larger quota",
     "PlanUnreadable": "restore the volume claim's annotation from a backup: a new plan would reassign the data",
-    "NoPartitionLeft": "create a new federation with a larger spec.learner.partitions, or use fewer learners",
+    "NoPartitionLeft": "give the new learners a group with its own volume or data, or remove them",
     "Unschedulable": "add nodes, or relax resources, nodeSelector, affinity and tolerations",
     "NotScheduled": "check schedulerName, or ask whoever manages the scheduler or the gate that the message names",
     "Evicted": "raise the request and the limit of the resource that the message names, such as ephemeral-storage; "

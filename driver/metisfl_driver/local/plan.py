@@ -95,7 +95,6 @@ def controller_launch(
         ControllerVariable.ENDPOINT_FILE: str(folder.endpoints),
         ControllerVariable.API_TOKEN_FILE: str(folder.token),
         ControllerVariable.USER_ACTIONS: "true",
-        ControllerVariable.ONE_MACHINE: "true",
         ControllerVariable.LOG_FORMAT: "text",
     }
     if folder.plan.exists():

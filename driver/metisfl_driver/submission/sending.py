@@ -14,6 +14,7 @@ from metisfl_driver.cluster import federations
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
 from metisfl_driver.cluster.install import default_image
 from metisfl_driver.submission import NeedsImageError, SubmissionError
+from metisfl_driver.submission.added_learners import check_added_learners
 from metisfl_driver.submission.changes import described
 from metisfl_driver.submission.egress import restriction
 from metisfl_driver.submission.objects import Submission
@@ -96,7 +97,9 @@ def send(cluster: Cluster, submission: Submission) -> tuple[Json, list[str]]:
     _check_key_secret(cluster, submission.project.federation)
     with federations.replacing(cluster, submission.federation["metadata"]["name"]) as earlier:
         # A dry run comes first, so that a Federation that is refused leaves no ConfigMap behind.
-        federations.apply(cluster, submission.federation, dry_run=True)
+        edited = federations.apply(cluster, submission.federation, dry_run=True)
+        if earlier is not None:
+            check_added_learners(cluster, earlier, edited)
         for config_map in submission.config_maps:
             _apply_config_map(cluster, config_map)
         applied = federations.apply(cluster, submission.federation)

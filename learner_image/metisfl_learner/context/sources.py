@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from metisfl.wire.sources import DATA, UNNAMED
+from metisfl_learner.context.fingerprints import Fingerprints
 from metisfl_learner.context.parameters import Parameters, unobserved
 
 Place = tuple[int, int]
@@ -26,7 +27,9 @@ class SourcePartitions:
     """The parameters that the site has set itself."""
 
     possibly_shared: Collection[str] = ()
-    """The parameters that give this external learner a path that other learners also get."""
+    """The parameters that give this learner a path that other learners also get."""
+
+    fingerprints: Fingerprints = field(default_factory=Fingerprints)
 
     def place(self, name: str, planned: Place) -> Place:
         """Return the partition of the source that this parameter names. `planned` is `context.partition`."""

@@ -271,6 +271,7 @@ def _prepare(
         state_dir=settings.state_dir,
         fixed_seeds=settings.fixed_seeds,
         parameters=settings.parameters,
+        fingerprint_key=settings.fingerprint_key,
     )
 
     try:

@@ -102,6 +102,9 @@ class Settings:
     split_key: str = field(default="", repr=False)
     """See `TableAccess.split_key`."""
 
+    fingerprint_key: str = field(default="", repr=False)
+    """See `Fingerprints`."""
+
     output_dir: Path | None = None
     """Folder for the published model; None if the site does not want it."""
 
@@ -161,6 +164,7 @@ class Settings:
             ledger=reader.flag(Variable.LEDGER, default=True),
             fixed_seeds=reader.flag(Variable.FIXED_SEEDS),
             split_key=reader.text(Variable.SPLIT_KEY),
+            fingerprint_key=reader.text(Variable.FINGERPRINT_KEY),
             output_dir=reader.path(Variable.OUTPUT_DIR),
             outcome_file=reader.path(Variable.OUTCOME_FILE),
             decline=reader.flag(Variable.DECLINE),

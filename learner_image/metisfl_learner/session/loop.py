@@ -292,7 +292,7 @@ class Session:
         lease_id = (await self.lease.current()).id
         stream = self._client.sums()
         try:
-            end = await sums.run(stream, lease_id)
+            end = await sums.run(stream, pb.SumMessage(lease_id=lease_id, fingerprints=needed.fingerprints))
         except (grpc.aio.AioRpcError, StreamClosedError):
             # Anything else ends the learner, which needs the open stream's lease to tell the controller why.
             stream.close()
@@ -318,7 +318,8 @@ class Session:
         self._retries.contact()
         self._on_contact(True)
         self._log = self._log.bind(learner=response.learner_id, federation=response.federation)
-        self._log.info("joined as learner %d of %d", response.partition.index + 1, response.partition.count)
+        number = response.partition.index + 1
+        self._log.info("joined as learner %d of %d", number, max(number, response.partition.count))
 
         self.lease.renew(response.lease)
         self._join_response = response

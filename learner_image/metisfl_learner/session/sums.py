@@ -43,10 +43,10 @@ class SumsSession:
     _words: NDArray[np.uint32] = field(default_factory=lambda: np.zeros(0, np.uint32))
     _last_logged_wait: str = ""
 
-    async def run(self, stream: SumStream, lease_id: str) -> pb.SumsEnd:
-        """Answer questions until the controller ends the call, and return its last message. Raises AioRpcError and
-        StreamClosedError if the stream breaks."""
-        await stream.send(pb.SumMessage(lease_id=lease_id))
+    async def run(self, stream: SumStream, first: pb.SumMessage) -> pb.SumsEnd:
+        """Send `first`, answer questions until the controller ends the call, and return its last message. Raises
+        AioRpcError and StreamClosedError if the stream breaks."""
+        await stream.send(first)
         while True:
             task = await stream.receive()
             if task.HasField("end"):

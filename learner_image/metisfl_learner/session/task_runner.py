@@ -138,6 +138,7 @@ class TaskRunner:
                 unsent=description.unsent.to_proto() if description.unsent else None,
                 input_names=description.input_names.to_proto(),
                 offers_earlier_layout=context.layouts.can_mix and not context.earlier_layout,
+                fingerprints=context.sources.fingerprints.messages,
                 held_tasks=held_task_ids,
                 running_task=running_task_id,
             )

@@ -6,7 +6,7 @@ from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field, replace
 from functools import partial
 from os import PathLike, fspath
-from typing import TYPE_CHECKING, Any, NoReturn, TypeAlias
+from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, TypeAlias
 
 from metisfl.disclosure import persons
 from metisfl.host.extras import TABLES, lacking
@@ -33,6 +33,15 @@ if TYPE_CHECKING:
     from metisfl_learner.tables.table import Table
 
 KeptRows: TypeAlias = dict[Hashable, "TableRows"]
+
+
+class TablePartition(NamedTuple):
+    """A learner's partition of a table with `divide`."""
+
+    number: int
+    total: int
+    note_rows: Callable[[NDArray[np.uint64]], None]
+    """Gets the digests of all rows of the table, if the learner leaves some of them to others."""
 
 
 @dataclass(eq=False)
@@ -111,10 +120,9 @@ class TableAccess:
         evaluate_on: str | None,
         log: ContextLogger,
         warn: Warn,
-        part: tuple[int, int] | None = None,
+        part: TablePartition | None = None,
     ) -> Table:
-        """Read and prepare a table, as `LearnerContext.table` documents. `part` is the index and the count of the
-        learner's partition with `divide`. Also raises StatisticsNeeded."""
+        """Read and prepare a table, as `LearnerContext.table` documents. Also raises StatisticsNeeded."""
         self._check_can_read()
         from metisfl.spec.derived import read_table, recipe_of
         from metisfl_learner.tables.site_rows import SiteRows
@@ -200,16 +208,18 @@ class TableAccess:
         self.input_names = InputNames.of({COLUMNS: table.features, CLASSES: table.classes})
         return table
 
-    def _partition(self, rows: TableRows, part: tuple[int, int] | None, log: ContextLogger) -> TableRows:
+    def _partition(self, rows: TableRows, part: TablePartition | None, log: ContextLogger) -> TableRows:
         """Return this learner's partition of the rows. With `join --divide-rows`, the site's group divides them
         instead."""
         if part is None:
             return rows
-        index, count = part
+        index, count, note_rows = part
         group_divides_rows = self.group is not None and self.group.parts > 1
         if count == 1 or group_divides_rows:
             return rows
         log.info("%s: other learners were given this table too; using partition %d of %d", rows.name, index + 1, count)
+        assert rows.digests is not None
+        note_rows(rows.digests.ravel())
         return rows.partition(index, count)
 
     def _own_rows(self, rows: TableRows, spec: TableSpec, log: ContextLogger) -> tuple[TableRows, list[int]]:

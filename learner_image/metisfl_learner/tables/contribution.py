@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Protocol
 
 from metisfl.wire.sums import Summands
 from metisfl_learner.warnings.pending_warnings import PendingWarnings
 
 if TYPE_CHECKING:
+    from metisfl.proto.v1 import controller_pb2 as pb
     from metisfl.sites.row_sets import UsedRows
 
 
@@ -42,5 +43,6 @@ class StatisticsNeeded(BaseException):
         self.used_rows = used_rows
         """Returns the rows that a site with expressions uses, or a site with analyses after its first answer. It may be
         called from any thread."""
+        self.fingerprints: Sequence[pb.SourceFingerprint] = ()
         self.warnings = PendingWarnings()
         """The constructor's warnings so far. They go with the sums, because the federation may end after these."""

@@ -31,6 +31,7 @@ from metisfl_learner.checks.example_sets.records import TrainedExamples
 from metisfl_learner.checks.ignored_settings import ParameterCheck
 from metisfl_learner.checks.training_checks import observed_task
 from metisfl_learner.compat.members import documented
+from metisfl_learner.context.fingerprints import Fingerprints
 from metisfl_learner.context.parameters import Parameters
 from metisfl_learner.context.persons import PersonIds
 from metisfl_learner.context.sources import SourcePartitions
@@ -148,6 +149,7 @@ def context_of(
     state_dir: Path | None,
     fixed_seeds: bool,
     parameters: Mapping[str, str],
+    fingerprint_key: str = "",
 ) -> LearnerContext:
     """Return the context that a learner's code gets for its terms. `parameters` override those of the federation."""
     splitting = replace(
@@ -166,7 +168,9 @@ def context_of(
         federation=terms.federation,
         parameters=Parameters({**terms.parameters, **parameters}),
         partition=terms.partition,
-        sources=SourcePartitions(terms.source_partitions, tuple(parameters), terms.possibly_shared),
+        sources=SourcePartitions(
+            terms.source_partitions, tuple(parameters), terms.possibly_shared, Fingerprints(fingerprint_key)
+        ),
         state_dir=state_dir,
         logger=logger,
         evaluator=terms.evaluator,

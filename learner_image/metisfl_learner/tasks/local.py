@@ -9,13 +9,11 @@ from pathlib import Path
 from metisfl import logs
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.federation.sources import Sources
-from metisfl.federation.terms import differential_privacy_of, is_plain_mean, table_of, trained_on, transport_of
+from metisfl.federation.terms import common_terms, join_response
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import Federation
-from metisfl.spec.studies import analyses_json
 from metisfl.wire.transport import Transport
-from metisfl_learner.compat.layout_flags import LayoutFlags
-from metisfl_learner.learner import LearnerContext, PartitionPlace
+from metisfl_learner.learner import LearnerContext
 from metisfl_learner.privacy.budgets import Budgets
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.tables.access import TableAccess
@@ -29,40 +27,16 @@ class LocalTerms:
     """The terms that the controller of a new federation gives its learners, without masks and keys."""
 
     def __init__(self, federation: Federation, partitions: PartitionPlan, uid: str = "") -> None:
-        spec = federation.spec
-        layout_flags = LayoutFlags.of_new_federation(plain_mean=is_plain_mean(spec))
-        self._partitions = partitions
-        self._sources = Sources(spec, partitions, on_one_machine=True)
-        self._groups: dict[str, Terms] = {}
-        for group in spec.learner_groups:
-            privacy = None if group.evaluates_only else differential_privacy_of(spec.differential_privacy)
-            self._groups[group.name] = Terms(
-                learner_id="",
-                federation=federation.metadata.name,
-                federation_uid=uid,
-                earlier_uids=(),
-                parameters={**spec.learner.parameters, **group.parameters},
-                partition=PartitionPlace(0, 1),
-                evaluator=group.evaluates_only,
-                transport=transport_of(spec),
-                secure_aggregation=None,
-                differential_privacy=privacy,
-                seed=spec.training.seed,
-                table=table_of(spec),
-                analyses=analyses_json(spec.analyses),
-                trained_on=trained_on(spec, group.name),
-                layout_flags=layout_flags,
-            )
+        self._sources = Sources.on_one_machine(federation.spec, partitions)
+        self._common = common_terms(federation.spec)
+        self._common.federation = federation.metadata.name
+        self._common.federation_uid = uid
 
     def of(self, group: str, ordinal: int) -> Terms:
         """Return the terms of the learner with this ordinal in a group."""
-        terms = self._groups[group]
-        plan = self._partitions
-        partition = terms.partition if terms.evaluator else PartitionPlace(plan.index(group, ordinal), plan.count)
-        source_partitions = {
-            name: (place.index, place.count) for name, place in self._sources.partitions(group, ordinal).items()
-        }
-        return replace(terms, learner_id=f"{group}-{ordinal}", partition=partition, source_partitions=source_partitions)
+        terms = Terms.of(join_response(self._common, self._sources, group, ordinal))
+        # A learner that stands in for an external site reads this machine's files, so nothing is unclear about them.
+        return replace(terms, secure_aggregation=None, encryption=None, possibly_shared=())
 
 
 def local_context(terms: Terms, parameters: Mapping[str, str], state_dir: Path | None = None) -> LearnerContext:

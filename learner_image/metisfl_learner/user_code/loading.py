@@ -56,12 +56,13 @@ def load_client(entrypoint: str, learner: Learner, context: LearnerContext) -> N
 def _explained(entrypoint: str, source: str, context: LearnerContext) -> Iterator[None]:
     """Raise the errors of the learner's code in the block as EntrypointError. `source` names that code.
 
-    StatisticsNeeded is not an error. It passes through, and takes the warnings of the context along.
+    StatisticsNeeded is not an error. It passes through, and takes the context's warnings and fingerprints along.
     """
     try:
         yield
     except StatisticsNeeded as needed:
         needed.warnings = context.warnings
+        needed.fingerprints = context.sources.fingerprints.messages
         raise
     except TableError as error:
         # The message names the file. The class is not at fault, and with analyses it is not even the user's.

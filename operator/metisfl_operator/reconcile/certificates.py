@@ -26,6 +26,7 @@ from metisfl_operator.resources.secrets import (
     bootstrap_secrets,
     certificate_secrets,
     content_of,
+    fingerprint_key_of,
     held_bootstraps,
     held_certificates,
     pair_of,
@@ -91,7 +92,8 @@ def wanted_secrets(
 ) -> list[Manifest]:
     """Return the Secrets that the federation should have, given its existing `children`. Raises CertificatesError."""
     token = token_of(children, owner.name) or secrets.token_urlsafe(_TOKEN_BYTES)
-    wanted = [secret(owner, names.token_secret(owner.name), {TOKEN_FILE: token.encode()})]
+    key = fingerprint_key_of(children, owner.name) or secrets.token_urlsafe(_TOKEN_BYTES).encode()
+    wanted = [secret(owner, names.token_secret(owner.name), {TOKEN_FILE: token.encode(), names.FINGERPRINT_KEY: key})]
     match federation.spec.security.tls.mode:
         case TlsMode.AUTO:
             wanted += _generated_secrets(federation, owner, children, now)

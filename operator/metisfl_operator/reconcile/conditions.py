@@ -9,6 +9,7 @@ from datetime import datetime
 from metisfl.api import FederationState
 from metisfl.display.warnings import warning_lines
 from metisfl.federation.continuation import DURATION_GOES_ON, how_to_continue
+from metisfl.federation.partitions import without_partitions
 from metisfl.spec.status import MAX_MESSAGE_LENGTH, Condition, ConditionStatus, ConditionType, FederationStatus
 from metisfl.text import plural, shortened
 from metisfl_operator import names
@@ -133,9 +134,12 @@ def _queued_message(situation: Situation) -> str:
 
 def _learners_ready(situation: Situation) -> Judgement:
     """Decide the condition LearnersReady: whether all learners are connected and, if they are not, why."""
+    left_out = without_partitions(situation.short_of_partitions)
     if not situation.stage.learners_run:
-        why = _WHY_SCALED_DOWN.get(situation.stage, "after the end")
-        return Judgement(False, Reason.SCALED_DOWN, f"Learners are scaled to zero {why}")
+        scaled_down = f"Learners are scaled to zero {_WHY_SCALED_DOWN.get(situation.stage, 'after the end')}"
+        if left_out:
+            return Judgement(False, Reason.NO_PARTITION_LEFT, f"{scaled_down}; {left_out}")
+        return Judgement(False, Reason.SCALED_DOWN, scaled_down)
 
     count_message = f"{situation.connected} of {situation.learners} learners are connected"
     problems = component_problems(situation, names.LEARNER)
@@ -144,13 +148,8 @@ def _learners_ready(situation: Situation) -> Judgement:
         return Judgement(
             False, first_problem.reason, "; ".join([count_message, *pods.summary(problems, _SHOWN_CAUSES)])
         )
-    if situation.short_of_partitions:
-        capacities = [
-            f"group {name} has shares of the data for {capacity} learners"
-            for name, capacity in situation.short_of_partitions.items()
-        ]
-        advice = "for more learners, create a federation with a larger learner.partitions"
-        return Judgement(False, Reason.NO_PARTITION_LEFT, "; ".join([count_message, *capacities, advice]))
+    if left_out:
+        return Judgement(False, Reason.NO_PARTITION_LEFT, f"{count_message}; {left_out}")
 
     # Each absent external group accounts for one missing learner. Any other missing learner is still starting.
     if situation.connected + len(situation.absent) < situation.learners:
@@ -325,6 +324,8 @@ def _outcome(situation: Situation) -> list[Condition]:
     complete = Judgement(False, Reason.IN_PROGRESS, "The run has not ended")
     failed = Judgement(False, Reason.NOT_FAILED, "The run has not failed")
     if state is FederationState.COMPLETE:
+        if left_out := without_partitions(situation.short_of_partitions):
+            message = f"{message}; {left_out}"
         complete = Judgement(True, reported_reason or Reason.COMPLETED, message)
     elif state is FederationState.FAILED:
         complete = Judgement(False, Reason.FAILED, "The run has failed")

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from metisfl.federation.locations import data_mounts
 from metisfl.federation.partitions import PartitionPlan
+from metisfl.federation.sources import Sources
 from metisfl.spec import Federation, LearnerGroup
 from metisfl_operator import names
 from metisfl_operator.reconcile.existing import blocked_by_claims, class_conflict, fit_to_existing, settings_at_start
@@ -13,7 +15,7 @@ from metisfl_operator.reconcile.lifecycle import Lifecycle
 from metisfl_operator.reconcile.observe import Observed
 from metisfl_operator.reconcile.problem import Problem
 from metisfl_operator.resources.claim import PLAN_ANNOTATION, claim_name, held_by, volume_claim
-from metisfl_operator.resources.configmap import config_map, controller_config, digest_of
+from metisfl_operator.resources.configmap import config_map, controller_config, digests_of, stored_sources
 from metisfl_operator.resources.controller import controller_set
 from metisfl_operator.resources.disruption import disruption_budget
 from metisfl_operator.resources.edition import Rollout
@@ -21,6 +23,7 @@ from metisfl_operator.resources.expose import exposure
 from metisfl_operator.resources.groups import group_federations
 from metisfl_operator.resources.learners import learner_claims, learner_set
 from metisfl_operator.resources.metadata import Manifest, Owner, stamped
+from metisfl_operator.resources.mounts import sources_in_pods
 from metisfl_operator.resources.network import network_policies
 from metisfl_operator.resources.pod_settings import Upgrade
 from metisfl_operator.resources.rollback import fields_annotation, stored_plan
@@ -52,7 +55,7 @@ def plan_for(federation: Federation, observed: Observed, owner: Owner) -> Partit
     if _adopted_without_plan(claim, federation, owner):
         return PartitionPlan.of(federation.spec)
     stored = claim["metadata"].get("annotations", {}).get(PLAN_ANNOTATION, "")
-    return stored_plan(stored).extended(federation.spec.training_groups)
+    return sources_in_pods(federation.spec, stored_plan(stored)).plan
 
 
 def earlier_plan(federation: Federation, observed: Observed, owner: Owner) -> PartitionPlan:
@@ -64,12 +67,13 @@ def earlier_plan(federation: Federation, observed: Observed, owner: Owner) -> Pa
     configuration = observed.child("ConfigMap", name)
     if configuration is None or observed.child("StatefulSet", name) is None:
         return PartitionPlan.of(federation.spec)
-    groups = federation.spec.training_groups
+    stored = stored_sources(configuration)
     try:
-        copy = PartitionPlan.of_controller(configuration["data"][names.PLAN_FILE])
+        copy = stored.plan if stored else PartitionPlan.of_controller(configuration["data"][names.PLAN_FILE])
     except (KeyError, ValueError):
         return PartitionPlan.of(federation.spec)
-    return copy.used_by({group.name: group.size for group in groups}).extended(groups)
+    sizes = {group.name: group.size for group in federation.spec.training_groups}
+    return sources_in_pods(federation.spec, copy.used_by(sizes)).plan
 
 
 def desired(
@@ -87,7 +91,8 @@ def desired(
     rollout = rollout or Rollout()
     edition = rollout.edition
     annotations = _annotations(federation, rollout, placement, upgrade)
-    configuration = config_map(owner, controller_config(federation, owner), plan, annotations)
+    sources = sources_in_pods(federation.spec, plan)
+    configuration = config_map(owner, controller_config(federation, owner), sources, annotations)
 
     # The controller, after the objects that it needs.
     manifests = []
@@ -101,18 +106,18 @@ def desired(
     replicas = 0 if rollout.held else stage.controller_replicas
     manifests.append(controller_set(owner, federation, controller_settings, replicas, edition))
 
-    # The learners. A group only grows once the controller has read the new configuration.
+    # The learners. A group only grows, or gets other volumes, once the controller has read the new configuration.
     for group in federation.spec.learner_groups:
         if group.external or group.aggregator is not None:
             continue
         size = _awaited_in_group(group, plan, stage)
         if observed is not None and not _has_read(observed, configuration):
-            size = min(size, _current_replicas(observed, names.learners_name(owner.name, group.name)))
+            size = min(size, _running_replicas(observed, owner, group, sources))
         claims = learner_claims(owner, group, size)
         manifests += claims
         if not blocked_by_claims(claims, observed):
             manifests.append(learner_set(owner, federation, group, settings, 0 if rollout.held else size, edition))
-    for group_federation in group_federations(owner, federation, plan, edition):
+    for group_federation in group_federations(owner, federation, sources, edition):
         manifests.append(_with_suspension(group_federation, stage, in_queue=placement is not None))
 
     if upgrade is not None:
@@ -123,7 +128,7 @@ def desired(
     return Desired(
         manifests=[stamped(fit_to_existing(manifest, observed), owner) for manifest in manifests],
         learners=_awaited_learners(federation, plan, stage),
-        short_of_partitions=_short_of_partitions(federation, plan),
+        short_of_partitions=sources.short_of_partitions,
         class_conflicts=[conflict for conflict in conflicts if conflict],
     )
 
@@ -182,16 +187,6 @@ def _awaited_learners(federation: Federation, plan: PartitionPlan, stage: Lifecy
     return sum(_awaited_in_group(group, plan, stage) for group in counted)
 
 
-def _short_of_partitions(federation: Federation, plan: PartitionPlan) -> dict[str, int]:
-    """Return the groups that have more learners than partitions, each with the number of learners it can have."""
-    capacities = {}
-    for group in federation.spec.learner_groups:
-        capacity = _capacity(group, plan)
-        if group.size > capacity:
-            capacities[group.name] = capacity
-    return capacities
-
-
 def _adopted_without_plan(claim: Manifest, federation: Federation, owner: Owner) -> bool:
     """Return whether the claim in `existingClaim` has never had a partition plan.
 
@@ -212,9 +207,18 @@ def _has_read(observed: Observed, configuration: Manifest) -> bool:
     True if the controller has not started yet, or is of an older release that does not report what it has read.
     """
     document = observed.document
-    return document is None or document.configuration in ("", digest_of(configuration))
+    return document is None or document.configuration in ("", *digests_of(configuration))
 
 
-def _current_replicas(observed: Observed, workload: str) -> int:
-    stateful_set = observed.child("StatefulSet", workload)
-    return int(stateful_set["spec"].get("replicas", 0)) if stateful_set else 0
+def _running_replicas(observed: Observed, owner: Owner, group: LearnerGroup, sources: Sources) -> int:
+    """Return how many of a group's learners may run until the controller has read a changed configuration.
+
+    Learners with other volumes than before must wait, because the controller would still divide their data as before.
+    """
+    stateful_set = observed.child("StatefulSet", names.learners_name(owner.name, group.name))
+    stored = stored_sources(observed.child("ConfigMap", names.controller_name(owner.name)))
+    mounts = sources.mounts[group.name]
+    earlier_mounts = stored.mounts.get(group.name, mounts) if stored else mounts
+    if not stateful_set or data_mounts(earlier_mounts) != data_mounts(mounts):
+        return 0
+    return int(stateful_set["spec"].get("replicas", 0))

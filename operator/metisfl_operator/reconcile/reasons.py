@@ -23,7 +23,7 @@ class Reason(StrEnum):
     PLAN_UNREADABLE = "PlanUnreadable"
     """The stored partition plan is damaged. A new plan could assign data to other sites."""
     NO_PARTITION_LEFT = "NoPartitionLeft"
-    """A group has more learners than there are partitions of the data for it."""
+    """Learners were added that would have to share data that is already divided."""
     INITIAL_MODEL_UNAVAILABLE = "InitialModelUnavailable"
     """The federation in initialModel.federation has no controller at present. No pods start until it has one."""
     NEWER_POD_SETTINGS = "NewerPodSettings"

@@ -1,30 +1,15 @@
-"""The ConfigMap that the controller reads: the Federation and the partition plan."""
+"""The ConfigMap that the controller reads: the Federation, the partition plan, and who reads which data."""
 
 from __future__ import annotations
 
 import json
-from typing import Any
 
 from metisfl.api.configuration import configuration_digest
-from metisfl.federation.partitions import PartitionPlan
+from metisfl.federation.configuration import OPERATOR_FIELDS, SOURCES_FILE
+from metisfl.federation.sources import Sources, SourcesFile
 from metisfl.spec import Federation, parse_federation
-from metisfl.spec.groups import AGGREGATOR_SHAPE, AggregatorSpec
-from metisfl.spec.pods import PodOptions
 from metisfl_operator import names
 from metisfl_operator.resources.metadata import Manifest, Owner, metadata
-
-# Fields that only the operator uses. Some may be large or confidential.
-_POD_FIELDS = {"image", *PodOptions.model_fields}
-_AGGREGATOR_POD_FIELDS = AggregatorSpec.model_fields.keys() - AGGREGATOR_SHAPE
-_OPERATOR_FIELDS: dict[str, Any] = {
-    "suspend": True,
-    "retry_requested_at": True,
-    "start_deadline_seconds": True,
-    "ttl_seconds_after_finished": True,
-    "learner": {"source_ref": True},
-    "controller": {"protect_from_eviction", "aggregator_resources", "expose", "source_ref", *_POD_FIELDS},
-    "learner_groups": {"__all__": {**dict.fromkeys(_POD_FIELDS, True), "aggregator": _AGGREGATOR_POD_FIELDS}},
-}
 
 
 def controller_config(federation: Federation, owner: Owner) -> dict[str, str]:
@@ -36,21 +21,21 @@ def controller_config(federation: Federation, owner: Owner) -> dict[str, str]:
         # Without default values, so that a controller of an older release does not have to know fields that nobody has
         # set.
         "spec": federation.spec.model_dump(
-            mode="json", by_alias=True, exclude_none=True, exclude_defaults=True, exclude=_OPERATOR_FIELDS
+            mode="json", by_alias=True, exclude_none=True, exclude_defaults=True, exclude=OPERATOR_FIELDS
         ),
     }
     return {names.CONFIG_FILE: _text(document)}
 
 
 def config_map(
-    owner: Owner, config: dict[str, str], plan: PartitionPlan, annotations: dict[str, str] | None = None
+    owner: Owner, config: dict[str, str], sources: Sources, annotations: dict[str, str] | None = None
 ) -> Manifest:
     meta = metadata(owner, names.controller_name(owner.name), names.labels(owner.name, names.CONTROLLER))
     return {
         "apiVersion": "v1",
         "kind": "ConfigMap",
         "metadata": {**meta, "annotations": annotations} if annotations else meta,
-        "data": {**config, names.PLAN_FILE: _text(plan.for_controller())},
+        "data": {**config, names.PLAN_FILE: _text(sources.plan.for_controller()), SOURCES_FILE: sources.text()},
     }
 
 
@@ -63,10 +48,19 @@ def accepted_federation(found: Manifest | None) -> Federation | None:
         return None
 
 
-def digest_of(configuration: Manifest) -> str:
-    """The digest that a controller reports once it has read this ConfigMap."""
+def stored_sources(found: Manifest | None) -> SourcesFile | None:
+    """The plan and the mounts in an existing ConfigMap; None if it has none that can be read."""
+    try:
+        return SourcesFile.model_validate_json((found or {}).get("data", {}).get(SOURCES_FILE, ""))
+    except ValueError:
+        return None
+
+
+def digests_of(configuration: Manifest) -> list[str]:
+    """The digests that a controller can report once it has read this ConfigMap. Up to 0.6.0, it reads no sources."""
     data = configuration["data"]
-    return configuration_digest(data[names.CONFIG_FILE], data[names.PLAN_FILE])
+    texts = (data[names.CONFIG_FILE], data[names.PLAN_FILE])
+    return [configuration_digest(*texts, data[SOURCES_FILE]), configuration_digest(*texts)]
 
 
 def _text(document: object) -> str:

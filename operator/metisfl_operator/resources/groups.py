@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from metisfl.federation.groups import ENTRYPOINT, groups_of
-from metisfl.federation.partitions import PartitionPlan
+from metisfl.federation.sources import Sources
 from metisfl.spec import API_GROUP, Federation
 from metisfl.spec.aggregators import ParentSpec
 from metisfl.variables import LearnerVariable
@@ -27,7 +27,7 @@ def instance_of(group: Manifest) -> str:
 
 
 def group_federations(
-    owner: Owner, federation: Federation, plan: PartitionPlan, edition: Edition = FIRST_EDITION
+    owner: Owner, federation: Federation, sources: Sources, edition: Edition = FIRST_EDITION
 ) -> list[Manifest]:
     """Return a Federation for each aggregator. They run the parent's edition of the code, and are deleted with it."""
     return [
@@ -41,7 +41,7 @@ def group_federations(
             ),
             "spec": _spec(group_federation, federation, edition),
         }
-        for group_federation in groups_of(federation, plan).values()
+        for group_federation in groups_of(federation, sources).values()
         if group_federation.spec.parent is not None
     ]
 

@@ -156,7 +156,7 @@ def _environment(
 ) -> list[Manifest]:
     learner = federation.spec.learner
     fixed_seeds = federation.spec.aggregation.deterministic or federation.spec.training.seed is not None
-    return [
+    variables = [
         *pod.env(
             {
                 LearnerVariable.CONTROLLER: names.endpoint(owner.name, owner.namespace),
@@ -180,6 +180,11 @@ def _environment(
         {"name": str(LearnerVariable.POD_NAME), "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}},
         {"name": str(LearnerVariable.INSTANCE), "valueFrom": {"fieldRef": {"fieldPath": "metadata.uid"}}},
     ]
+    if settings.template_version >= 3:
+        # The key is optional, because an operator of an earlier release removes it after a rollback.
+        key = {"name": names.token_secret(owner.name), "key": names.FINGERPRINT_KEY, "optional": True}
+        variables.append({"name": str(LearnerVariable.FINGERPRINT_KEY), "valueFrom": {"secretKeyRef": key}})
+    return variables
 
 
 def _command(arguments: list[str] | None, code: CodeMounts) -> dict[str, str]:

@@ -4,7 +4,7 @@
 <federation>-client-issuer      what the controller signs learners' certificates with
 <federation>-controller-tls     the controller's own certificate
 <federation>-<group>-bootstrap  what a group's learners enrol with; a bundle is made of it
-<federation>-api-token          what the controller's REST side asks for
+<federation>-api-token          what the controller's REST side asks for, and the key of the learners' fingerprints
 """
 
 from __future__ import annotations
@@ -88,6 +88,11 @@ def content_of(manifest: Manifest, key: str) -> bytes:
         return base64.b64decode(manifest.get("data", {}).get(key, ""), validate=True)
     except (binascii.Error, TypeError):
         return b""
+
+
+def fingerprint_key_of(children: Children, federation: str) -> bytes:
+    """The key of the learners' fingerprints, or empty bytes if it has not been created. No controller may get it."""
+    return content_of(children.get(("Secret", names.token_secret(federation)), {}), names.FINGERPRINT_KEY)
 
 
 def token_of(children: Children, federation: str) -> str | None:

@@ -17,6 +17,7 @@ from metisfl.display.formatting import compiling
 from metisfl.display.warnings import NewWarnings
 from metisfl.extensions.loading import ExtensionError, load_all
 from metisfl.federation.earlier_defaults import began_with_earlier_defaults, with_earlier_defaults
+from metisfl.federation.sources import Sources
 from metisfl.federation.terms import is_plain_mean, transport_of
 from metisfl.host.disks import DiskError, disk_errors
 from metisfl.logs import logger
@@ -31,9 +32,8 @@ from metisfl_controller.libraries import allow_scipy
 from metisfl_controller.rounds.phases import Phase
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.service import create_conductor
-from metisfl_controller.settings import LEASE_SECONDS, Address, Settings
+from metisfl_controller.settings import Address, Settings
 from metisfl_controller.state.records import DiskFailedError, StateError
-from metisfl_controller.state.registry import Registry
 from metisfl_controller.state.splits import began_by_position
 from metisfl_driver.local.plan import THREAD_VARIABLES
 from metisfl_driver.local.results.outcome import Outcome
@@ -213,11 +213,10 @@ class Coordination:
         continue_before = math.inf if folder.continued.exists() else None
         return await create_conductor(
             Settings(folder.federation, folder.root, no_address, no_address, threads, continue_before=continue_before),
-            Configuration(federation, scenario.partitions, digest=""),
+            Configuration(federation, Sources.on_one_machine(scenario.whole.spec, scenario.partitions), digest=""),
             self._request.uid,
             self._clock,
             logger("metisfl.controller"),
-            registry=Registry.of(scenario.whole.spec, scenario.partitions, LEASE_SECONDS),
             plan=replace(Plan.of(federation.spec), group_sizes=scenario.clients.sizes, external_groups=frozenset()),
             simulated=True,
         )

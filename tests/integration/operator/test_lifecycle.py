@@ -17,7 +17,7 @@ from tests.support.waiting import eventually
 def configuration(world: World) -> str:
     """The digest of what the operator wrote for the controller."""
     data = world.space.get("configmaps", "demo-controller")["data"]
-    return configuration_digest(data["federation.json"], data["partition-plan.json"])
+    return configuration_digest(data["federation.json"], data["partition-plan.json"], data["data-sources.json"])
 
 
 # ---- edits
@@ -55,6 +55,42 @@ def test_what_is_fixed_is_refused_by_the_operator_where_servers_know_no_cel(
     world.later()
     world.reconcile()
     assert world.condition("Progressing")[:2] == ("True", "WaitingForController")
+
+
+def on_claim(name: str) -> dict[str, Any]:
+    volume = {"name": "data", "persistentVolumeClaim": {"claimName": name}}
+    return {"name": name, "volumes": [volume], "volumeMounts": [{"name": "data", "mountPath": "/data"}]}
+
+
+def test_a_site_with_its_own_volume_is_added_and_another_is_named_until_the_end(world: World) -> None:
+    world.start()
+    world.edit(learnerGroups=[{"name": "a", "replicas": 2}, {"name": "b"}, on_claim("east"), {"name": "west"}])
+    world.later()
+    world.reconcile()
+    assert world.replicas() == {"demo-a": 2, "demo-b": 1, "demo-east": 1, "demo-west": 0, "demo-controller": 1}
+    assert world.condition("LearnersReady")[1] == "NoPartitionLeft"
+
+    world.controller.says(FederationState.COMPLETE, reason="MaxRoundsReached", message="5 rounds")
+    for _ in range(2):
+        world.later()
+        world.reconcile()
+    assert world.replicas()["demo-a"] == 0
+    assert world.condition("LearnersReady")[1] == "NoPartitionLeft"
+    assert world.condition("Complete")[2].startswith("5 rounds; group west cannot take part")
+
+
+def test_learners_get_other_volumes_once_the_controller_knows_of_them(world: World) -> None:
+    world.start()
+    world.controller.says(FederationState.TRAINING, configuration=configuration(world))
+    world.edit(learnerGroups=[{"name": "a", "replicas": 2}, on_claim("b")])
+    for _ in range(2):
+        world.later()
+        world.reconcile()
+        assert world.replicas() == {"demo-a": 2, "demo-b": 0, "demo-controller": 1}
+    world.controller.says(FederationState.TRAINING, configuration=configuration(world))
+    world.later()
+    world.reconcile()
+    assert world.replicas()["demo-b"] == 1
 
 
 def test_learners_are_added_once_the_controller_knows_of_them(world: World) -> None:

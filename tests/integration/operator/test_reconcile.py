@@ -344,7 +344,7 @@ def test_growth_beyond_the_shares_is_refused_in_words(world: World) -> None:
     assert world.replicas()["demo-a"] == 2
     status, reason, message = world.condition("LearnersReady")
     assert (status, reason) == ("False", "NoPartitionLeft")
-    assert "group a has shares of the data for 2 learners" in message
+    assert "only 2 of the learners of group a can take part" in message
 
 
 def test_a_name_of_somebody_else_is_left_alone(world: World) -> None:

@@ -68,6 +68,19 @@ def test_a_project_is_submitted_changed_retried_and_deleted(world: World, folder
     eventually(lambda: source not in world.space.names("configmaps"), "the code is deleted with its federation", 60)
 
 
+def test_only_learners_with_data_of_their_own_can_be_added(world: World, folder: Path) -> None:
+    def submit(*added: dict[str, Any]) -> list[str]:
+        metisfl.submit(folder, namespace=world.space.name, overrides={"learnerGroups": [{"name": "a"}, *added]})
+        return [group["name"] for group in world.space.get("federations", "demo")["spec"]["learnerGroups"]]
+
+    submit()
+    world.reconcile()
+    with pytest.raises(metisfl.RunError, match=r"nothing was changed: group east cannot take part.*data of its own"):
+        submit({"name": "east"})
+    assert len(world.space.get("federations", "demo")["spec"]["learnerGroups"]) == 1
+    assert submit({"name": "east", "parameters": {"data": "east.csv"}}) == ["a", "east"]
+
+
 def send_with_kubectl(world: World, folder: Path, command: str, more_spec: str = "") -> None:
     """Send the project's Federation with a second learner group."""
     text = (folder / "federation.yaml").read_text().replace("{name: a}", "{name: a}, {name: b, replicas: 3}")

@@ -116,6 +116,7 @@ SPECS = {
 @pytest.mark.parametrize(
     ("version", "reuse_values"),
     [
+        ("0.6.0", True),
         ("0.5.0", True),
         ("0.4.0", True),
         ("0.4.0", False),
@@ -138,7 +139,12 @@ def test_an_upgrade_from_a_release_changes_no_pod(helm, namespace, tmp_path, rel
 
     def what_pods_use():
         fields = {"statefulsets": "spec", "pods": "spec", "configmaps": "data", "secrets": "data", "services": "spec"}
-        return {kind: contents(space, kind, field) for kind, field in fields.items()}
+        found = {kind: contents(space, kind, field) for kind, field in fields.items()}
+        # The operator adds these two keys, which the pods of earlier releases do not read.
+        for _, data in (*found["configmaps"].values(), *found["secrets"].values()):
+            data.pop("data-sources.json", None)
+            data.pop("fingerprint-key", None)
+        return found
 
     def is_labelled():
         found = server.request("GET", space.path("statefulsets"))["items"]

@@ -19,6 +19,7 @@ COMMITS = {
     "0.3.0": "63d3b11af4c223186f8e1dfcc292fdebbb5958c6",
     "0.4.0": "bb9049a170c0b2c8a6a787da26cd6f42602a0dcc",
     "0.5.0": "529979270316165ec8141d60fc1657f987761437",
+    "0.6.0": "61f5261505d2e4bf42b96dafaa201a0b7ada1b36",
 }
 """The commit of each version. 0.2.0.dev was released between 0.1.0 and 0.2.0, and still calls itself 0.1.0."""
 

@@ -58,7 +58,7 @@ def run_with_sites_of(release: Release, spec: dict[str, Any], tmp_path: Path, *s
     ],
     ids=["defaults", "Scaffold", "Asynchronous"],
 )
-@pytest.mark.parametrize("version", ["0.1.0", "0.5.0"])
+@pytest.mark.parametrize("version", ["0.1.0", "0.5.0", "0.6.0"])
 def test_a_federation_of_both_releases(version: str, release_of, spec: dict[str, Any], tmp_path: Path) -> None:
     output = run_with_sites_of(release_of(version), spec, tmp_path)
     federation = json.loads((output / "summary.json").read_text())["document"]

@@ -18,7 +18,7 @@ from click.testing import CliRunner
 
 from metisfl.analyses.sums import CensusOf
 from metisfl.archive import unpack
-from metisfl.federation.terms import sharing_a_table
+from metisfl.federation.sources import Sources
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.policy import PolicySpec
 from metisfl.spec import parse_federation
@@ -520,7 +520,8 @@ async def test_a_model_is_reviewed_and_fitted_through_an_aggregator(tmp_path):
 )
 def test_groups_that_read_one_table_are_found(groups, expected):
     named = [{"name": f"g{index}", **group} for index, group in enumerate(groups)]
-    assert sharing_a_table(parse_federation(federation(2, 1, **study(learnerGroups=named))).spec) == expected
+    spec = parse_federation(federation(2, 1, **study(learnerGroups=named))).spec
+    assert Sources.on_one_machine(spec).sharing_data() == expected
 
 
 async def test_replicas_that_read_one_table_cause_a_warning(tmp_path):

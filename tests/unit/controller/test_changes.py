@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from metisfl.federation.partitions import PartitionPlan
+from metisfl.federation.sources import Sources
 from metisfl.logs import logger
 from metisfl.spec import parse_federation
 from metisfl_controller.configuration import Configuration, ConfigurationFiles, follow
@@ -80,12 +81,12 @@ def test_only_the_newest_of_several_changes_counts(script: Scripts) -> None:
 @pytest.fixture
 def registry() -> Registry:
     spec = parse_federation(document()).spec
-    return Registry.of(spec, PartitionPlan.of(spec), lease_seconds=20)
+    return Registry(Sources.on_one_machine(spec), lease_seconds=20)
 
 
 def amend(registry: Registry, **changes: Any) -> None:
     spec = parse_federation(document(**changes)).spec
-    registry.amend(spec, PartitionPlan.of(spec))
+    registry.amend(Sources.on_one_machine(spec, PartitionPlan.of(spec)))
 
 
 def test_a_group_that_grows_takes_newcomers_at_once(registry: Registry) -> None:
@@ -102,7 +103,7 @@ def test_nobody_waits_for_learners_without_a_share(registry: Registry) -> None:
     plan = Plan.of(spec, shares.room)
     assert (plan.expected_learners, plan.min_learners) == (2, 2)
     assert [plan.is_member(learner) for learner in ("a-1", "a-2")] == [True, False]
-    registry.amend(spec, shares)
+    registry.amend(Sources.on_one_machine(spec, shares))
     assert registry.desired == 2
 
 

@@ -11,6 +11,7 @@ import pytest
 from metisfl.federation.groups import groups_of
 from metisfl.federation.inheritance import SENT_TO_SITES, inherited_settings
 from metisfl.federation.partitions import PartitionPlan
+from metisfl.federation.sources import Sources
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import Federation, SpecError
 from metisfl.spec.aggregators import why_no_aggregators
@@ -24,7 +25,7 @@ from tests.support.grouped_federations import federation
 
 
 def below(found: Federation) -> dict[str, Federation]:
-    return groups_of(found, PartitionPlan.of(found.spec))
+    return groups_of(found, Sources.on_one_machine(found.spec))
 
 
 def shares(found: Federation) -> set[tuple[float, float]]:

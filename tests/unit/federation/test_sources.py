@@ -20,6 +20,7 @@ from metisfl_learner.tables.access import TableAccess
 from metisfl_learner.tasks.execution import context_of
 from metisfl_learner.tasks.local import LocalTerms, local_context
 from metisfl_learner.terms import Terms
+from tests.support.deployed import deployed
 
 TABLE = {"columns": [{"name": "x", "type": "Number"}], "statistics": "Disabled", "scaling": "None"}
 ROWS = 200
@@ -49,10 +50,10 @@ def claim(name, **fields):
     return {"persistentVolumeClaim": {"claimName": name, **fields}}
 
 
-def places(found, name="data", **options):
+def places(found, name="data", on_one_machine=False):
     """Every learner's index and count."""
-    plan = PartitionPlan.of(found.spec)
-    sources = Sources(found.spec, plan, **options)
+    sources = Sources.on_one_machine(found.spec) if on_one_machine else deployed(found)
+    plan = sources.plan
     result = []
     for each in found.spec.training_groups:
         for ordinal in range(each.size):
@@ -109,7 +110,7 @@ def test_reserved_partitions_apply_only_to_a_common_source():
 def test_the_learners_behind_an_aggregator_divide_its_part_of_the_source():
     behind = {"aggregator": {"learners": 2}}
     found = federation(group("a", data="a.csv", **behind), group("b", **behind), group("c", **behind))
-    below = groups_of(found, PartitionPlan.of(found.spec))
+    below = groups_of(found, deployed(found))
     assert [places(each) for each in below.values()] == [SHARED, [(0, 4), (1, 4)], [(2, 4), (3, 4)]]
 
 
@@ -122,11 +123,11 @@ def test_the_learners_behind_the_aggregator_of_a_site_divide_all_of_its_file():
 def test_a_learner_joins_again_when_others_begin_to_share_its_source():
     before = federation(group("a"), external("b"), partitions=4).spec
     plan = PartitionPlan.of(before)
-    registry = Registry.of(before, plan, lease_seconds=20)
+    registry = Registry(Sources.on_one_machine(before, plan), lease_seconds=20)
     local = registry.join("a", 0, "", 0)
     registry.join("b", 0, "", 0)
     after = federation(group("a"), external("b"), group("c"), partitions=4).spec
-    registry.amend(after, plan.extended(after.training_groups))
+    registry.amend(Sources.on_one_machine(after, plan.extended(after.training_groups)))
     assert registry.outdated() == [local]
 
 
@@ -151,9 +152,9 @@ OWN_FILES = [group("a", data="a.csv"), group("b", data="b.csv")]
 def test_rows_move_only_among_learners_that_share_a_source(before, after, is_recorded, have_moved):
     earlier, now = (federation(*groups, table=TABLE).spec for groups in (before, after))
     plan = PartitionPlan.of(earlier)
-    division = parse_division(division_text(Sources(earlier, plan).division)) if is_recorded else None
+    division = parse_division(division_text(Sources.on_one_machine(earlier, plan).division)) if is_recorded else None
     learners = [f"{each.name}-{ordinal}" for each in earlier.learner_groups for ordinal in range(each.size)]
-    assert Sources(now, PartitionPlan.of(now)).moves(learners, plan, division) == have_moved
+    assert Sources.on_one_machine(now).moves(learners, plan, division) == have_moved
 
 
 @pytest.fixture
@@ -224,7 +225,7 @@ def test_a_site_is_told_if_others_may_read_the_same_file(found, own_parameters, 
         own_parameters,
         parameters=found.spec.learner.parameters,
         source_partitions={"data": pb.Partition(index=0, count=1)},
-        possibly_shared=Sources(found.spec, PartitionPlan.of(found.spec)).possibly_shared("a"),
+        possibly_shared=deployed(found).possibly_shared("a"),
     )
     with caplog.at_level(logging.WARNING):
         assert context.partition_of(context.parameters["data"]).count == 1

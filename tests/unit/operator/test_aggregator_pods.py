@@ -7,7 +7,6 @@ from collections.abc import Callable
 from typing import Any
 
 from metisfl.federation.fixed_fields import check_resumed, fixed_values
-from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import Federation, parse_federation
 from metisfl.spec.constraints import immutable_changes
 from metisfl_operator.resources.configmap import controller_config
@@ -16,6 +15,7 @@ from metisfl_operator.resources.groups import group_federations
 from metisfl_operator.resources.learners import learner_set
 from metisfl_operator.resources.metadata import Owner
 from metisfl_operator.settings import Settings
+from tests.support.deployed import deployed
 
 Build = Callable[..., Federation]
 
@@ -30,7 +30,7 @@ CONTROLLER = {"imagePullSecrets": [{"name": "platform"}], "affinity": {"nodeAffi
 
 def pod_of_aggregator(parent: Federation, owner: Owner, settings: Settings) -> dict[str, Any]:
     """On the lowest level."""
-    while children := group_federations(owner, parent, PartitionPlan.of(parent.spec)):
+    while children := group_federations(owner, parent, deployed(parent)):
         parent = parse_federation(children[0])
     pod: dict[str, Any] = controller_set(owner, parent, settings, 1)["spec"]["template"]["spec"]
     return pod

@@ -103,5 +103,5 @@ class UnreadParameters:
         joined_groups = {learner.group for learner in self._registry.learners.values()}
         for group in self._registry.evaluators - joined_groups:
             if self._registry.sizes[group]:
-                read.update(self._registry.parameters[group].items())
+                read.update(self._registry.sources.parameters[group].items())
         return read

@@ -23,7 +23,7 @@ from metisfl.api.analyses import (
 )
 from metisfl.api.reasons import RunReason
 from metisfl.api.warnings import WarningReason
-from metisfl.federation.terms import sharing_a_table, table_of
+from metisfl.federation.terms import table_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
 from metisfl.spec.analyses import AnalysisSpec
@@ -60,7 +60,7 @@ class Analyses(SumsHost[Asked]):
         self._census = CensusOf(spec.analyses, table)
         self._masked = spec.privacy is not None and spec.privacy.secure_aggregation is not None
         self._declaration = table_of(spec) + analyses_json(spec.analyses)
-        self._sharing = sharing_a_table(spec)
+        self._sharing = self._connections.registry.sources.sharing_data()
         self._stored = self._committed.store.analyses
         self._step: Step | None = None
         self._own_census: dict[str, Summands] = {}

@@ -636,7 +636,7 @@ class JoinResponse(_message.Message):
 
     @_builtins.property
     def possibly_shared(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """For external learners: the parameters with an absolute path that other learners are given too."""
+        """The parameters with a path that other learners are given too, and that may lead to copies of the same data."""
 
     def __init__(
         self,
@@ -1315,6 +1315,7 @@ class Ready(_message.Message):
     OFFERS_EARLIER_LAYOUT_FIELD_NUMBER: _builtins.int
     USABLE_ROWS_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
+    FINGERPRINTS_FIELD_NUMBER: _builtins.int
     lease_id: _builtins.str
     train_examples: _builtins.int
     test_examples: _builtins.int
@@ -1346,6 +1347,10 @@ class Ready(_message.Message):
     def input_names(self) -> _containers.RepeatedCompositeFieldContainer[_model_pb2.NameList]:
         """A learner is refused if one of these differs from the federation's list of the same kind."""
 
+    @_builtins.property
+    def fingerprints(self) -> _containers.RepeatedCompositeFieldContainer[Global___SourceFingerprint]:
+        """One for each source of which the learner uses only a partition."""
+
     def __init__(
         self,
         *,
@@ -1360,14 +1365,45 @@ class Ready(_message.Message):
         offers_earlier_layout: _builtins.bool = ...,
         usable_rows: _builtins.int = ...,
         partitions: _builtins.int = ...,
+        fingerprints: _abc.Iterable[Global___SourceFingerprint] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["layout", b"layout", "unsent", b"unsent"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["held_tasks", b"held_tasks", "input_names", b"input_names", "layout", b"layout", "lease_id", b"lease_id", "offers_earlier_layout", b"offers_earlier_layout", "partitions", b"partitions", "running_task", b"running_task", "test_examples", b"test_examples", "train_examples", b"train_examples", "unsent", b"unsent", "usable_rows", b"usable_rows"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["fingerprints", b"fingerprints", "held_tasks", b"held_tasks", "input_names", b"input_names", "layout", b"layout", "lease_id", b"lease_id", "offers_earlier_layout", b"offers_earlier_layout", "partitions", b"partitions", "running_task", b"running_task", "test_examples", b"test_examples", "train_examples", b"train_examples", "unsent", b"unsent", "usable_rows", b"usable_rows"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Ready: _TypeAlias = Ready  # noqa: Y015
+
+@_typing.final
+class SourceFingerprint(_message.Message):
+    """Learners that divide one source have mostly equal parts (metisfl_learner.context.fingerprints)."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PARAMETER_FIELD_NUMBER: _builtins.int
+    KEY_ID_FIELD_NUMBER: _builtins.int
+    PARTS_FIELD_NUMBER: _builtins.int
+    parameter: _builtins.str
+    """A key of JoinResponse.source_partitions."""
+    key_id: _builtins.bytes
+    """Only fingerprints that were made with the same key can be compared. The controller does not have that key."""
+    @_builtins.property
+    def parts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]: ...
+    def __init__(
+        self,
+        *,
+        parameter: _builtins.str = ...,
+        key_id: _builtins.bytes = ...,
+        parts: _abc.Iterable[_builtins.bytes] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["key_id", b"key_id", "parameter", b"parameter", "parts", b"parts"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SourceFingerprint: _TypeAlias = SourceFingerprint  # noqa: Y015
 
 @_typing.final
 class Heartbeat(_message.Message):
@@ -2247,6 +2283,7 @@ class SumMessage(_message.Message):
     FAILURE_FIELD_NUMBER: _builtins.int
     WARNINGS_FIELD_NUMBER: _builtins.int
     FOLLOWING_FIELD_NUMBER: _builtins.int
+    FINGERPRINTS_FIELD_NUMBER: _builtins.int
     ATTESTATION_FIELD_NUMBER: _builtins.int
     lease_id: _builtins.str
     task_id: _builtins.str
@@ -2266,6 +2303,10 @@ class SumMessage(_message.Message):
     def following(self) -> Global___MaskingReply:
         """The reply to `following`."""
 
+    @_builtins.property
+    def fingerprints(self) -> _containers.RepeatedCompositeFieldContainer[Global___SourceFingerprint]:
+        """In the first message: as in Ready."""
+
     def __init__(
         self,
         *,
@@ -2276,11 +2317,12 @@ class SumMessage(_message.Message):
         failure: _builtins.str = ...,
         warnings: _abc.Iterable[Global___LearnerWarning] | None = ...,
         following: Global___MaskingReply | None = ...,
+        fingerprints: _abc.Iterable[Global___SourceFingerprint] | None = ...,
         attestation: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["failure", b"failure", "following", b"following", "masking", b"masking", "reply", b"reply", "values", b"values"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attestation", b"attestation", "failure", b"failure", "following", b"following", "lease_id", b"lease_id", "masking", b"masking", "reply", b"reply", "task_id", b"task_id", "values", b"values", "warnings", b"warnings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attestation", b"attestation", "failure", b"failure", "fingerprints", b"fingerprints", "following", b"following", "lease_id", b"lease_id", "masking", b"masking", "reply", b"reply", "task_id", b"task_id", "values", b"values", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_reply: _TypeAlias = _typing.Literal["values", "masking", "failure"]  # noqa: Y015
     _WhichOneofArgType_reply: _TypeAlias = _typing.Literal["reply", b"reply"]  # noqa: Y015

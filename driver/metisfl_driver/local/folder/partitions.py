@@ -8,7 +8,9 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from metisfl.federation.configuration import SOURCES_FILE
 from metisfl.federation.partitions import EARLIER_PLAN, PartitionPlan, PlanError
+from metisfl.federation.sources import Sources, SourcesFile
 from metisfl.host.files import write_text
 from metisfl.spec import FederationSpec, SpecError, load_federation
 
@@ -31,13 +33,22 @@ class StoredPartitions:
         """
         return self.root / "partition-plan.json"
 
+    @property
+    def _sources(self) -> Path:
+        """The file that the controller reads beside `for_controller`."""
+        return self.root / SOURCES_FILE
+
+    @property
+    def files(self) -> tuple[Path, ...]:
+        return self.file, self.for_controller, self._sources
+
     def resumed(self, spec: FederationSpec, earlier_specs: Iterable[Path]) -> PartitionPlan:
         """Return the partition plan with which a resumed run continues.
 
         `earlier_specs` are files with the Federation of its last start, for runs of releases that stored no plan.
 
         If there is no room for new learners, the data is divided anew, and the controller warns of that. With
-        differential privacy, this raises PlanError instead.
+        differential privacy, only learners with data of their own can then be added, and others raise PlanError.
         """
         previous_plan = self._read_previous_plan(earlier_specs)
         if previous_plan is None:
@@ -47,6 +58,8 @@ class StoredPartitions:
 
         fresh_plan = PartitionPlan.of(spec)
         extended_plan = previous_plan.extended(spec.training_groups)
+        if spec.differential_privacy is not None:
+            extended_plan = Sources.on_one_machine(spec, previous_plan).extended().plan
         groups_without_room = [
             group.name
             for group in spec.training_groups
@@ -60,7 +73,7 @@ class StoredPartitions:
             name = groups_without_room[0]
             problem = (
                 f"no share is left for learner {extended_plan.room(name)} of group '{name}'. To add learners later, "
-                "start a run with a larger learner.partitions"
+                "give them data of their own, or start a run with a larger learner.partitions"
             )
         else:
             return extended_plan
@@ -74,6 +87,8 @@ class StoredPartitions:
 
     def current(self, spec: FederationSpec) -> PartitionPlan:
         """The plan that the run's controller uses."""
+        if self._sources.exists():
+            return SourcesFile.model_validate_json(self._sources.read_bytes()).plan
         if self.for_controller.exists():
             return PartitionPlan.of_controller(self.for_controller.read_text(encoding="utf-8"))
         return PartitionPlan.of(spec)
@@ -83,7 +98,9 @@ class StoredPartitions:
         write_text(self.file, plan.text())
         if plan == PartitionPlan.of(spec):
             self.for_controller.unlink(missing_ok=True)
+            self._sources.unlink(missing_ok=True)
         else:
+            write_text(self._sources, Sources.on_one_machine(spec, plan).text())
             write_text(self.for_controller, json.dumps(plan.for_controller()))
 
     def _read_previous_plan(self, earlier_specs: Iterable[Path]) -> PartitionPlan | None:

@@ -16,6 +16,7 @@ from metisfl.archive import ArchiveError, unpack
 from metisfl.federation.fixed_fields import FixedFieldsError, check_adopted, fixed_values
 from metisfl.federation.groups import groups_of
 from metisfl.federation.partitions import PartitionPlan, PlanError
+from metisfl.federation.sources import Sources
 from metisfl.host.disks import disk_errors
 from metisfl.host.files import remove_left_overs, write_private, write_text
 from metisfl.spec import Federation
@@ -94,9 +95,9 @@ def prepare_groups(folder: RunFolder, federation: Federation, prefix: str = "") 
     Returns the groups by the names of their aggregators. Each name begins with `prefix`, which names the aggregators
     above it. Raises the errors of `prepare_run`, and SpecError.
     """
-    plan = folder.partitions.current(federation.spec)
+    sources = Sources.on_one_machine(federation.spec, folder.partitions.current(federation.spec))
     groups = {}
-    for name, group_federation in groups_of(federation, plan, on_one_machine=True).items():
+    for name, group_federation in groups_of(federation, sources).items():
         group_folder = folder.group(name)
         uid = prepare_run(group_folder, group_federation, resume=group_folder.marker.exists())
         if folder.continued.exists():
@@ -154,7 +155,7 @@ def _mark(folder: RunFolder, run: RunIdentity, resume: bool) -> None:
 
 def _clear(folder: RunFolder) -> None:
     """Remove what `prepare_run` has created. Errors are ignored, because the original error matters more."""
-    for file in (folder.marker, folder.history, folder.plan, folder.partitions.file, folder.federation, folder.token):
+    for file in (folder.marker, folder.history, *folder.partitions.files, folder.federation, folder.token):
         with suppress(OSError):
             file.unlink()
     for subfolder in (folder.versions, folder.logs, folder.certificates.root):
@@ -164,7 +165,7 @@ def _clear(folder: RunFolder) -> None:
 def _remove_left_overs(folder: RunFolder) -> None:
     """Remove temporary files of a run that was killed."""
     results = (folder.model, folder.best, folder.results, folder.report, folder.summary)
-    for file in (folder.federation, folder.plan, folder.token, *results, folder.partitions.file):
+    for file in (folder.federation, folder.token, *results, *folder.partitions.files):
         remove_left_overs(file)
 
 
@@ -172,7 +173,7 @@ def _restore(folder: RunFolder, archive: BinaryIO, federation: Federation) -> Pa
     """Unpack the archive into the folder, and return the partition plan with which the run continues."""
     manifest = unpack(archive, folder.root)
     check_adopted(stored_fields.in_history(folder.history, manifest.uid), federation)
-    return manifest.plan.extended(federation.spec.training_groups)
+    return Sources.on_one_machine(federation.spec, manifest.plan).extended().plan
 
 
 def _partition_plan(folder: RunFolder, federation: Federation) -> PartitionPlan:

@@ -16,6 +16,7 @@ from metisfl_operator.resources.controller import controller_set
 from metisfl_operator.resources.edition import Edition
 from metisfl_operator.resources.learners import learner_set
 from metisfl_operator.resources.metadata import Manifest, Owner
+from metisfl_operator.resources.mounts import sources_in_pods
 from metisfl_operator.settings import Settings
 
 _MAX_LEVELS = 8
@@ -40,7 +41,7 @@ def pod_sets(
 ) -> list[Manifest]:
     """Return the federation's pod sets, in the form of `spec.podSets` of a Workload."""
     all_sets = [_pod_set(CONTROLLER, controller_set(owner, federation, settings, 1, edition))]
-    group_federations = groups_of(federation, plan)
+    group_federations = groups_of(federation, sources_in_pods(federation.spec, plan))
     for group in federation.spec.learner_groups:
         count = group.pods if group.evaluates_only else min(group.pods, plan.room(group.name))
         if group.external or not count:

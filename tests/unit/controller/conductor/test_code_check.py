@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from metisfl.code_digest import code_of
-from metisfl.federation.partitions import PartitionPlan
+from metisfl.federation.sources import Sources
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import parse_federation
 from metisfl.workspace import ARCHIVE
@@ -31,7 +31,7 @@ class Study:
         self.restart(expected, folders)
 
     def restart(self, expected, folders=()):
-        self.registry = Registry.of(self.spec, PartitionPlan.of(self.spec), lease_seconds=20)
+        self.registry = Registry(Sources.on_one_machine(self.spec), lease_seconds=20)
         self.check = CodeCheck(lambda: self.spec, self.committed, self.registry, expected, folders)
 
     def join(self, sites, sha256):

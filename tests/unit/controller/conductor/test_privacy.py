@@ -124,6 +124,6 @@ async def test_a_removed_group_moves_no_rows_if_it_returns_with_its_own_data(fil
     staying = {"a": "a.csv", "b": "b.csv"}
     first = with_files(**staying, c="c.csv")
     for spec in (first, with_files(**staying), with_files(**staying, c=file)):
-        await run.account.divide(Sources(spec, PartitionPlan.of(first)))
+        await run.account.divide(Sources.on_one_machine(spec, PartitionPlan.of(first)))
     assert ("held-out rows may have been trained on" in run.unknown) == have_moved
     assert ("rows have moved" in run.unknown) == have_moved

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from metisfl.federation.partitions import PartitionPlan
+from metisfl.federation.sources import Sources
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import parse_federation
 from metisfl_controller.conductor.monitoring.monitor import Monitor
@@ -27,7 +27,7 @@ class Run:
         }
         head = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "test"}}
         self.spec = parse_federation(head | {"spec": spec}).spec
-        self.registry = Registry.of(self.spec, PartitionPlan.of(self.spec), lease_seconds=20)
+        self.registry = Registry(Sources.on_one_machine(self.spec), lease_seconds=20)
         self.committed = Mock(warnings=WarningList(Mock()), contributions=set())
         self.monitor = Monitor(self.spec, self.registry, self.committed)
 

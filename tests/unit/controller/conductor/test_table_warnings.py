@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock, MagicMock, Mock
 import pytest
 
 from metisfl.api.warnings import WarningReason
-from metisfl.federation.partitions import PartitionPlan
+from metisfl.federation.sources import Sources
 from metisfl.spec import parse_federation
 from metisfl.tables.private_statistics import NoisyMeans
 from metisfl_controller.conductor.tables.analyses import Analyses
@@ -28,7 +28,7 @@ def spec_of(**fields):
 
 
 def services_of(spec):
-    connections = Mock(registry=Registry.of(spec, PartitionPlan.of(spec), lease_seconds=20))
+    connections = Mock(registry=Registry(Sources.on_one_machine(spec), lease_seconds=20))
     return Services(lambda: Mock(on_request=False, min_contributors=None), connections, Mock(), Mock())
 
 

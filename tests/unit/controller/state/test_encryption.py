@@ -3,7 +3,7 @@
 import pytest
 
 from metisfl import formats
-from metisfl.federation.partitions import PartitionPlan
+from metisfl.federation.sources import Sources
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.schemes import Scheme
 from metisfl.spec import parse_federation
@@ -52,12 +52,12 @@ async def test_the_key_can_be_corrected_until_version_0_records_it(tmp_path):
         adopt_key(request, state)
         return True
 
-    state, registry = committed(), Registry.of(SWARM.spec, PartitionPlan.of(SWARM.spec), 20)
+    state, registry = committed(), Registry(Sources.on_one_machine(SWARM.spec), 20)
     assert [joins(0, "wrong"), joins(1, "right"), joins(0, "right"), joins(1, "right")] == [True, False, True, True]
     await state.commit_initial(LAYOUT, LAYOUT.allocate(), state.unsent)
     assert state.store.format == formats.FIRST_STATE
     await state.close()
-    state, registry = committed(), Registry.of(SWARM.spec, PartitionPlan.of(SWARM.spec), 20)
+    state, registry = committed(), Registry(Sources.on_one_machine(SWARM.spec), 20)
     await state.load()
     assert [joins(0, "wrong"), joins(0, "right")] == [False, True]
     await state.close()

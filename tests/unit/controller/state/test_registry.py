@@ -10,6 +10,7 @@ import numpy as np
 import pytest
 
 from metisfl.federation.partitions import PartitionPlan
+from metisfl.federation.sources import Sources
 from metisfl.logs import logger
 from metisfl.spec import parse_federation
 from metisfl.spec.federation import FederationSpec
@@ -43,7 +44,7 @@ def spec(**changes: Any) -> FederationSpec:
 
 @pytest.fixture
 def registry() -> Registry:
-    return Registry.of(spec(), PartitionPlan.of(spec()), lease_seconds=20)
+    return Registry(Sources.on_one_machine(spec()), lease_seconds=20)
 
 
 # ---- registry
@@ -65,7 +66,7 @@ def with_evaluators(role: str = "Evaluator") -> FederationSpec:
 def test_evaluators_take_no_share_and_see_the_whole_data() -> None:
     plan = PartitionPlan.of(with_evaluators())
     assert (plan.count, dict(plan.offsets)) == (2, {"a": 0})
-    registry = Registry.of(with_evaluators(), plan, lease_seconds=20)
+    registry = Registry(Sources.on_one_machine(with_evaluators(), plan), lease_seconds=20)
     for ordinal in (0, 1):
         evaluator = registry.join("judge", ordinal, "", now=1.0)
         assert (evaluator.evaluator, evaluator.partition, evaluator.partitions) == (True, 0, 1)
@@ -76,9 +77,9 @@ def test_evaluators_take_no_share_and_see_the_whole_data() -> None:
 
 def test_who_changes_its_role_has_to_join_again() -> None:
     plan = PartitionPlan.of(with_evaluators("Learner"))
-    registry = Registry.of(with_evaluators("Learner"), plan, lease_seconds=20)
+    registry = Registry(Sources.on_one_machine(with_evaluators("Learner"), plan), lease_seconds=20)
     learner = registry.join("judge", 0, "", now=1.0)
-    registry.amend(with_evaluators(), plan)
+    registry.amend(Sources.on_one_machine(with_evaluators(), plan))
     assert registry.outdated() == [learner]
     assert not learner.evaluator, "it is still what it joined as"
     assert registry.join("judge", 0, "", now=2.0).evaluator
@@ -117,7 +118,9 @@ def test_strangers_are_refused(registry: Registry, group: str, ordinal: int, com
 
 
 def test_a_learner_without_a_share_is_refused_and_remembered() -> None:
-    registry = Registry.of(spec(), PartitionPlan(count=2, offsets={"a": 0, "b-c": 2}, sizes={"a": 2, "b-c": 0}), 20)
+    registry = Registry(
+        Sources.on_one_machine(spec(), PartitionPlan(count=2, offsets={"a": 0, "b-c": 2}, sizes={"a": 2, "b-c": 0})), 20
+    )
     with pytest.raises(JoinRefusedError, match="no share of the data is left for learner 0"):
         registry.join("b-c", 0, "", now=1.0)
     assert "divided into 2" in registry.refusals["b-c-0"]
@@ -180,7 +183,7 @@ def test_only_learners_of_another_layout_are_refused(registry: Registry) -> None
 
 @pytest.mark.parametrize(("lease", "heartbeat"), [(20, 5), (2, 1), (7, 1), (60, 15)])
 def test_heartbeats_fit_several_times_into_a_lease(lease: float, heartbeat: int) -> None:
-    assert Registry.of(spec(), PartitionPlan.of(spec()), lease).heartbeat_seconds == heartbeat
+    assert Registry(Sources.on_one_machine(spec()), lease).heartbeat_seconds == heartbeat
 
 
 # ---- partitions
@@ -294,7 +297,7 @@ EXTERNAL = [{"name": "a", "replicas": 2}, {"name": "hospital", "external": True,
 
 def test_learners_of_an_external_group_may_join_up_to_its_bound() -> None:
     federation = spec(learnerGroups=EXTERNAL)
-    registry = Registry.of(federation, PartitionPlan.of(federation), lease_seconds=20)
+    registry = Registry(Sources.on_one_machine(federation), lease_seconds=20)
     assert registry.join("hospital", 2, "", now=1.0).partition == 4
     with pytest.raises(JoinRefusedError, match="group 'hospital' has 3 learners"):
         registry.join("hospital", 3, "", now=1.0)
@@ -307,7 +310,7 @@ def test_a_run_counts_on_one_learner_of_an_external_group() -> None:
 
 def test_external_learners_are_desired_once_they_are_there() -> None:
     federation = spec(learnerGroups=EXTERNAL)
-    registry = Registry.of(federation, PartitionPlan.of(federation), lease_seconds=20)
+    registry = Registry(Sources.on_one_machine(federation), lease_seconds=20)
     assert registry.desired == 3
     first = registry.join("hospital", 0, "", now=1.0)
     assert registry.desired == 3

@@ -4,6 +4,7 @@ import pytest
 
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import parse_federation
+from metisfl_controller.configuration import ConfigurationFiles
 from metisfl_driver.local.folder.preparation import prepare_run
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
 
@@ -50,6 +51,22 @@ def test_the_data_is_divided_anew_only_without_differential_privacy(tmp_path, sp
     with pytest.raises(RunFolderError, match=f"cannot be divided anew.*{advice}"):
         start(tmp_path / "private", {"north": 4}, **spec, **PRIVATE)
     assert start(tmp_path / "private", {"north": 2}, **spec, **PRIVATE) == before
+
+
+def test_a_site_with_its_own_file_is_added_to_a_private_run(tmp_path):
+    def resume(*names):
+        groups = [{"name": name, "parameters": {"data": f"{name}.csv"}, "storage": {}} for name in names]
+        spec = {"learner": {"entrypoint": "a:B"}, "learnerGroups": groups, **PRIVATE}
+        document = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "a"}, "spec": spec}
+        prepare_run(run, parse_federation(document), resume=run.federation.exists())
+
+    run = RunFolder(tmp_path)
+    resume("north", "south")
+    run.versions.mkdir(exist_ok=True)
+    (run.versions / "v000001.safetensors").touch()
+    resume("north", "south", "east")
+    plan = ConfigurationFiles(run.federation, run.plan).read().plan
+    assert ([plan.index(name, 0) for name in ("north", "south", "east")], plan.count) == ([0, 1, 2], 2)
 
 
 def test_a_damaged_plan_is_not_replaced(tmp_path):

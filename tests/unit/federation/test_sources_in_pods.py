@@ -1,0 +1,218 @@
+"""However a cluster gives learners their data, every row is used exactly once."""
+
+from collections import defaultdict
+from posixpath import normpath
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from metisfl.federation.configuration import SOURCES_FILE
+from metisfl.federation.partitions import PartitionPlan
+from metisfl.federation.terms import common_terms, join_response
+from metisfl.spec import parse_federation
+from metisfl_operator.resources.configmap import digests_of
+from tests.support.deployed import config_map_data, deployed, read_by_controller
+
+TABLE = {"columns": [{"name": "x"}]}
+OWN = "each learner has its own"
+
+
+def federation(*groups, project=True, data="data/table.csv", **learner):
+    learner |= {"entrypoint": "mine:Mine", "parameters": {"data": data, "threads": "2"}}
+    if project:
+        learner["sourceRef"] = {"name": "code"}
+    spec = {"learner": learner, "table": TABLE, "learnerGroups": list(groups)}
+    return parse_federation(
+        {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "f"}, "spec": spec}
+    )
+
+
+def on_volume(volume, folder="/workspace/data", data=None, **mount):
+    group = {"volumes": [{"name": "v", **volume}], "volumeMounts": [{"name": "v", "mountPath": folder, **mount}]}
+    return group | ({"parameters": {"data": data}} if data else {})
+
+
+def claim(name, **fields):
+    return {"persistentVolumeClaim": {"claimName": name, **fields}}
+
+
+def downloaded(site, **container):
+    mounts = [{"name": "v", "mountPath": "/out"}]
+    fetch = {"name": "fetch", "image": "curl", "args": [f"https://example.test/{site}"], "volumeMounts": mounts}
+    return on_volume({"emptyDir": {}}) | {"initContainers": [fetch | container]}
+
+
+def copied_from(site):
+    group = downloaded("", args=["cp"], volumeMounts=[{"name": name, "mountPath": f"/{name}"} for name in "vw"])
+    return group | {"volumes": [*group["volumes"], {"name": "w", **claim(site)}]}
+
+
+# Each way returns a group's fields, and names the file that its learners would really find. `site` is "x" or "y".
+WAYS = [
+    lambda site: ({}, "the project's table"),
+    lambda site: ({"parameters": {"data": "/workspace/data/table.csv"}, "image": site}, "the project's table"),
+    lambda site: ({"parameters": {"data": f"{site}.csv"}}, f"{site}.csv of the project"),
+    lambda site: (on_volume(claim(site)), f"claim {site}"),
+    lambda site: (on_volume(claim(site, readOnly=True), "/mnt/", data="/mnt/./table.csv"), f"claim {site}"),
+    lambda site: (on_volume(claim(site), "/workspace/data/table.csv", subPath="table.csv"), f"claim {site}"),
+    lambda site: (on_volume(claim(site), "/data", data="../data/table.csv"), f"claim {site}"),
+    lambda site: (on_volume(claim("all"), subPath=site), f"folder {site} of one claim"),
+    lambda site: (on_volume(claim("all"), data=f"data/{site}/table.csv"), f"folder {site} of one claim"),
+    lambda site: (
+        on_volume(claim("all"), subPathExpr="$(SITE)") | {"env": [{"name": "SITE", "value": site}]},
+        f"folder {site} of one claim",
+    ),
+    lambda site: (on_volume(claim("all"), subPathExpr="$(METISFL_POD_NAME)"), OWN),
+    lambda site: (on_volume({"configMap": {"name": site}}), f"ConfigMap {site}"),
+    lambda site: (on_volume({"secret": {"secretName": site}}), f"Secret {site}"),
+    lambda site: (on_volume({"nfs": {"server": "nas", "path": f"/{site}"}}), f"NFS {site}"),
+    lambda site: (on_volume({"nfs": {"server": "nas", "path": "/"}}, subPath=site), f"NFS {site}"),
+    lambda site: (on_volume({"hostPath": {"path": "/srv"}}) | {"nodeSelector": {"site": site}}, f"node {site}"),
+    lambda site: (downloaded(site), f"download {site}"),
+    lambda site: (downloaded(site, name="other") | {"nodeSelector": {"gpu": "1"}}, f"download {site}"),
+    lambda site: (copied_from(site), f"copy of {site}"),
+    lambda site: ({"image": site, "parameters": {"data": "/opt/table.csv"}}, f"image {site}"),
+    lambda site: (on_volume(claim(site), "/workspace", data="s3://bucket/table.csv"), "the bucket"),
+    lambda site: ({"external": True}, OWN),
+]
+provided = st.builds(lambda way, site: way(site), st.sampled_from(WAYS), st.sampled_from("xy"))
+sized = st.tuples(provided, st.integers(1, 3))
+
+
+def groups_and_files(drawn, first=0):
+    groups, files = [], {}
+    for number, ((fields, file), size) in enumerate(drawn, first):
+        groups.append({"name": f"g{number}", **fields, "maxLearners" if fields.get("external") else "replicas": size})
+        files |= {(f"g{number}", ordinal): (number, ordinal) if file == OWN else file for ordinal in range(size)}
+    return groups, files
+
+
+def terms_of(sources, group, ordinal=0):
+    return join_response(common_terms(sources.spec), sources, group, ordinal)
+
+
+def place_of(sources, group, ordinal=0):
+    terms = terms_of(sources, group, ordinal)
+    place = terms.source_partitions.get("data", terms.partition)
+    return place.index, place.count
+
+
+def assert_every_row_is_used_once(sources, files):
+    places = defaultdict(list)
+    for learner, file in files.items():
+        places[file].append(place_of(sources, *learner))
+    for file, found in places.items():
+        assert sorted(found) == [(index, len(found)) for index in range(len(found))], file
+
+
+@settings(max_examples=150, derandomize=True)
+@given(st.lists(sized, min_size=1, max_size=4), provided)
+def test_every_row_is_used_once(drawn, of_evaluator):
+    groups, files = groups_and_files(drawn)
+    (evaluator,), evaluated = groups_and_files([(of_evaluator, 1)], first=9)
+    found = federation(*groups, evaluator | {"role": "Evaluator"})
+    sources = deployed(found)
+    assert_every_row_is_used_once(sources, files)
+
+    # An evaluator may be left in doubt, and then warns. It is never told something wrong.
+    answers = terms_of(sources, "g9").trained_on
+    path = normpath(sources.parameters["g9"]["data"])
+    if evaluated["g9", 0] in files.values():
+        assert answers[path] is True
+    else:
+        assert answers.get(path) is not True
+
+
+@settings(max_examples=150, derandomize=True)
+@given(st.lists(sized, min_size=1, max_size=3), st.lists(sized, min_size=1, max_size=2))
+def test_sites_with_their_own_data_can_be_added_and_nothing_changes_for_the_others(first, later):
+    groups, files = groups_and_files(first)
+    sources = deployed(federation(*groups))
+    for number, drawn in enumerate(later, len(first)):
+        before = {learner: terms_of(sources, *learner) for learner in files}
+        (added,), added_files = groups_and_files([drawn], first=number)
+        edited = deployed(federation(*groups, added), PartitionPlan.parse(sources.plan.text()))
+        for learner, terms in before.items():
+            now = terms_of(edited, *learner)
+            assert (now.partition, place_of(edited, *learner)) == (terms.partition, place_of(sources, *learner))
+
+        if set(added_files.values()) & set(files.values()):
+            assert edited.short_of_partitions == {added["name"]: 0}
+            continue
+        assert edited.short_of_partitions == {}
+        assert not edited.moves([f"{group}-{ordinal}" for group, ordinal in files], sources.plan, sources.division)
+        groups, files, sources = [*groups, added], files | added_files, edited
+        assert_every_row_is_used_once(sources, files)
+        assert len({terms_of(sources, *learner).partition.index for learner in files}) == len(files)
+
+
+def own_claims(*names, **fields):
+    return [{"name": name, **on_volume(claim(name)), **fields} for name in names]
+
+
+def test_an_added_site_lets_the_others_keep_their_instances():
+    before = deployed(federation(*own_claims("a", "b")))
+    after = deployed(federation(*own_claims("a", "b", "c")), before.plan)
+    assert terms_of(after, "a") == terms_of(before, "a")
+
+
+def test_a_group_cannot_grow_on_data_that_is_divided_but_an_external_one_can():
+    def groups(size):
+        return *own_claims("a", replicas=size), {"name": "b", "external": True, "maxLearners": size}
+
+    after = deployed(federation(*groups(3)), deployed(federation(*groups(1))).plan)
+    assert after.short_of_partitions == {"a": 1}
+    assert [terms_of(after, "b", ordinal).partition.index for ordinal in range(3)] == [1, 2, 3]
+
+
+def test_an_added_site_that_is_later_given_the_common_file_divides_it():
+    plan = deployed(federation({"name": "a"}, *own_claims("b")), deployed(federation({"name": "a"})).plan).plan
+    sources = deployed(federation({"name": "a"}, {"name": "b"}), plan)
+    assert [place_of(sources, name) for name in "ab"] == [(0, 2), (1, 2)]
+
+
+def test_the_only_site_uses_all_of_its_volume_although_partitions_are_reserved():
+    assert place_of(deployed(federation(*own_claims("a"), partitions=5)), "a") == (0, 1)
+
+
+def test_a_folder_differs_if_other_volumes_are_mounted_inside_of_it():
+    groups = [{"name": name, **on_volume(claim(site), "/workspace/data/train")} for name, site in ("ax", "by", "cy")]
+    sources = deployed(federation(*groups, data="data"))
+    assert [place_of(sources, name) for name in "abc"] == [(0, 1), (0, 2), (1, 2)]
+
+
+@pytest.mark.parametrize(("fields", "is_trained_on"), [(own_claims("e")[0], False), (own_claims("a")[0], True)])
+def test_an_evaluator_knows_whether_learners_train_on_its_volume(fields, is_trained_on):
+    sources = deployed(federation(*own_claims("a", "b"), fields | {"name": "e", "role": "Evaluator"}))
+    assert terms_of(sources, "e").trained_on["data/table.csv"] is is_trained_on
+
+
+def test_images_may_hold_copies_of_one_file_unless_each_group_names_it():
+    def sources(**fields):
+        groups = [{"name": name, "image": name, **fields} for name in "abe"]
+        return deployed(federation(*groups[:2], groups[2] | {"role": "Evaluator"}, project=False))
+
+    assert place_of(sources(), "a") == (0, 1)
+    assert "data" in terms_of(sources(), "a").possibly_shared
+    assert "data" not in terms_of(sources(parameters={"data": "data/table.csv"}), "a").possibly_shared
+    assert "data/table.csv" not in terms_of(sources(), "e").trained_on
+
+
+def test_only_groups_with_the_same_volume_repeat_rows_in_an_analysis():
+    same_as_b = own_claims("b")[0] | {"name": "c"}
+    assert deployed(federation(*own_claims("a", "b"), same_as_b)).sharing_data() == ["b", "c"]
+
+
+def test_the_controller_gets_nothing_about_the_volumes_but_digests():
+    secret = {"name": "a", **downloaded("password-1234")}
+    assert "password-1234" not in str(config_map_data(federation(secret)))
+
+
+def test_the_operator_recognises_the_digests_of_this_and_earlier_controllers():
+    """Controllers up to 0.6.0 read the files without the sources, and know no site beyond the plan."""
+    data = config_map_data(federation(*own_claims("a", "b")), deployed(federation(*own_claims("a"))).plan)
+    today = read_by_controller(data)
+    earlier = read_by_controller({name: text for name, text in data.items() if name != SOURCES_FILE})
+    assert digests_of({"data": data}) == [today.digest, earlier.digest]
+    assert (today.plan.room("b"), earlier.plan.room("b")) == (1, 0)
