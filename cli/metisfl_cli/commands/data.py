@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path, PurePosixPath
@@ -75,6 +76,10 @@ def put(
       metisfl data put export-2027.csv --as table.csv --claim hospital-a --overwrite
       metisfl data put scans --to images --claim hospital-b -n lab
     """
+    from metisfl.spec.fields import QUANTITY_PATTERN
+
+    if new_size is not None and not re.fullmatch(QUANTITY_PATTERN, new_size):
+        raise click.UsageError(f"--create takes a size such as 500Mi or 20Gi, not '{new_size}'")
     if name is not None and source.is_dir():
         raise click.UsageError("--as renames a single file; to put a folder's content into a folder, use --to")
     if name is not None and PurePosixPath(name).parts != (name,):

@@ -34,7 +34,7 @@ def items(*objects: Any) -> Answer:
 
 
 def events(uid: str) -> str:
-    return f"/api/v1/namespaces/lab/events?fieldSelector=involvedObject.uid={uid},type=Warning"
+    return f"/api/v1/namespaces/lab/events?fieldSelector=involvedObject.uid={uid},type=Warning,reason!=FailedScheduling"
 
 
 def claim(mode: str) -> Answer:
@@ -163,10 +163,7 @@ PULLING = job_pod(containerStatuses=[{"state": {"waiting": {"reason": "ImagePull
     [
         ({JOB_PODS: PULLING}, "ImagePullBackOff: no image; name the operator's controller image with --image"),
         ({JOB_PODS: items(), events("uid-1"): items({"message": "exceeded quota"})}, "created: exceeded quota"),
-        (
-            {JOB_PODS: job_pod(), events("pod"): items({"message": "unbound claims."})},
-            "did not start in time: unbound claims; see also: kubectl describe pvc site -n lab",
-        ),
+        ({JOB_PODS: job_pod(), events("pod"): items({"message": "cannot mount"})}, "start in time: cannot mount"),
         ({JOB_PODS: job_pod(phase="Running"), JOB: (200, {}, b"{}")}, "pod 'put' cannot be reached"),
     ],
 )
@@ -181,6 +178,26 @@ def test_a_failure_removes_the_job_and_the_new_claim(
     made = server.created[1][1]["spec"]
     assert (made["resources"]["requests"]["storage"], made["storageClassName"]) == ("2Gi", "fast")
     assert set(server.deleted) == {f"{CLAIMS}/site", JOB}
+
+
+def test_a_claim_that_is_not_bound_is_named_with_the_cause(server: ApiServer, put: Put) -> None:
+    pending = {
+        "metadata": {"name": "site", "uid": "claim"},
+        "spec": {"accessModes": []},
+        "status": {"phase": "Pending"},
+    }
+    server.answers |= {
+        f"{CLAIMS}/site": (200, {}, json.dumps(pending).encode()),
+        JOB_PODS: job_pod(),
+        events("claim"): items({"message": "no such class"}),
+    }
+    assert "claim 'site' is not bound to a volume: no such class" in put("--timeout", "1").output
+    assert set(server.deleted) == {JOB}
+
+
+@pytest.mark.parametrize("options", [["--create", "1GB"], ["--storage-class", "fast"], ["--as", "a/b"], ["--as", "."]])
+def test_wrong_options_reach_no_cluster(server: ApiServer, put: Put, options: list[str]) -> None:
+    assert (put(*options).exit_code, server.asked) == (2, [])
 
 
 def test_a_second_command_leaves_the_first_alone(server: ApiServer, put: Put) -> None:

@@ -154,13 +154,19 @@ def _delay(cluster: Cluster, claim: str, pod: Json | None) -> str:
     """Explain why the pod has not started."""
     if pod is None:
         return "its Job has not created it"
-    cause = _last_warning(cluster, pod["metadata"]["uid"]) or why_not_ready(pod)
-    return f"{cause.rstrip('.')}; see also: kubectl describe pvc {claim} -n {cluster.namespace}"
+    found = _find(cluster, f"{collection(cluster, 'persistentvolumeclaims')}/{claim}")
+    if found is not None and found.get("status", {}).get("phase") == "Pending":
+        cause = _last_warning(cluster, found["metadata"]["uid"]) or why_not_ready(pod)
+        return f"claim '{claim}' is not bound to a volume: {cause}"
+    return _last_warning(cluster, pod["metadata"]["uid"]) or why_not_ready(pod)
 
 
 def _last_warning(cluster: Cluster, uid: str) -> str | None:
-    """Return the message of the last warning event about an object, or None."""
-    selector = {"fieldSelector": f"involvedObject.uid={uid},type=Warning"}
+    """Return the message of the last warning event about an object, or None.
+
+    The scheduler's events are left out, because they keep their first message when the cause changes.
+    """
+    selector = {"fieldSelector": f"involvedObject.uid={uid},type=Warning,reason!=FailedScheduling"}
     events = cluster.get(collection(cluster, "events"), selector)["items"]
     return str(events[-1]["message"]) if events else None
 
