@@ -141,7 +141,7 @@ def _slots_of(polynomial: list[int]) -> NDArray[np.complex128]:
 def _scratch_file() -> Iterator[Path]:
     """Provide a temporary file, because the binding saves and loads objects only by file name. On Linux, the file
     exists only in memory."""
-    if sys.platform == "linux":
+    if sys.platform == "linux" and hasattr(os, "memfd_create"):  # The Python of conda-forge lacks it.
         with os.fdopen(os.memfd_create("ckks"), "rb") as memory:
             yield Path(f"/proc/self/fd/{memory.fileno()}")
     else:
