@@ -11,7 +11,8 @@ import ast
 import inspect
 import json
 import textwrap
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
+from functools import cache
 from itertools import pairwise
 from typing import Any
 
@@ -53,25 +54,28 @@ class _Described(GenerateJsonSchema):
         model = schema["cls"]
         own_classes = model.__mro__[: model.__mro__.index(BaseModel)]
         for parent in reversed(own_classes):
-            for name, text in _attribute_docstrings(parent):
+            for name, text in _attribute_docstrings(parent).items():
                 key = model.model_fields[name].alias or name
                 result["properties"][key]["description"] = text
         return result
 
 
-def _attribute_docstrings(model: type) -> Iterator[tuple[str, str]]:
-    """Yield the name and the docstring of each annotated attribute that has one, from the source of the class."""
+@cache  # Finding the source of a class parses its whole module.
+def _attribute_docstrings(model: type) -> Mapping[str, str]:
+    """Return the docstrings of the annotated attributes by their names, from the source of the class."""
     try:
         source = inspect.getsource(model)
     except OSError:
         # The class was created by a call and has no source.
-        return
+        return {}
     (definition,) = ast.parse(textwrap.dedent(source)).body
     assert isinstance(definition, ast.ClassDef)
+    docstrings = {}
     for attribute, following in pairwise(definition.body):
         match attribute, following:
             case ast.AnnAssign(target=ast.Name(name)), ast.Expr(ast.Constant(str(text))):
-                yield name, inspect.cleandoc(text)
+                docstrings[name] = inspect.cleandoc(text)
+    return docstrings
 
 
 class _Rewriter:

@@ -29,44 +29,45 @@ def nodes(node: dict[str, Any], path: str = "") -> Iterator[tuple[str, dict[str,
             yield from nodes(node[keyword], path + mark)
 
 
-def under(*prefixes: str) -> list[Any]:
+def under(*prefixes: str) -> list[tuple[str, dict[str, Any]]]:
     found = [(path, node) for path, node in nodes(schema()) if path.startswith(prefixes)]
-    return [pytest.param(node, id=path) for path, node in found]
+    assert found
+    return found
 
 
-@pytest.mark.parametrize("node", under(""))
-def test_structural(node: dict[str, Any]) -> None:
-    assert not NOT_STRUCTURAL & node.keys()
-    assert node["type"] in {"object", "array", "string", "integer", "boolean"}  # and no floats
-    assert node.get("additionalProperties") is not False
-    for bound in ("exclusiveMinimum", "exclusiveMaximum"):
-        assert node.get(bound, True) is True
+def test_structural() -> None:
+    for path, node in under(""):
+        assert not NOT_STRUCTURAL & node.keys(), path
+        assert node["type"] in {"object", "array", "string", "integer", "boolean"}, path  # and no floats
+        assert node.get("additionalProperties") is not False, path
+        for bound in ("exclusiveMinimum", "exclusiveMaximum"):
+            assert node.get(bound, True) is True, path
 
 
-@pytest.mark.parametrize("node", under(".spec", ".status"))
-def test_bounded(node: dict[str, Any]) -> None:
+def test_bounded() -> None:
     """The API server estimates the cost of a rule by these bounds, and etcd has to hold what they allow."""
-    match node["type"]:
-        case "string":
-            assert {"maxLength", "enum"} & node.keys() or node.get("format") == "date-time"
-        case "integer":
-            assert "minimum" in node
-        case "array":
-            assert "maxItems" in node
-        case "object":
-            assert {"properties", "maxProperties"} & node.keys()
+    for path, node in under(".spec", ".status"):
+        match node["type"]:
+            case "string":
+                assert {"maxLength", "enum"} & node.keys() or node.get("format") == "date-time", path
+            case "integer":
+                assert "minimum" in node, path
+            case "array":
+                assert "maxItems" in node, path
+            case "object":
+                assert {"properties", "maxProperties"} & node.keys(), path
 
 
-@pytest.mark.parametrize("node", under(".spec."))
-def test_spec_numbers_have_both_bounds(node: dict[str, Any]) -> None:
-    assert node["type"] != "integer" or {"minimum", "maximum"} <= node.keys()
+def test_spec_numbers_have_both_bounds() -> None:
+    for path, node in under(".spec."):
+        assert node["type"] != "integer" or {"minimum", "maximum"} <= node.keys(), path
 
 
-@pytest.mark.parametrize("node", [node for node in under("") if "pattern" in node.values[0]])
-def test_patterns_repeat_at_most_1000_times(node: dict[str, Any]) -> None:
+def test_patterns_repeat_at_most_1000_times() -> None:
     """API servers compile patterns with Go's regexp, which refuses more."""
-    counts = re.findall(r"\{(\d+)(?:,(\d*))?\}", node["pattern"])
-    assert all(int(count) <= 1000 for pair in counts for count in pair if count)
+    for path, node in under(""):
+        counts = re.findall(r"\{(\d+)(?:,(\d*))?\}", node.get("pattern", ""))
+        assert all(int(count) <= 1000 for pair in counts for count in pair if count), path
 
 
 def test_every_field_of_the_spec_is_explained() -> None:
