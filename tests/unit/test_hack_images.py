@@ -227,7 +227,9 @@ def script(name: str) -> ModuleType:
     spec = importlib.util.spec_from_loader(loader.name, loader)
     assert spec is not None
     module = importlib.util.module_from_spec(spec)
-    loader.exec_module(module)
+    # Some scripts turn off the writing of bytecode, which would slow down all later tests.
+    with mock.patch.object(sys, "dont_write_bytecode", True):
+        loader.exec_module(module)
     return module
 
 

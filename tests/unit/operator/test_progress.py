@@ -38,7 +38,7 @@ def serving(status: int, body: bytes) -> Iterator[HttpControllerApi]:
             pass
 
     server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
-    thread = threading.Thread(target=server.serve_forever)
+    thread = threading.Thread(target=server.serve_forever, args=(0.01,))
     thread.start()
     try:
         with httpx.Client(timeout=30, trust_env=False) as client:
