@@ -24,7 +24,7 @@ from tests.support.waiting import eventually
 @pytest.fixture
 def start(tmp_path: Path) -> Iterator[Starter]:
     shutil.copy(line_learner.__file__, tmp_path)
-    starter = Starter(tmp_path, REAL_FEDERATION, "")
+    starter = Starter(tmp_path, REAL_FEDERATION, "", forked=True)
     yield starter
     starter.end()
 
