@@ -149,6 +149,8 @@ def _import_frameworks(entrypoint: str) -> None:
     for framework in ("torch", "sklearn"):
         if framework.encode() in source:
             importlib.import_module(f"metisfl_learner.adapters.{framework}")
+    if "torch" in sys.modules:
+        importlib.import_module("torch._dynamo")  # Each learner's first optimiser would import it.
 
 
 def _run_module(argv: Sequence[str], environment: Mapping[str, str]) -> NoReturn:
