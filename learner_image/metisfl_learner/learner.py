@@ -90,7 +90,7 @@ class PartitionPlace:
     `count` - 1.
 
     A site that was added with data of its own may have no part of the common data set. Its `context.partition` then has
-    an `index` of at least `count`, which only tells it apart from the other learners.
+    an `index` of its own and the `count` 0, so that code which divides data by it fails.
     """
 
     index: int

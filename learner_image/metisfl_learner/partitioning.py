@@ -306,9 +306,6 @@ def _check_skew(alpha: float, examples: int, count: int, minimum: int) -> None:
 
 def _check_partition(index: int, count: int, examples: int) -> None:
     if not 0 <= index < count:
-        raise PartitionError(
-            f"share {index} of {count} does not exist; shares count from 0. A site that was added with its own data "
-            "has no share of the common data, and must use context.partition_of()"
-        )
+        raise PartitionError(f"share {index} of {count} does not exist; shares count from 0")
     if examples < count:
         raise PartitionError(f"{examples} examples cannot be divided among {count} learners")

@@ -147,21 +147,26 @@ class Sources:
 
     def possibly_shared(self, group: str) -> list[str]:
         """Return the parameters that give this group and other learners one path, which may or may not lead to copies
-        of the same file. That is an absolute path at an external site, or a path in different images."""
+        of the same file. That is an absolute path at an external site, a path in different images, or a further source
+        that an added group does not divide with the others."""
         learner_group = self._groups.get(group)
         if learner_group is None:
             return []
 
         names = []
         for name, value in self.parameters[group].items():
+            location = self.locations[group][name]
             groups_without_override = [other for other in self._groups.values() if name not in other.parameters]
             receivers = [learner_group] if name in learner_group.parameters else groups_without_override
             if learner_group.external:
                 is_unclear = isabs(value) and sum(other.size for other in receivers) > 1
+            elif not self._may_share(learner_group, name):
+                readers = [other for other in self._groups if self.locations[other].get(name) == location]
+                is_unclear = location is not None and len(readers) > 1
             else:
-                locations = {self.locations[other.name][name] for other in receivers}
-                images = {location for location in locations if location and location.kind == IMAGE}
-                is_unclear = len(images) > 1 and self.locations[group][name] in images
+                received = {self.locations[other.name][name] for other in receivers}
+                images = {each for each in received if each and each.kind == IMAGE}
+                is_unclear = len(images) > 1 and location in images
             if is_unclear:
                 names.append(name)
         return names

@@ -161,13 +161,18 @@ def context_of(
         uids=(terms.federation_uid, *terms.earlier_uids),
     )
 
+    # Code that divides common data must fail at a site that has no part of it, and not take the rows of others.
+    partition = terms.partition
+    if partition.index >= partition.count:
+        partition = replace(partition, count=0)
+
     # Refusals and warnings that depend on values would be answers without noise.
     is_private = terms.private_statistics or terms.private_metrics
     context = LearnerContext(
         learner_id=terms.learner_id,
         federation=terms.federation,
         parameters=Parameters({**terms.parameters, **parameters}),
-        partition=terms.partition,
+        partition=partition,
         sources=SourcePartitions(
             terms.source_partitions, tuple(parameters), terms.possibly_shared, Fingerprints(fingerprint_key)
         ),

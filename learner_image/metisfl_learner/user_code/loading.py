@@ -19,6 +19,12 @@ from metisfl_learner.tables.errors import TableError
 _LEARNER: ClassKind[Learner] = ClassKind(Learner, "metisfl_learner.Learner", "learner", "learner")
 
 
+_WITHOUT_PARTITION = (
+    "this site was added after the data was divided, so context.partition.count is 0; its code must use all of its own "
+    "data, or context.partition_of()"
+)
+
+
 class EntrypointError(FatalError):
     """The learner cannot be created. `cause` decides whether the exit status blames its entrypoint or its data."""
 
@@ -69,4 +75,7 @@ def _explained(entrypoint: str, source: str, context: LearnerContext) -> Iterato
         raise EntrypointError(str(error), error) from error
     except BaseException as error:
         advise(error)
-        raise EntrypointError(f"entrypoint {entrypoint}: {source} raised {explain(error)}", error) from error
+        message = f"entrypoint {entrypoint}: {source} raised {explain(error)}"
+        if not context.partition.count and not is_about_data(error):
+            message = f"{message}; {_WITHOUT_PARTITION}"
+        raise EntrypointError(message, error) from error

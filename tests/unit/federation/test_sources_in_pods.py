@@ -1,6 +1,7 @@
 """However a cluster gives learners their data, every row is used exactly once."""
 
 from collections import defaultdict
+from dataclasses import astuple
 from posixpath import normpath
 
 import pytest
@@ -11,6 +12,9 @@ from metisfl.federation.configuration import SOURCES_FILE
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.federation.terms import common_terms, join_response
 from metisfl.spec import parse_federation
+from metisfl_learner.tasks.local import local_context
+from metisfl_learner.terms import Terms
+from metisfl_learner.user_code.loading import EntrypointError, construct
 from metisfl_operator.resources.configmap import digests_of
 from tests.support.deployed import config_map_data, deployed, read_by_controller
 
@@ -170,6 +174,22 @@ def test_an_added_site_that_is_later_given_the_common_file_divides_it():
     plan = deployed(federation({"name": "a"}, *own_claims("b")), deployed(federation({"name": "a"})).plan).plan
     sources = deployed(federation({"name": "a"}, {"name": "b"}), plan)
     assert [place_of(sources, name) for name in "ab"] == [(0, 2), (1, 2)]
+
+
+def test_an_added_site_is_told_of_a_further_source_that_the_others_divide():
+    groups = own_claims("a", "b", "c", parameters={"table": "shared.csv"})
+    sources = deployed(federation(*groups), deployed(federation(*groups[:2])).plan)
+    assert "table" in terms_of(sources, "c").possibly_shared
+    assert "data" not in terms_of(sources, "c").possibly_shared
+    assert not terms_of(sources, "a").possibly_shared
+
+
+def test_an_added_site_cannot_take_a_slice_of_common_data():
+    sources = deployed(federation(*own_claims("a", "b")), deployed(federation(*own_claims("a"))).plan)
+    context = local_context(Terms.of(terms_of(sources, "b")), {})
+    assert astuple(context.partition_of("data/table.csv")) == (0, 1)
+    with pytest.raises(EntrypointError, match="this site was added after the data was divided"):
+        construct("mine:Mine", lambda site: range(9)[site.partition.index :: site.partition.count], context)
 
 
 def test_the_only_site_uses_all_of_its_volume_although_partitions_are_reserved():
