@@ -71,12 +71,16 @@ class Fingerprints:
         return hmac.digest(self.key.encode(), content, "sha256")[:_PART_BYTES]
 
 
-def _files_below(root: Path) -> Iterator[str]:
+def _files_below(folder: Path, prefix: str = "") -> Iterator[str]:
     """Yield the relative paths of the files in a folder. Hidden files and Python's caches are no data."""
-    for folder, subfolders, files in os.walk(root):
-        subfolders[:] = [name for name in subfolders if not name.startswith(".") and name != "__pycache__"]
-        relative_folder = Path(folder).relative_to(root)
-        yield from (f"{relative_folder}/{name}" for name in files if not name.startswith("."))
+    with os.scandir(folder) as entries:
+        visible = [entry for entry in entries if not entry.name.startswith(".") and entry.name != "__pycache__"]
+    for entry in visible:
+        # The folders of classes may be links. Deeper links could form a cycle.
+        if not entry.is_dir(follow_symlinks=not prefix):
+            yield prefix + entry.name
+        elif os.access(entry, os.R_OK):
+            yield from _files_below(Path(entry), f"{prefix}{entry.name}/")
 
 
 def _digest(content: bytes) -> int:

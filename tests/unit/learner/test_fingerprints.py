@@ -46,6 +46,11 @@ def test_folders_differ_by_their_content_and_not_by_caches(tmp_path):
     assert share_equal(own, of_files(tmp_path / "c", images | {"labels.cache": "1"})) > 0.8
     assert share_equal(own, of_files(tmp_path / "d", {name: text.upper() for name, text in images.items()})) == 0
 
+    (tmp_path / "linked/lost+found").mkdir(mode=0, parents=True)
+    (tmp_path / "linked/cats").symlink_to(tmp_path / "a/cats")
+    assert of_files(tmp_path / "linked", {}) == own
+    (tmp_path / "linked/lost+found").chmod(0o700)
+
 
 @pytest.mark.parametrize("path", ["absent", "."])
 def test_a_source_without_files_has_no_fingerprint(tmp_path, path):
