@@ -23,6 +23,8 @@ In version 2, the controller is probed more often and can be reached before it i
 and the files of a plain ConfigMap are in the learners' working directory. A controller with external sites also mounts
 the learners' code. In version 3, learners get the key for the fingerprints of their data.
 """
+KNOWS_SOURCES = 3
+"""The first version whose pods know which learners share data, and accept sites that were added with their own."""
 _OWN_NAMESPACE = Path("/var/run/secrets/kubernetes.io/serviceaccount/namespace")
 
 

@@ -14,7 +14,7 @@ from metisfl_operator.resources.mounts import sources_in_pods
 def config_map_data(federation, plan=None):
     """`plan` is the stored plan of a federation that was edited."""
     owner = Owner(federation.metadata.name, "lab", "u-1")
-    sources = sources_in_pods(federation.spec, plan or PartitionPlan.of(federation.spec))
+    sources = sources_in_pods(federation.spec, plan or PartitionPlan.of(federation.spec)).extended()
     return config_map(owner, controller_config(federation, owner), sources)["data"]
 
 

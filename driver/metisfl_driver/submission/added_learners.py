@@ -27,6 +27,6 @@ def check_added_learners(cluster: Cluster, earlier: Json, edited: Json) -> None:
 
     sizes_before = {group.name: group.size for group in before.spec.training_groups}
     grown = {group.name for group in after.spec.training_groups if group.size > sizes_before.get(group.name, 0)}
-    rooms = sources_in_pods(after.spec, plan).short_of_partitions
+    rooms = sources_in_pods(after.spec, plan).extended().short_of_partitions
     if problem := without_partitions({group: room for group, room in rooms.items() if group in grown}):
         raise ClusterError(f"nothing was changed: {problem}")

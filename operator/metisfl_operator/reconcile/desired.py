@@ -55,7 +55,7 @@ def plan_for(federation: Federation, observed: Observed, owner: Owner) -> Partit
     if _adopted_without_plan(claim, federation, owner):
         return PartitionPlan.of(federation.spec)
     stored = claim["metadata"].get("annotations", {}).get(PLAN_ANNOTATION, "")
-    return sources_in_pods(federation.spec, stored_plan(stored)).plan
+    return stored_plan(stored).extended(federation.spec.training_groups)
 
 
 def earlier_plan(federation: Federation, observed: Observed, owner: Owner) -> PartitionPlan:
@@ -72,8 +72,8 @@ def earlier_plan(federation: Federation, observed: Observed, owner: Owner) -> Pa
         copy = stored.plan if stored else PartitionPlan.of_controller(configuration["data"][names.PLAN_FILE])
     except (KeyError, ValueError):
         return PartitionPlan.of(federation.spec)
-    sizes = {group.name: group.size for group in federation.spec.training_groups}
-    return sources_in_pods(federation.spec, copy.used_by(sizes)).plan
+    groups = federation.spec.training_groups
+    return copy.used_by({group.name: group.size for group in groups}).extended(groups)
 
 
 def desired(
@@ -90,8 +90,8 @@ def desired(
     """Return the objects that the federation should have in this stage, fitted to those that exist."""
     rollout = rollout or Rollout()
     edition = rollout.edition
-    annotations = _annotations(federation, rollout, placement, upgrade)
     sources = sources_in_pods(federation.spec, plan)
+    annotations = _annotations(rollout, placement, upgrade) | fields_annotation(sources, settings)
     configuration = config_map(owner, controller_config(federation, owner), sources, annotations)
 
     # The controller, after the objects that it needs.
@@ -133,11 +133,9 @@ def desired(
     )
 
 
-def _annotations(
-    federation: Federation, rollout: Rollout, placement: Placement | None, upgrade: Upgrade | None
-) -> dict[str, str]:
+def _annotations(rollout: Rollout, placement: Placement | None, upgrade: Upgrade | None) -> dict[str, str]:
     """Return the annotations of the controller's ConfigMap, in which the operator keeps its decisions."""
-    annotations = rollout.annotations | fields_annotation(federation.spec)
+    annotations = dict(rollout.annotations)
     if placement is not None:
         annotations |= placement.annotations
     if upgrade is not None:

@@ -54,9 +54,10 @@ from metisfl_operator.resources.event import event
 from metisfl_operator.resources.groups import instance_of
 from metisfl_operator.resources.inheritance import with_chosen_metadata
 from metisfl_operator.resources.metadata import Manifest, Owner
+from metisfl_operator.resources.mounts import sources_in_pods
 from metisfl_operator.resources.pull_secret import pull_secrets
 from metisfl_operator.resources.rollback import unknown_fields
-from metisfl_operator.settings import Settings
+from metisfl_operator.settings import KNOWS_SOURCES, Settings
 
 log = logging.getLogger(__name__)
 
@@ -168,11 +169,14 @@ class Reconciler:
         """Read and extend the partition plan. An unreadable one is not replaced, as that could reassign the data."""
         owner = situation.owner
         try:
-            return replace(situation, plan=plan_for(situation.federation, situation.observed, owner))
+            plan = plan_for(situation.federation, situation.observed, owner)
         except PlanError as error:
             problem = Problem(Reason.PLAN_UNREADABLE, f"PersistentVolumeClaim of {owner.name}", str(error))
-        queued = while_blocked(self.kube, owner, situation.manifest, problem.reason, problem.message, situation.now)
-        return replace(situation, refused=[*situation.refused, problem], queued=queued)
+            queued = while_blocked(self.kube, owner, situation.manifest, problem.reason, problem.message, situation.now)
+            return replace(situation, refused=[*situation.refused, problem], queued=queued)
+        if situation.pod_settings(self.settings).template_version >= KNOWS_SOURCES:
+            plan = sources_in_pods(situation.federation.spec, plan).extended().plan
+        return replace(situation, plan=plan)
 
     def _apply_desired(self, situation: Situation) -> Situation:
         """Build the objects of the federation's stage, and apply those that differ. Without a plan, apply nothing."""

@@ -16,7 +16,7 @@ from metisfl_operator.resources.edition import FIRST_EDITION, Edition
 from metisfl_operator.resources.metadata import Manifest, Owner, metadata
 from metisfl_operator.resources.source import CodeMounts, SourceConfigMap, code_in_workspace, mounted_code, project_code
 from metisfl_operator.resources.volume import claim_of, claim_spec, class_annotation
-from metisfl_operator.settings import Settings
+from metisfl_operator.settings import KNOWS_SOURCES, Settings
 
 _TERMINATION_LOG = "/dev/termination-log"
 _MODEL_KEY_FILE = f"{pod.MODEL_KEY_DIRECTORY}/{MODEL_KEY_ENTRY}"
@@ -180,7 +180,7 @@ def _environment(
         {"name": str(LearnerVariable.POD_NAME), "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}},
         {"name": str(LearnerVariable.INSTANCE), "valueFrom": {"fieldRef": {"fieldPath": "metadata.uid"}}},
     ]
-    if settings.template_version >= 3:
+    if settings.template_version >= KNOWS_SOURCES:
         # The key is optional, because an operator of an earlier release removes it after a rollback.
         key = {"name": names.token_secret(owner.name), "key": names.FINGERPRINT_KEY, "optional": True}
         variables.append({"name": str(LearnerVariable.FINGERPRINT_KEY), "valueFrom": {"secretKeyRef": key}})

@@ -23,8 +23,8 @@ _EFFECT_OF_CONTAINER = ("image", "command", "args", "env", "envFrom", "workingDi
 
 
 def sources_in_pods(spec: FederationSpec, plan: PartitionPlan) -> Sources:
-    """Return the sources of a federation in a cluster. Their plan extends `plan` to the learners that were added."""
-    return Sources(spec, plan, {group.name: _mounts(spec, group) for group in spec.learner_groups}).extended()
+    """Return the sources of a federation in a cluster."""
+    return Sources(spec, plan, {group.name: _mounts(spec, group) for group in spec.learner_groups})
 
 
 def _mounts(spec: FederationSpec, group: LearnerGroup) -> Mounts:

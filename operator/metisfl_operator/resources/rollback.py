@@ -13,12 +13,17 @@ from functools import cache
 from typing import Any
 
 from metisfl.federation.partitions import PartitionPlan
+from metisfl.federation.sources import Sources
 from metisfl.spec import API_GROUP, FederationSpec
 from metisfl.spec.structural import Schema, structural_schema
 from metisfl_operator.resources.metadata import Manifest
+from metisfl_operator.settings import KNOWS_SOURCES, Settings
 
 FIELDS_ANNOTATION = f"{API_GROUP}/spec-fields"
 """On the controller's ConfigMap: the paths of all fields that the spec sets, separated by spaces."""
+
+_OWN_DATA = "learnerGroups.ownData"
+"""This is not a real field. It stops operators up to 0.6.0, under which sites would use only a part of their data."""
 
 _PROTECTION = "protection"
 _PROTECTING_FIELDS = (
@@ -32,14 +37,25 @@ _PROTECTING_FIELDS = (
 """Fields that limit what leaves a learner, and that a release up to 0.2.0 does not know, or knows only in part."""
 
 
-def fields_annotation(spec: FederationSpec) -> dict[str, str]:
-    return {FIELDS_ANNOTATION: " ".join(sorted(_fields_in(spec)))}
+def fields_annotation(sources: Sources, settings: Settings) -> dict[str, str]:
+    fields = _fields_in(sources.spec)
+    if settings.template_version >= KNOWS_SOURCES and _needs_sources_file(sources):
+        fields.add(_OWN_DATA)
+    return {FIELDS_ANNOTATION: " ".join(sorted(fields))}
+
+
+def _needs_sources_file(sources: Sources) -> bool:
+    """Return whether a controller would divide the data differently without the file that older operators remove."""
+    plan = PartitionPlan.of_controller(json.dumps(sources.plan.for_controller()))
+    return (
+        plan.offsets != sources.plan.offsets or Sources.on_one_machine(sources.spec, plan).division != sources.division
+    )
 
 
 def unknown_fields(configuration: Manifest | None) -> list[str]:
     """The fields that a newer operator has recorded on the controller's ConfigMap, and that this one does not know."""
     recorded = (configuration or {}).get("metadata", {}).get("annotations", {}).get(FIELDS_ANNOTATION, "")
-    return [path for path in recorded.split() if not _is_known(path)]
+    return [path for path in recorded.split() if path != _OWN_DATA and not _is_known(path)]
 
 
 def guarded_plan(plan: PartitionPlan, spec: FederationSpec) -> str:

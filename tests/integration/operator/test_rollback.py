@@ -139,6 +139,24 @@ def test_a_released_operator_keeps_the_protection_of_federations_that_it_knows(
     assert {"epsilon": "3"}.items() <= privacy()["differentialPrivacy"].items() <= before.items()
 
 
+def test_a_released_operator_stops_sites_that_would_divide_their_own_files(world: World, release_of) -> None:  # noqa: F811
+    def on_claim(name: str) -> dict[str, Any]:
+        volume = {"name": "data", "persistentVolumeClaim": {"claimName": name}}
+        return {"name": name, "volumes": [volume], "volumeMounts": [{"name": "data", "mountPath": "/data"}]}
+
+    world.federate(learnerGroups=[on_claim("a"), on_claim("b")])
+    world.reconcile()
+    space, replicas = world.space, world.replicas()
+    release = release_of("0.6.0")
+    program = RECONCILE.replace("metisfl_operator.kube", "metisfl_operator.api_server.kube")
+    release.run(program, str(release.folder), str(space.server.kubeconfig), space.name, "demo")
+    assert world.condition("Progressing")[1] == "NewerReleaseNeeded"
+    assert set(world.replicas().values()) == {0}
+    world.later()
+    world.reconcile()
+    assert world.replicas() == replicas
+
+
 def test_a_released_operator_does_not_take_unit_person_for_unit_example(
     world: World,
     release_of,  # noqa: F811

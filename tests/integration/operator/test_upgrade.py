@@ -62,6 +62,20 @@ def test_pods_stay_until_the_owner_asks(world, tmp_path):
     assert images(space) == NEW, "a request counts once"
 
 
+def test_a_site_is_only_added_beyond_the_plan_once_the_pods_accept_it(world):
+    upgrade(world, 1, template_version=2)
+    world.start()
+    upgrade(world, template_version=3)
+    world.edit(learnerGroups=[*FEDERATION["spec"]["learnerGroups"], {"name": "east", "parameters": {"data": "e.csv"}}])
+    world.later()
+    world.reconcile()
+    assert world.replicas()["demo-east"] == 0
+    assert "first upgrade the pods" in world.condition("LearnersReady")[2]
+    ask(world.space)
+    world.reconcile()
+    assert world.replicas()["demo-east"] == 1
+
+
 def test_edits_suspension_and_repairs_keep_the_images(world):
     world.start()
     world.controller.document = world.controller.document.model_copy(update={"start_time": world.clock[0]})
