@@ -20,7 +20,10 @@ LONG = (
     "tests/promises/",
     # make e2e
     "tests/cluster/federations/test_survival.py",
-    "tests/cluster/federations/test_second_day.py",
+    "tests/cluster/federations/test_privacy.py",
+    "tests/cluster/federations/test_sites.py",
+    "tests/cluster/federations/test_lost_volume.py",
+    "tests/cluster/federations/test_upgrade.py",
     "tests/cluster/federations/test_submit.py",
 )
 """Files and folders with long tests. Each stays together, because its tests may share expensive fixtures."""

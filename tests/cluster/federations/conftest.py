@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import copy
 import fcntl
+import functools
 import json
 import os
 import re
@@ -34,9 +35,17 @@ OTHER_SESSION_SECONDS = 1200
 KINDS = "statefulsets,services,configmaps,persistentvolumeclaims,pods,federations.metisfl.dev"
 
 
+@functools.cache
+def _connection(kubeconfig: Path) -> Cluster:
+    return Cluster(config.new_client_from_config(str(kubeconfig)), "", "")
+
+
 @dataclass(frozen=True)
 class Lab:
-    """One namespace with federations in it. `kubectl` fails the test with its own words."""
+    """One namespace with federations in it. `kubectl` fails the test with its own words.
+
+    What tests poll is read through an open connection: each start of kubectl takes a tenth of a second from the pods.
+    """
 
     kubectl: Any
     namespace: str
@@ -45,7 +54,7 @@ class Lab:
         self.kubectl("apply", "-n", self.namespace, "-f", "-", input=json.dumps(federation))
 
     def federation(self, name: str) -> dict[str, Any]:
-        found: dict[str, Any] = json.loads(self.kubectl("get", "mfed", name, "-n", self.namespace, "-o", "json"))
+        found: dict[str, Any] = self._get(f"federations/{name}", api="/apis/metisfl.dev/v1alpha1")
         return found
 
     def status(self, name: str) -> dict[str, Any]:
@@ -60,13 +69,13 @@ class Lab:
         return "", "", ""
 
     def controller(self, name: str) -> FederationDocument:
-        return FederationDocument.model_validate_json(self._ask(name, "v1/federation"))
+        return FederationDocument.model_validate(self._ask(name, "v1/federation"))
 
     def rounds(self, name: str) -> list[RoundDocument]:
-        return [RoundDocument.model_validate(entry) for entry in json.loads(self._ask(name, "v1/rounds?limit=1000"))]
+        return [RoundDocument.model_validate(entry) for entry in self._ask(name, "v1/rounds?limit=1000")]
 
     def audit(self, name: str) -> list[dict[str, Any]]:
-        entries: list[dict[str, Any]] = json.loads(self._ask(name, "v1/audit?limit=1000"))
+        entries: list[dict[str, Any]] = self._ask(name, "v1/audit?limit=1000")
         return entries
 
     def edit(self, name: str, **spec: Any) -> None:
@@ -82,7 +91,8 @@ class Lab:
         return list(text.split())
 
     def pods(self, name: str) -> list[str]:
-        return [entry.removeprefix("pod/") for entry in self.left(name) if entry.startswith("pod/")]
+        found = self._get("pods", query={"labelSelector": f"metisfl.dev/federation={name}"})
+        return [pod["metadata"]["name"] for pod in found["items"]]
 
     def kill(self, pod: str) -> None:
         """As `kill -9` would: no time to say goodbye."""
@@ -109,14 +119,13 @@ class Lab:
         self.until(f"{name} is complete", lambda: self.condition(name, "Complete")[0] == "True", seconds)
         return self.status(name)
 
-    def _ask(self, name: str, path: str) -> str:
+    def _get(self, path: str, api: str = "/api/v1", **options: Any) -> Any:
+        return _connection(self.kubectl.kubeconfig).get(f"{api}/namespaces/{self.namespace}/{path}", **options)
+
+    def _ask(self, name: str, path: str) -> Any:
         """With the federation's token in a header, which kubectl cannot send through the API server."""
-        jsonpath = f"jsonpath={{.data.{TOKEN_FILE}}}"
-        encoded = self.kubectl("get", "secret", f"{name}-api-token", "-n", self.namespace, "-o", jsonpath)
-        service = f"/api/v1/namespaces/{self.namespace}/services/{name}-controller:http/proxy"
-        with config.new_client_from_config(str(self.kubectl.kubeconfig)) as api:
-            headers = token_headers(base64.b64decode(encoded).decode())
-            return json.dumps(Cluster(api, "", self.namespace).get(f"{service}/{path}", headers=headers))
+        token = base64.b64decode(self._get(f"secrets/{name}-api-token")["data"][TOKEN_FILE]).decode()
+        return self._get(f"services/{name}-controller:http/proxy/{path}", headers=token_headers(token))
 
     def _state(self) -> str:
         parts = [

@@ -71,7 +71,7 @@ def test_what_is_wrong_is_told_within_a_minute(
     name = run(federation)
     lab.until(f"the reason {reason}", lambda: lab.condition(name, "LearnersReady")[1] == reason, MINUTE)
     assert words in lab.condition(name, "LearnersReady")[2]
-    message = [event for event in lab.events(name) if event[1] == reason]
+    message = lab.until("the event", lambda: [event for event in lab.events(name) if event[1] == reason], MINUTE)
     assert [event[0] for event in message] == ["Warning"]
     assert words in message[0][2]
     assert words in lab.kubectl("describe", "mfed", name, "-n", lab.namespace)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import pytest
@@ -15,13 +16,13 @@ ENDLESS = {"maxRounds": 100_000}
 RIGHTS = "roles,rolebindings,clusterroles,clusterrolebindings"
 
 
-@pytest.mark.alone
 def test_operator_and_controllers_can_be_scraped(lab: Any, run: Run, example: Example, tiny_learner: Any) -> None:
     name = run(example("breast-cancer", "measured", learner=tiny_learner(), termination={"maxRounds": 1}))
     lab.until_complete(name)
     (operator,) = lab.kubectl("get", "pods", "-n", "metisfl-system", "-o", "name").split()
-    message = scrape(lab, "metisfl-system", operator.removeprefix("pod/"), 8082)
-    assert message["metisfl_operator_watch_lag_seconds"] == 0
+    metrics = partial(scrape, lab, "metisfl-system", operator.removeprefix("pod/"), 8082)
+    lab.until("the watch has caught up", lambda: metrics()["metisfl_operator_watch_lag_seconds"] == 0)
+    message = metrics()
     assert message['metisfl_operator_federations{state="complete"}'] >= 1
     assert message['metisfl_operator_reconciles_total{result="success"}'] >= 1
     assert any(sample.startswith("metisfl_") for sample in scrape(lab, lab.namespace, f"{name}-controller-0", 8080))

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import subprocess
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from typing import Any
 
 import pytest
 
+from metisfl_driver.cluster.access import RefusedError
+
 Run = Callable[[dict[str, Any]], str]
 Example = Callable[..., dict[str, Any]]
 
-STEADY = {"epochs": 25, "batchSize": 8, "learningRate": "0.05"}
 ENDLESS = {"maxRounds": 100_000}
 SMALL = {"requests": {"cpu": "20m"}}
 
@@ -34,16 +36,15 @@ def next_images(cluster: Any, images: Mapping[str, str]) -> Iterator[Mapping[str
         ctr("rm", name)
 
 
-@pytest.mark.alone
 def test_images_are_upgraded_while_rounds_go_on(
-    lab: Any, run: Run, example: Example, next_images: Mapping[str, str]
+    lab: Any, run: Run, example: Example, next_images: Mapping[str, str], tiny_learner: Any
 ) -> None:
     group = {"name": "silo", "replicas": 2, "resources": SMALL}
     name = run(
         example(
             "digits",
             "upgraded",
-            training=STEADY,
+            learner=tiny_learner(seconds=1),
             termination=ENDLESS,
             learnerGroups=[group],
             controller={"resources": SMALL},
@@ -59,7 +60,7 @@ def test_images_are_upgraded_while_rounds_go_on(
     lab.edit(name, controller={"resources": SMALL, "image": next_images["controller"]})
     controller = [f"{name}-controller-0"]
     lab.until("a new controller", lambda: running(lab, name, next_images["controller"]) == controller)
-    document = lab.until("it answers", lambda: connected(lab, name) == 2 and lab.controller(name))
+    document = lab.until("it answers", lambda: connected(lab, name) == 2 and answer(lab, name))
     assert document.incarnation == 2
     lab.until("rounds go on", lambda: len(lab.rounds(name)) > document.current_round + 1)
     rounds = lab.rounds(name)
@@ -83,6 +84,12 @@ def running(lab: Any, name: str, image: str) -> list[str]:
     )
     rows = (line.split() for line in table.splitlines())
     return sorted(pod for pod, of, ready, leaving in rows if (of, ready, leaving) == (image, "true", "<none>"))
+
+
+def answer(lab: Any, name: str) -> Any:
+    """The controller's document, or None while its Service has not found the new pod."""
+    with suppress(RefusedError):
+        return lab.controller(name)
 
 
 def connected(lab: Any, name: str) -> int:
