@@ -2,7 +2,7 @@
 
 Each value of the enums in `_FIELDS` is an option. Unless `_SPECIAL` has a row for it, it must learn as much as the
 defaults. So a new value is tested at once, and a lower bound needs a reason. An option that is meant to weigh the sites
-differently is compared with a plain loop that does the same.
+differently, or to clip and add noise, is compared with a plain loop that does the same.
 """
 
 from collections.abc import Callable, Mapping
@@ -17,6 +17,8 @@ from metisfl.spec.server_optimizer import ServerOptimizerType
 from metisfl.spec.topology import TopologyType
 from metisfl.spec.transport import CodecName, CompressionType
 from tests.outcomes.plain import FEDERATED_AVERAGING, Loop, batches_in_epoch, weighted_mean
+from tests.outcomes.private import CLIP_NORM, EPSILON, NoiseAtEachSite, PrivateLoop, SharedNoise
+from tests.outcomes.problems import Setting
 from tests.outcomes.runs import at_equal_time, in_process, metisfl_run, with_model_key
 from tests.support.formulas import ROBUST_RULES
 
@@ -44,7 +46,9 @@ class Option:
     run: Callable = in_process
     sites: int = 4
     allows_batch_norm: bool = True
-    loop: Loop = FEDERATED_AVERAGING
+    loop: Loop | PrivateLoop = FEDERATED_AVERAGING
+    runs: Mapping[Setting, int] = field(default_factory=dict)
+    """The number of runs whose progress is averaged, where one varies too much. The product's noise has no seed."""
     warnings: tuple[str, ...] = ()
     """The warnings that are true of this run. Any other fails the test."""
 
@@ -62,11 +66,10 @@ _FEW_BATCHES = Bound(
     "It follows sites with few batches, whose order changes the plain loop by up to 10 %.", unequal=0.85
 )
 _ACCELERATED = Bound("A server optimiser must be faster than the plain mean.", 1.05, 2, 1.2)
-_NOISY = Bound("Clipping shortens the steps, and AdamW divides them by the size of the noise.", 0.6, 0.1, 0.6)
-_ONE_STEP = Bound("A round is one clipped step of plain SGD, at a learning rate of its own.", 0.4, 0.95, 0.2)
+_NOISY = Bound("Noise and sampling move the progress by 2 to 3 %. The bound allows five times that.", 0.85, 0.9, 0.88)
 
 _DP = "privacy.differentialPrivacy"
-_BUDGET = {f"{_DP}.epsilon": "8", f"{_DP}.clipNorm": "3"}
+_BUDGET = {f"{_DP}.epsilon": str(EPSILON), f"{_DP}.clipNorm": str(CLIP_NORM)}
 _MASKS = {"privacy.secureAggregation.type": "Masks"}
 _INT8 = {"transport.codec": "Int8"}
 _OWN_LOOP = {"learner.entrypoint": "tests.outcomes.learners.own_loop:Site"}
@@ -115,11 +118,13 @@ _SPECIAL = {
     "Asynchronous": Option(_OWN_LOOP, run=at_equal_time),
     "Swarm": Option(run=with_model_key),
     "Ckks": Option(run=with_model_key),
-    "Example": Option(_BUDGET, _NOISY, allows_batch_norm=False),
+    "Example": Option(_BUDGET, _NOISY, allows_batch_norm=False, loop=NoiseAtEachSite(seeds=3)),
     "Person": Option(
         _BUDGET | {"learner.entrypoint": "tests.outcomes.learners.pytorch:SiteWithPersons", "training.batchSize": 16},
         _NOISY,
         allows_batch_norm=False,
+        loop=NoiseAtEachSite(batch_size=16, examples_per_unit=2, seeds=12),
+        runs={Setting.SCRATCH: 6, Setting.UNEQUAL: 4},
     ),
     # Four sites cannot hide each other. Their mean gets the noise that a multiplier of 1 gives 4,000 learners.
     "Learner": Option(
@@ -148,8 +153,9 @@ _OTHERS = {
             "training.batchSize": 256,
             "training.learningRate": "0.3",
         },
-        _ONE_STEP,
+        _NOISY,
         allows_batch_norm=False,
+        loop=SharedNoise(batch_size=256, learning_rate=0.3, shares=2, seeds=8),
         warnings=("OptimizerNotUsed",),
     ),
     # The following add updates to a version in ways of their own, so each is tested with the coarsest download.

@@ -32,14 +32,22 @@ class Loop(NamedTuple):
     steps: int | None = None
     """The number of batches in a round. By default, a site trains for one epoch."""
 
+    def models(self, problem):
+        """The models to compare with. A loop without noise needs only one."""
+        return [federated_average(problem, self)]
+
 
 FEDERATED_AVERAGING = Loop()
 
 
-def progress(problem, weights, loop=FEDERATED_AVERAGING):
-    """The fall of the held-out loss from the initial model to `weights`, as a share of the plain loop's."""
+def progress(problem, weights, references=None):
+    """The fall of the held-out loss from the initial model to `weights`, as a share of its mean fall to `references`.
+
+    By default, the reference is the model of federated averaging.
+    """
     before = _held_out_loss(initial_weights(problem))
-    return (before - _held_out_loss(weights)) / (before - _held_out_loss(federated_average(problem, loop)))
+    after = np.mean([_held_out_loss(model) for model in references or FEDERATED_AVERAGING.models(problem)])
+    return (before - _held_out_loss(weights)) / (before - after)
 
 
 @cache
@@ -118,7 +126,7 @@ def gradients(weights, images, labels):
     active = np.maximum(hidden, 0)
     logits = active @ weights["output.weight"].T + weights["output.bias"]
 
-    error = (np.exp(_log_softmax(logits)) - np.eye(CLASSES)[labels]) / len(labels)
+    error = (np.exp(log_softmax(logits)) - np.eye(CLASSES)[labels]) / len(labels)
     found = {"output.weight": error.T @ active, "output.bias": error.sum(0)}
     error = error @ weights["output.weight"] * (hidden > 0)
     if "norm.weight" in weights:
@@ -134,11 +142,11 @@ def loss(weights, images, labels):
         normalised = (hidden - weights["norm.running_mean"]) / np.sqrt(weights["norm.running_var"] + NORM_EPSILON)
         hidden = normalised * weights["norm.weight"] + weights["norm.bias"]
     logits = np.maximum(hidden, 0) @ weights["output.weight"].T + weights["output.bias"]
-    return float(-_log_softmax(logits)[np.arange(len(labels)), labels].mean())
+    return float(-log_softmax(logits)[np.arange(len(labels)), labels].mean())
 
 
-def _log_softmax(logits):
-    return logits - np.logaddexp.reduce(logits, axis=1, keepdims=True)
+def log_softmax(logits):
+    return logits - np.logaddexp.reduce(logits, axis=-1, keepdims=True)
 
 
 def _held_out_loss(weights):

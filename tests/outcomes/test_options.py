@@ -2,10 +2,12 @@
 
 from itertools import product
 
+import numpy as np
 import pytest
 
 from tests.outcomes import plain
 from tests.outcomes.options import OPTIONS
+from tests.outcomes.private import PrivateLoop, scatter
 from tests.outcomes.problems import Problem, Setting
 from tests.outcomes.runs import train
 
@@ -38,12 +40,23 @@ def test_the_option_learns(name, setting, tmp_path):
     option = OPTIONS[name]
     problem = Problem(setting, option.sites, option.allows_batch_norm)
 
-    saved, warnings = train(problem, option.fields, option.run, tmp_path)
+    models = []
+    for run in range(option.runs.get(setting, 1)):
+        (folder := tmp_path / str(run)).mkdir()
+        saved, warnings = train(problem, option.fields, option.run, folder)
+        assert warnings <= set(option.warnings)
+        models.append(saved)
 
-    progress = plain.progress(problem, saved, option.loop)
+    references = option.loop.models(problem)
+    progress = np.mean([plain.progress(problem, saved, references) for saved in models])
     print(f"{name}, {setting}: {progress:.1%} of the plain loop's progress")
     assert progress >= option.bound.of(setting), option.bound.reason
-    assert warnings <= set(option.warnings)
+    if isinstance(option.loop, PrivateLoop):
+        # Too little noise shows in the scatter with SGD. AdamW divides its steps by the noise, and so learns faster.
+        noise = np.mean([scatter(saved, references) for saved in models])
+        print(f"{name}, {setting}: {noise:.1%} of the plain loop's scatter")
+        assert noise == pytest.approx(1, abs=0.15)
+        assert progress <= 1.15
     if name == "defaults":
         # So a share of the plain loop's progress is also a share of Float32's.
         assert progress == pytest.approx(1, abs=0.01)
