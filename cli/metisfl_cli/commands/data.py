@@ -13,7 +13,7 @@ import click
 from metisfl_cli.options import cluster_options, connected_cluster
 
 if TYPE_CHECKING:
-    from metisfl_driver.cluster.put.transfer import Outcome, Progress
+    from metisfl_driver.cluster.put.transfer import CopiedFiles, Progress
 
 
 @click.group()
@@ -93,7 +93,7 @@ def put(
         from metisfl_driver.cluster.put.files import SourceError, list_files
         from metisfl_driver.cluster.volume_pods import Claim
 
-        request = putting.Request(
+        request = putting.PutRequest(
             claim=claim,
             new_claim=Claim(claim, new_size, storage_class) if new_size else None,
             overwrite=overwrite,
@@ -105,30 +105,30 @@ def put(
         try:
             listing = list_files(source, target)
             with _progress() as progress:
-                outcome = putting.put(cluster, listing, request, progress)
+                copied = putting.put(cluster, listing, request, progress)
         except SourceError as error:
             raise click.ClickException(str(error)) from error
         except OSError as error:
             raise click.ClickException(f"{error.filename or source} cannot be read: {error.strerror}") from error
 
-        click.echo(f"{claim} in {cluster.location}: {_summary(outcome)}")
+        click.echo(f"{claim} in {cluster.location}: {_summary(copied)}")
         click.echo(f"learners find the data at {'data' / target} if you add these lines to their group:")
         click.echo(f'  volumes: [{{name: data, persistentVolumeClaim: {{claimName: "{claim}", readOnly: true}}}}]')
         click.echo("  volumeMounts: [{name: data, mountPath: /workspace/data}]")
 
 
-def _summary(outcome: Outcome) -> str:
+def _summary(copied: CopiedFiles) -> str:
     from metisfl.display.formatting import size
     from metisfl.text import plural
     from metisfl_driver.cluster.put.files import total_bytes
 
     parts = []
-    if outcome.sent:
-        parts.append(f"{plural(len(outcome.sent), 'file')} ({size(total_bytes(outcome.sent))}) copied and verified")
-    if outcome.replaced:
-        parts.append(f"{outcome.replaced} replaced")
-    if outcome.unchanged:
-        parts.append(f"{plural(outcome.unchanged, 'file')} already there")
+    if copied.sent:
+        parts.append(f"{plural(len(copied.sent), 'file')} ({size(total_bytes(copied.sent))}) copied and verified")
+    if copied.replaced:
+        parts.append(f"{copied.replaced} replaced")
+    if copied.unchanged:
+        parts.append(f"{plural(copied.unchanged, 'file')} already there")
     return ", ".join(parts)
 
 

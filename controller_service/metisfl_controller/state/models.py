@@ -24,7 +24,7 @@ from metisfl.host.files import renaming
 from metisfl.host.platforms import sync_data
 from metisfl.text import shortened
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
-from metisfl.wire.tensor_files import Location, content, pieces, read_header
+from metisfl.wire.tensor_files import TensorLocation, content, pieces, read_header
 from metisfl_controller.aggregation.mapped import WRITTEN_BACK_BYTES, is_mapped, mapped_file, release
 
 Allocate: TypeAlias = Callable[[int], Buffer]
@@ -138,7 +138,7 @@ def read_metadata(path: Path) -> Mapping[str, str]:
         return read_header(file).metadata
 
 
-def fill(file: BufferedReader, location: Location, tensor: NDArray[np.generic]) -> None:
+def fill(file: BufferedReader, location: TensorLocation, tensor: NDArray[np.generic]) -> None:
     """Read a tensor's bytes. Raises ValueError if the file is too short."""
     file.seek(location.start)
     for piece in pieces(tensor):

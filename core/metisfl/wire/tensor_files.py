@@ -55,7 +55,7 @@ PIECE_BYTES = 16 << 20
 
 
 @dataclass(frozen=True)
-class Location:
+class TensorLocation:
     """The position of a tensor in a file."""
 
     tensor: TensorSpec
@@ -68,7 +68,7 @@ class Location:
 class Header:
     """The header of a file. `data`: offset of the tensors' bytes."""
 
-    locations: Mapping[str, Location]
+    locations: Mapping[str, TensorLocation]
     metadata: Mapping[str, str]
     data: int
 
@@ -177,7 +177,7 @@ def pieces(tensor: NDArray[Any]) -> Iterator[Buffer]:
         yield whole[start : start + PIECE_BYTES]
 
 
-def _location(name: str, entry: Mapping[str, Any], data: int) -> Location:
+def _location(name: str, entry: Mapping[str, Any], data: int) -> TensorLocation:
     """Return where a tensor is in its file, from its entry in the header. Raises ValueError if the entry is invalid.
 
     `data` is the position in the file from which the entry's offsets count.
@@ -194,4 +194,4 @@ def _location(name: str, entry: Mapping[str, Any], data: int) -> Location:
         raise ValueError(
             f"tensor {name[:100]!r} is {description}, which does not take the bytes from {start} to {stop}"
         )
-    return Location(tensor, data + start, stop - start)
+    return TensorLocation(tensor, data + start, stop - start)

@@ -19,7 +19,7 @@ import pytest
 from metisfl_driver.cluster.access import ClusterError
 from metisfl_driver.cluster.put import files, receiver
 from metisfl_driver.cluster.put.files import SourceError, list_files
-from metisfl_driver.cluster.put.transfer import Outcome, Progress, Receiver, transfer
+from metisfl_driver.cluster.put.transfer import CopiedFiles, Progress, Receiver, transfer
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the receiver only runs in pods")
 
@@ -67,7 +67,9 @@ def connected(volume: Path) -> Iterator[socket.socket]:
         theirs.close()
 
 
-def put(source: Path, volume: Path, to: str = "", overwrite: bool = False, progress: Progress | None = None) -> Outcome:
+def put(
+    source: Path, volume: Path, to: str = "", overwrite: bool = False, progress: Progress | None = None
+) -> CopiedFiles:
     listing = list_files(source, PurePosixPath(to))
     with connected(volume) as connection:
         return transfer(Receiver(connection), listing, progress or (lambda *_: None), overwrite=overwrite)

@@ -12,7 +12,7 @@ from metisfl_driver.cluster.forwarding import ForwardingError
 from metisfl_driver.cluster.install import CHART_NAMESPACE, default_image
 from metisfl_driver.cluster.put import job
 from metisfl_driver.cluster.put.files import Listing
-from metisfl_driver.cluster.put.transfer import Outcome, Progress, Receiver, transfer
+from metisfl_driver.cluster.put.transfer import CopiedFiles, Progress, Receiver, transfer
 from metisfl_driver.cluster.volume_pods import Claim, collection, create_or_roll_back, default_user, why_not_ready
 
 _POLL_SECONDS = 0.5
@@ -23,7 +23,7 @@ _PERMISSIONS = "`metisfl data put --help` lists the permissions that you need, w
 
 
 @dataclass(frozen=True)
-class Request:
+class PutRequest:
     """The options of `metisfl data put`. `new_claim` is the claim to create if `claim` does not exist."""
 
     claim: str
@@ -35,7 +35,7 @@ class Request:
     start_seconds: float
 
 
-def put(cluster: Cluster, listing: Listing, request: Request, progress: Progress) -> Outcome:
+def put(cluster: Cluster, listing: Listing, request: PutRequest, progress: Progress) -> CopiedFiles:
     """Put the files on the claim's volume. If this fails, a claim that it has created is deleted.
 
     Raises ClusterError, and SourceError or OSError if the files cannot be read.
@@ -48,7 +48,7 @@ def put(cluster: Cluster, listing: Listing, request: Request, progress: Progress
         raise
 
 
-def _put(cluster: Cluster, listing: Listing, request: Request, progress: Progress) -> Outcome:
+def _put(cluster: Cluster, listing: Listing, request: PutRequest, progress: Progress) -> CopiedFiles:
     claims = collection(cluster, "persistentvolumeclaims")
     existing = _find(cluster, f"{claims}/{request.claim}")
     claim = existing or _new_claim(cluster, request)
@@ -69,7 +69,7 @@ def _put(cluster: Cluster, listing: Listing, request: Request, progress: Progres
         return transfer(receiver, listing, progress, overwrite=request.overwrite)
 
 
-def _new_claim(cluster: Cluster, request: Request) -> Json:
+def _new_claim(cluster: Cluster, request: PutRequest) -> Json:
     """Return the manifest of the claim to create. Raises ClusterError if the user has not asked for one."""
     if request.new_claim is None:
         raise ClusterError(
@@ -79,7 +79,7 @@ def _new_claim(cluster: Cluster, request: Request) -> Json:
     return request.new_claim.manifest(labels=job.LABELS)
 
 
-def _runtime(cluster: Cluster, pods: list[Json], request: Request) -> job.Runtime:
+def _runtime(cluster: Cluster, pods: list[Json], request: PutRequest) -> job.Runtime:
     """Return the image and the user of the operator's pods, as far as they can be read, or what the options name."""
     runtime = (
         job.runtime_of_operator(_operators(cluster), cluster.namespace)

@@ -29,7 +29,7 @@ Progress = Callable[[str, int, int], None]
 
 
 @dataclass(frozen=True)
-class Outcome:
+class CopiedFiles:
     """What a transfer has done. `unchanged` counts the files that were already on the volume."""
 
     sent: Sequence[File]
@@ -76,7 +76,7 @@ class Receiver:
         return json.loads(line)
 
 
-def transfer(receiver: Receiver, listing: Listing, progress: Progress, *, overwrite: bool) -> Outcome:
+def transfer(receiver: Receiver, listing: Listing, progress: Progress, *, overwrite: bool) -> CopiedFiles:
     """Put the files on the volume, except those that are already there with the same content.
 
     No file is moved to its place before all have arrived. Raises ClusterError, SourceError and OSError.
@@ -102,7 +102,7 @@ def transfer(receiver: Receiver, listing: Listing, progress: Progress, *, overwr
         receiver.call("write", batch.pieces, content=batch.content)
     progress("writing to disk", 0, 0)
     receiver.call("commit", listing.empty_folders)
-    return Outcome(to_send, len(replaced), len(identical))
+    return CopiedFiles(to_send, len(replaced), len(identical))
 
 
 def _existing_sizes(receiver: Receiver, files: Sequence[File]) -> dict[str, int]:
