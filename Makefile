@@ -160,8 +160,11 @@ main-adapters: $(ADAPTERS)
 keras-adapter: $(ADAPTERS)
 	KERAS_BACKEND=torch $(PYTEST) -m "not slow" $(call tests_of,keras)
 
+# These tests would spend most of their time on optimising tiny programs.
+QUICK_XLA := --xla_backend_optimization_level=0 --xla_cpu_use_fusion_emitters=false
+
 jax-adapter: $(ADAPTERS)
-	$(PYTEST) -m "not slow" $(call tests_of,jax)
+	XLA_FLAGS='$(QUICK_XLA)' $(PYTEST) -m "not slow" $(call tests_of,jax)
 
 flower-adapter: $(ADAPTERS)
 	$(FLOWER)/bin/python -m pytest $(call tests_of,flower)
