@@ -144,7 +144,7 @@ class KeyExchange:
         self.failed = not self.roster.graph.can_unmask(shared, shared) or len(shared) < self._min_contributors
         if not self.failed:
             self.shared = shared
-            for task in ready:
+            for task in sorted(ready, key=str):
                 self._pass_shares(task)
 
     def _send_roster(self, task: TaskId) -> None:
