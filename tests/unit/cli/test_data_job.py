@@ -180,6 +180,15 @@ def test_a_failure_removes_the_job_and_the_new_claim(
     assert set(server.deleted) == {f"{CLAIMS}/site", JOB}
 
 
+def test_a_failure_keeps_a_new_claim_for_which_learners_wait(
+    server: ApiServer, put: Put, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(putting, "_REMOVAL_SECONDS", 0)
+    server.answers |= {f"{CLAIMS}/site": status(404, "not found"), PODS: learner("Pending"), JOB_PODS: PULLING}
+    assert put("--create", "2Gi").exit_code == 1
+    assert ([path for path, _ in server.created], set(server.deleted)) == ([JOBS, CLAIMS], {JOB})
+
+
 def test_a_claim_that_is_not_bound_is_named_with_the_cause(server: ApiServer, put: Put) -> None:
     pending = {
         "metadata": {"name": "site", "uid": "claim"},

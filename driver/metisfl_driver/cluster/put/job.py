@@ -139,5 +139,9 @@ def _has_mounted(pod: Json, claim: str) -> bool:
     """Return whether a pod is on a node, has not ended, and uses the claim."""
     if not pod["spec"].get("nodeName") or pod.get("status", {}).get("phase") in ("Succeeded", "Failed"):
         return False
+    return uses_claim(pod, claim)
+
+
+def uses_claim(pod: Json, claim: str) -> bool:
     volumes = pod["spec"].get("volumes", [])
     return any(volume.get("persistentVolumeClaim", {}).get("claimName") == claim for volume in volumes)

@@ -36,7 +36,7 @@ class PutRequest:
 
 
 def put(cluster: Cluster, listing: Listing, request: PutRequest, progress: Progress) -> CopiedFiles:
-    """Put the files on the claim's volume. If this fails, a claim that it has created is deleted.
+    """Put the files on the claim's volume. If this fails, a new claim is deleted unless pods wait for it.
 
     Raises ClusterError, and SourceError or OSError if the files cannot be read.
     """
@@ -61,6 +61,9 @@ def _put(cluster: Cluster, listing: Listing, request: PutRequest, progress: Prog
     with _temporary_job(cluster, manifest) as uid, ExitStack() as stack:
         if existing is None:
             stack.enter_context(create_or_roll_back(cluster, claims, claim, {403: _PERMISSIONS}))
+            if any(job.uses_claim(pod, request.claim) for pod in pods):
+                # Keep the claim in any case. These pods would block its deletion, and so a second attempt.
+                stack.close()
         deadline = time.monotonic() + request.start_seconds
         pod = _running_pod(cluster, request.claim, uid, deadline)
         # From now on, the receiver ends by itself when the connection closes or is silent.

@@ -21,7 +21,11 @@ from metisfl_driver.cluster.put.files import BATCH_FILES, Batch, File, Listing, 
 
 _RESPONSE_SECONDS = 600
 _MORE_SPACE = "raise the claim's spec.resources.requests.storage, or use a larger claim"
-_NO_PERMISSION = "the volume must be writable for the user or the fsGroup of the operator's pods"
+_NO_PERMISSION = (
+    "the volume must be writable for the user or the fsGroup of the operator's pods. A new local volume only becomes "
+    "writable while no other pod mounts it: if learners do, run `metisfl suspend NAME`, this command, and "
+    "`metisfl resume NAME`"
+)
 _ADVICE = {errno.ENOSPC: _MORE_SPACE, errno.EDQUOT: _MORE_SPACE, errno.EACCES: _NO_PERMISSION}
 
 Progress = Callable[[str, int, int], None]
