@@ -25,7 +25,13 @@ from metisfl_operator.settings import KNOWS_SOURCES
 
 _SHOWN_CAUSES = 5
 _SHOWN_WARNINGS = 20
-_NO_PROBLEM = (Reason.STARTING, Reason.ALL_CONNECTED, Reason.WAITING_FOR_SITES, Reason.SITES_AWAY)
+_NO_PROBLEM = (
+    Reason.STARTING,
+    Reason.ALL_CONNECTED,
+    Reason.WAITING_FOR_SITES,
+    Reason.SITES_AWAY,
+    Reason.NO_PARTITION_LEFT,
+)
 _OWN_WARNINGS = (f"{Reason.EVICTED} ", f"{Reason.QUEUE_IGNORED}:", f"{Reason.LABEL_IGNORED}:")
 _BEFORE_TRAINING = (FederationState.WAITING_FOR_LEARNERS, FederationState.INITIALISING)
 _WHY_SCALED_DOWN = {

@@ -69,6 +69,10 @@ def test_a_site_with_its_own_volume_is_added_and_another_is_named_until_the_end(
     world.reconcile()
     assert world.replicas() == {"demo-a": 2, "demo-b": 1, "demo-east": 1, "demo-west": 0, "demo-controller": 1}
     assert world.condition("LearnersReady")[1] == "NoPartitionLeft"
+    world.controller.says(FederationState.WAITING_FOR_LEARNERS, connected=())
+    world.later()
+    world.reconcile()
+    assert world.condition("Progressing")[0] == "True", "the run does not wait for that group"
 
     world.controller.says(FederationState.COMPLETE, reason="MaxRoundsReached", message="5 rounds")
     for _ in range(2):
