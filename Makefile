@@ -86,17 +86,18 @@ apiserver: $(READY)
 kernels: $(READY) ## Compile the aggregation kernels, which the first test would otherwise do
 	$(BIN)/python -c "from tests.support.kernels import compile_once; compile_once()"
 
+# EXTENDED=1 adds the tests of `make extended`, so that CI collects the unit tests only once.
 test: $(READY) lint apiserver kernels ## Lint, types, unit and chart tests, and one real run of each kind (under ten minutes)
-	$(PYTEST) $(TWO_WORKERS) -m "not extended and not slow" $(UNIT_TESTS)
-	$(PYTEST) -m "quick and not slow" $(WITH_QUICK_TESTS)
+	$(PYTEST) $(TWO_WORKERS) -m "$(if $(EXTENDED),,not extended and )not slow" $(UNIT_TESTS)
+	$(PYTEST) $(TWO_WORKERS) -m "quick and not slow" $(WITH_QUICK_TESTS)
 
 test-full: test lint-macos extended processes outcomes browser tracking frameworks examples slow-outcomes ray e2e slow earlier-xgboost oldest-kubernetes newest-python lowest-versions ## All tests (hours)
 
 extended: $(READY) ## The costly unit tests that `make test` leaves out
 	$(PYTEST) $(TWO_WORKERS) -m "extended and not slow" $(UNIT_TESTS)
 
-processes: $(READY) apiserver ## The tests with real processes or an API server
-	$(PYTEST) $(SIDE_BY_SIDE) -m "not slow" $(PROCESS_TESTS)
+processes: $(READY) apiserver ## The tests with real processes or an API server that `make test` leaves out
+	$(PYTEST) $(SIDE_BY_SIDE) -m "not quick and not slow" $(PROCESS_TESTS)
 
 outcomes: $(READY) ## Check that federations learn as much as a plain training loop
 	$(PYTEST) $(TWO_WORKERS) -m "not slow" tests/outcomes

@@ -56,8 +56,7 @@ jobs:
             constraints.txt
       # The runner has Chrome, its driver, and conda for the API server.
       - run: sudo apt-get update && sudo apt-get install -y strace nginx libnginx-mod-stream haproxy prometheus socat
-      - run: make lint
-      - run: make unit
+      - run: make test EXTENDED=1
       - run: make processes
       - run: make outcomes
       - run: make browser

@@ -20,6 +20,7 @@ LONG = (
     "tests/promises/",
     # make e2e
     "tests/cluster/federations/test_survival.py",
+    "tests/cluster/federations/test_own_data.py",
     "tests/cluster/federations/test_privacy.py",
     "tests/cluster/federations/test_sites.py",
     "tests/cluster/federations/test_lost_volume.py",

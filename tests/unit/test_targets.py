@@ -22,6 +22,8 @@ ALWAYS_IN_CI = (
     "*/test_upgrade.py",
     "*/test_group_rows.py",
     "*partition*",
+    "*sources*",
+    "*/test_own_data.py",
 )
 """The tests of upgrades and of dividing data. Faults in these harm users without being noticed."""
 
@@ -81,13 +83,13 @@ def test_the_full_suite_runs_every_test():
 @pytest.mark.parametrize("script", [".ci/run", ".github/workflows/ci.yaml"])
 def test_continuous_integration_runs_every_test_that_is_not_slow(script):
     lines = re.findall(r"(?:timed|run:) make (.+)", (ROOT / script).read_text())
-    targets = {word for word in " ".join(lines).split() if re.fullmatch(r"[a-z][a-z0-9-]+", word)}
+    targets = {word for word in " ".join(lines).split() if re.fullmatch(r"[a-z][a-z0-9-]+|[A-Z]+=\w+", word)}
     if "kind" in targets:
         assert "e2e" in (ROOT / "hack" / "kind").read_text()
         targets.add("e2e")
     files = [file for file in FILES if not is_in(file, NOT_IN_CI)]
     assert left_out(files, selections(*targets)) == []
-    assert {"lint", "slow-share"} <= targets
+    assert {"test", "slow-share"} <= targets
 
 
 @pytest.mark.parametrize("pattern", ALWAYS_IN_CI)
