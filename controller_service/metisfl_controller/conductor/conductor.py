@@ -212,6 +212,8 @@ class Conductor:
         self.monitor.evaluated(command, self.machine.plan.target)
         update_learner_metrics(self.metrics, command.reports)
         await self.committed.record_metrics(command)
+        if criterion := self.federation.spec.evaluation.best:
+            self.committed.check_best_metric(command, criterion)
         update_model_metrics(self.metrics, self.committed)
         rounded_means = {name: round(mean.value, 6) for name, mean in command.means.items()}
         self.log.info("evaluated", extra={"version": command.version, "by": command.source, **rounded_means})

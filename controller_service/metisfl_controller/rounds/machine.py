@@ -445,6 +445,8 @@ class Machine:
             return
         for observed in self.evaluators.conclusive():
             conclusion = self.termination.observe(observed)
+            if observed.values:
+                self._judging.warn_of_missing_metric()
             if conclusion is not None and self._final is not None:
                 self._final.conclusion = conclusion
             elif conclusion is not None:

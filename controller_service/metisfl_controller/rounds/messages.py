@@ -11,6 +11,7 @@ from metisfl.spec.termination import MetricSource
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.requests import Request
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean
+from metisfl_controller.rounds.values.panels import Panel
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.rounds.values.training_report import TrainingReport as TrainingReport
 
@@ -386,6 +387,7 @@ class RecordMetrics:
     """Whether they can end the federation. Otherwise, more may arrive, or too few learners have reported."""
     reports: Mapping[str, EvaluationReport] = field(default_factory=dict)
     """The reports behind the means, by learner."""
+    panel: Panel = field(default_factory=Panel)
 
 
 @dataclass(frozen=True)

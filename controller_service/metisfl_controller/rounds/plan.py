@@ -228,6 +228,11 @@ class Plan:
         """Whether every learner that is ready takes part in every round."""
         return isinstance(self.selection, All) and self.buffering is None
 
+    @property
+    def selects_a_subset(self) -> bool:
+        """Whether each round is meant to be made, and evaluated, by only some of the learners."""
+        return self.buffering is None and (not self.selects_all or self.over_select > 0)
+
     def is_member(self, learner: str) -> bool:
         """Return whether a learner, `<group>-<ordinal>`, has a place in its group and has not been revoked."""
         if self.group_sizes is None:

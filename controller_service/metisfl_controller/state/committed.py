@@ -13,6 +13,7 @@ from metisfl.api.warnings import WarningReason
 from metisfl.host.disks import disk_errors
 from metisfl.logs import logger
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.spec.best import BestSpec
 from metisfl.spec.termination import MetricSource
 from metisfl.wire.input_names import NO_NAMES, InputNames
 from metisfl.wire.layout import Buffer, Layout
@@ -309,9 +310,13 @@ class CommittedState:
             self.totals[known.source] = known.version, totals(known.reports.values())
 
         await self.in_store(
-            lambda: self.store.record_metrics(known.version, known.means, known.source, known.conclusive, known.reports)
+            lambda: self.store.record_metrics(
+                known.version, known.means, known.source, known.conclusive, known.reports, known.panel
+            )
         )
         await self.find_best()
+        if self.best is not None and self.outcome is None:
+            self.warnings.withdraw(WarningReason.BEST_VERSION_MISSING, "")
 
     async def find_best(self) -> None:
         """Set `best` and `best_version` from the history."""
@@ -331,14 +336,32 @@ class CommittedState:
         await self.find_best()
         best_ever = await self.in_store(lambda: self.store.best(stored=False))
         if best_ever is None:
-            message = f"there is no best version: {criterion.source.lower()} have not reported {criterion.metric}"
-            self.warnings.add(WarningReason.BEST_VERSION_MISSING, message)
+            self._warn_of_unreported_metric(criterion)
         elif self.best is None or best_ever.value != self.best.value:
             message = (
                 f"version {best_ever.version} had the best {criterion.metric}, {best_ever.value:.6g}, "
                 "but is no longer stored"
             )
             self.warnings.add(WarningReason.BEST_VERSION_MISSING, message)
+
+    def check_best_metric(self, known: RecordMetrics, criterion: BestSpec) -> None:
+        """Warn as soon as an evaluation shows that nobody reports the metric for the best version."""
+        if self.best is not None or known.source is not criterion.source or not known.conclusive:
+            return
+        # A metric can be undefined at first, such as the precision of an untrained model.
+        is_undefined = any(criterion.metric in report.undefined for report in known.reports.values())
+        if not is_undefined and criterion.metric not in self._reported_metrics(known.source):
+            self._warn_of_unreported_metric(criterion)
+
+    def _reported_metrics(self, source: MetricSource) -> set[str]:
+        return {name for means in self.metrics_of(source).values() for name in means}
+
+    def _warn_of_unreported_metric(self, criterion: BestSpec) -> None:
+        message = f"there is no best version: {criterion.source.lower()} have not reported {criterion.metric}"
+        reported = self._reported_metrics(criterion.source)
+        if reported and criterion.metric not in reported:
+            message += f"; reported metrics: {', '.join(sorted(reported))}"
+        self.warnings.add(WarningReason.BEST_VERSION_MISSING, message)
 
     async def published(self) -> StoredVersion | None:
         """The published version, if the federation has ended."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import sqlite3
 import sys
+from itertools import islice
 
 from metisfl.api import BestVersion, WarningDocument
 from metisfl.metrics.pooled import sums_of
@@ -13,10 +14,12 @@ from metisfl.spec.best import BestSpec
 from metisfl.spec.termination import Goal, MetricSource
 from metisfl_controller.rounds.bookkeeping.termination import Observed
 from metisfl_controller.rounds.values.evaluation import Mean, Total, private_means
+from metisfl_controller.rounds.values.panels import Comparison
 from metisfl_controller.rounds.values.training_report import TrainingReport
 from metisfl_controller.state.data_sizes import ReportedSize, read_data_sizes
 from metisfl_controller.state.learner_code import LearnerCode, read_learner_code
 from metisfl_controller.state.members import Member, read_members
+from metisfl_controller.state.panels import read_panels
 from metisfl_controller.state.records import LearnerEvaluation, MetricRow, RoundRecord, StoredVersion, TaskWeight
 from metisfl_controller.state.sources import CodeEdition, read_sources
 from metisfl_controller.state.version_table import read_versions
@@ -79,18 +82,40 @@ class HistoryReader:
         return {name: Total(sums_of(name, json.loads(sums)), examples) for name, sums, examples in rows}
 
     def best(self, by: BestSpec, *, stored: bool) -> BestVersion | None:
-        """Return the version with the best conclusive value of a metric, and the earliest one if several are equal.
+        """Return the comparable version with the best conclusive value of a metric, and the earliest of equal ones.
 
         With `stored`, only versions whose file is kept count. Returns None if no version has that metric.
         """
+        ranking = self._ranking(by, stored=stored)
+        comparable = set(self._comparison(by.source).versions())
+        for version, value in ranking:
+            if version in comparable:
+                return BestVersion(version=version, metric=by.metric, source=by.source, value=value)
+        return None
+
+    def possibly_best(self, by: BestSpec) -> set[int]:
+        """Return the best stored version, and those that become the best if an absent site returns or stays away."""
+        ranking = self._ranking(by, stored=True)
+        winners: set[int] = set()
+        for versions in map(set, self._comparison(by.source).alternatives()):
+            winners.update(islice((version for version, _ in ranking if version in versions), 1))
+        return winners
+
+    def _ranking(self, by: BestSpec, *, stored: bool) -> list[tuple[int, float]]:
+        """Return the versions that have a conclusive value of a metric, each with that value, the best first."""
         # The sign sorts the best value first. `stored >= 0` is true of all versions.
         sign = -1 if by.goal is Goal.MAXIMISE else 1
-        row = self._database.execute(
+        return self._database.execute(
             "SELECT version, value FROM versions CROSS JOIN evaluations USING (version) "
-            "WHERE stored >= ? AND source = ? AND name = ? AND conclusive ORDER BY value * ?, version LIMIT 1",
+            "WHERE stored >= ? AND source = ? AND name = ? AND conclusive ORDER BY value * ?, version",
             (stored, by.source, by.metric, sign),
-        ).fetchone()
-        return BestVersion(version=row[0], metric=by.metric, source=by.source, value=row[1]) if row else None
+        ).fetchall()
+
+    def _comparison(self, source: MetricSource) -> Comparison:
+        comparison = Comparison()
+        for version, panel in read_panels(self._database, source).items():
+            comparison.add(version, panel)
+        return comparison
 
     def metric_rows(self, source: MetricSource, versions: range) -> list[MetricRow]:
         """The metrics of these versions, oldest first. A private one is followed by its error, as `error/NAME`."""
@@ -128,7 +153,11 @@ class HistoryReader:
             (before,),
         ):
             values_by_evaluation.setdefault((version, MetricSource(source)), {})[name] = value
-        return [Observed(source, version, values) for (version, source), values in values_by_evaluation.items()]
+        panels = {source: read_panels(self._database, source) for source in MetricSource}
+        return [
+            Observed(source, version, values, panels[source][version])
+            for (version, source), values in values_by_evaluation.items()
+        ]
 
     # ---- rounds
 

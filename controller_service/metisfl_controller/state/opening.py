@@ -37,6 +37,7 @@ _VERSION_COLUMNS = {
     "used_examples": "round",
     "rounds": "version",
     "evaluations": "version",
+    "panels": "version",
     "metric_totals": "version",
     "learner_evaluations": "version",
     "rule_states": "version",

@@ -132,6 +132,14 @@ CREATE TABLE IF NOT EXISTS evaluations (
   PRIMARY KEY (version, source, name)
 );
 
+-- Who has evaluated a version, as JSON: see `state/panels.py`.
+CREATE TABLE IF NOT EXISTS panels (
+  version INTEGER NOT NULL,
+  source  TEXT NOT NULL,
+  panel   TEXT NOT NULL,
+  PRIMARY KEY (version, source)
+);
+
 -- The totals behind pooled metrics, as a JSON list of rows. The sums of single learners are not stored.
 CREATE TABLE IF NOT EXISTS metric_totals (
   version  INTEGER NOT NULL REFERENCES versions (version),

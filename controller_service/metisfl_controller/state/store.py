@@ -29,6 +29,7 @@ from metisfl.wire.model_files import version_metadata
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
 from metisfl_controller.rounds.training.masked.messages import MaskedSum
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean, totals
+from metisfl_controller.rounds.values.panels import Panel
 from metisfl_controller.state.analyses import AnalysisTables
 from metisfl_controller.state.data_sizes import ReportedSize, write_data_sizes
 from metisfl_controller.state.database import transaction
@@ -40,6 +41,7 @@ from metisfl_controller.state.learner_code import LearnerCode, write_learner_cod
 from metisfl_controller.state.members import Member, write_members
 from metisfl_controller.state.models import Allocate, read_model, write_model
 from metisfl_controller.state.opening import Start, open_state
+from metisfl_controller.state.panels import write_panel
 from metisfl_controller.state.partitions import PartitionTables
 from metisfl_controller.state.privacy import SpenderTable
 from metisfl_controller.state.records import (
@@ -294,7 +296,7 @@ class Store:
         warnings: Sequence[WarningDocument] | None = None,
     ) -> None:
         """Commit the round, its version, the rule's state and changed warnings in one transaction. Then remove old
-        files, except those of the last versions, the best one, and versions in `keep`."""
+        files, except those of the last versions, the possibly best ones, and versions in `keep`."""
         with transaction(self._database):
             self._versions.insert(stored, encrypted=self.encryption is not None)
             if state is not None:
@@ -306,8 +308,8 @@ class Store:
 
         self._masked_sums.clean()
         versions_to_keep = {*keep, *self._always_kept}
-        if best := self.best():
-            versions_to_keep.add(best.version)
+        if self.best_by:
+            versions_to_keep |= self.history.possibly_best(self.best_by)
         self._prune(versions_to_keep)
 
     def write_masked_sum(self, masked: MaskedSum, content: Buffer) -> None:
@@ -335,11 +337,14 @@ class Store:
         source: MetricSource = MetricSource.LEARNERS,
         conclusive: bool = True,
         reports: Mapping[str, EvaluationReport] = MappingProxyType({}),
+        panel: Panel | None = None,
     ) -> None:
         """Record a version's metrics and totals, and the learners' own metrics if they allow it."""
         with transaction(self._database):
             insert_metrics(self._database, version, means, totals(reports.values()), source, conclusive)
             insert_reports(self._database, version, reports)
+            if panel is not None:
+                write_panel(self._database, version, source, panel)
 
     def record_learner_code(self, entries: Sequence[LearnerCode]) -> None:
         with transaction(self._database):

@@ -199,6 +199,7 @@ class Coordination:
         conductor = await self._create_conductor()
         stack.push_async_callback(conductor.close)
         conductor.monitor.population = Population(is_known=not self._scenario.rotates, stays=False)
+        conductor.machine.termination.learners_take_turns = self._scenario.rotates
         await conductor.start()
         self._conductor = conductor
         return conductor

@@ -73,12 +73,17 @@ def check_best_version(record: Record) -> None:
     best = record.summary["document"]["best"]
     assert bool(best) == (record.best is not None) == record.plan.has("best"), f"the best version is {best}"
     if best:
-        scores = dict(
-            record.query(
-                "SELECT version, value FROM evaluations WHERE name IN ('score', 'accuracy') AND source = 'Learners' "
-                "AND conclusive ORDER BY version"
-            )
+        rows = record.query(
+            "SELECT version, value, examples FROM evaluations WHERE name IN ('score', 'accuracy') "
+            "AND source = 'Learners' AND conclusive ORDER BY version"
         )
+        scores = {version: value for version, value, _ in rows}
+        examples = {version: count for version, _, count in rows}
+        if record.plan.row["selection"] == "All" and len(set(examples.values())) > 1:
+            # Learners were absent. The best version must beat those with its examples since the last learner's arrival.
+            first = min(max(examples, key=examples.get), best["version"])
+            rivals = [each for each in scores if each >= first and examples[each] == examples[best["version"]]]
+            scores = {version: scores[version] for version in rivals}
         expected = max(scores, key=scores.get)
         assert (best["version"], best["value"]) == (expected, scores[expected]), f"{best} is not the best of {scores}"
         wrong = model.differing(record.best, model.complete(record.plan, record.versions[expected]))

@@ -14,7 +14,7 @@ import safetensors.numpy
 from metisfl.archive import unpack
 from metisfl_learner import Evaluation
 from tests.support.controller_rest import get
-from tests.support.in_process import controller, federation, learn
+from tests.support.in_process import SECONDS, controller, federation, learn
 from tests.support.steppers import stepper
 
 # The model's values are the number of its version.
@@ -76,7 +76,7 @@ async def test_a_metric_that_nobody_reports_gives_a_warning(tmp_path):
     found = await run(tmp_path, document(1, evaluation={"best": {**LOSS, "metric": "los"}}))
     assert found["best"] is None
     assert [each["message"] for each in found["warnings"]] == [
-        "there is no best version: learners have not reported los"
+        "there is no best version: learners have not reported los; reported metrics: loss"
     ]
 
 
@@ -87,3 +87,14 @@ async def test_a_best_version_that_was_deleted_before_it_was_asked_for_gives_a_w
     found = await run(tmp_path, document(6, evaluation={"best": LOSS}))
     assert found["best"]["version"] == 4
     assert "version 2 had the best loss, 0, but is no longer stored" in found["warnings"][0]["message"]
+
+
+async def test_a_metric_that_nobody_reports_is_named_while_the_run_goes_on(tmp_path):
+    async with controller(tmp_path, document(100_000, evaluation={"best": {**LOSS, "metric": "los"}})) as addresses:
+        learner = asyncio.create_task(learn(addresses["grpc"], 0, OVERFITS, tmp_path))
+        async with asyncio.timeout(SECONDS):
+            while not (warnings := (await get(addresses, "/v1/federation")).json()["warnings"]):
+                assert not learner.done()
+    learner.cancel()
+    await asyncio.wait([learner])
+    assert [each["reason"] for each in warnings] == ["BestVersionMissing"]

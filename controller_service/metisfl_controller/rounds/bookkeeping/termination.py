@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from metisfl.spec.termination import MetricSource
 from metisfl_controller.rounds.plan import Plan
@@ -14,6 +14,8 @@ from metisfl_controller.rounds.policies.termination.max_rounds import MaxRounds
 from metisfl_controller.rounds.policies.termination.plateau import PlateauWatch
 from metisfl_controller.rounds.policies.termination.target import TargetMetric
 from metisfl_controller.rounds.policies.termination.too_few_learners import TooFewLearners
+from metisfl_controller.rounds.values.evaluation import EvaluationReport
+from metisfl_controller.rounds.values.panels import Comparison, Panel
 
 
 @dataclass(frozen=True)
@@ -23,6 +25,7 @@ class Observed:
     source: MetricSource
     version: int
     values: Mapping[str, float]
+    panel: Panel = field(default_factory=Panel)
 
 
 class Termination:
@@ -30,12 +33,15 @@ class Termination:
     oldest first. They do not include the version with which this controller started, because it is evaluated again."""
 
     def __init__(self, plan: Plan, observed: Iterable[Observed] = ()) -> None:
-        self._seen: list[Observed] = []
-        self._newest_versions: dict[MetricSource, int] = {}
+        self.learners_take_turns = False
+        """Whether the connected learners are only a sample, as in a simulation of a large population."""
+        self._seen: dict[MetricSource, dict[int, Observed]] = {source: {} for source in MetricSource}
+        self._comparisons = {source: Comparison() for source in MetricSource}
         self._metric_names: dict[MetricSource, set[str]] = {}
+        self._evaluating_learners: set[str] = set()
         self.adopt(plan)
         for version_metrics in observed:
-            self.observe(version_metrics)
+            self._record(version_metrics)
 
     def adopt(self, plan: Plan) -> None:
         """Apply a changed plan, also to all earlier metrics."""
@@ -43,13 +49,7 @@ class Termination:
         self._duration = MaxDuration(plan.max_duration)
         self._active = MaxActiveTime(plan.max_active)
         self._too_few = TooFewLearners(plan.min_learners, plan.too_few_learners)
-        self._watches: list[TargetMetric | PlateauWatch] = []
-        if plan.target is not None:
-            self._watches.append(TargetMetric(plan.target))
-        if plan.plateau is not None:
-            self._watches.append(PlateauWatch(plan.plateau))
-        for observed in self._seen:
-            self._pass_to_watches(observed)
+        self._plan = plan
 
     def by_rounds(self, version: int) -> Conclusion | None:
         """Return a conclusion if the newest version is the last one."""
@@ -63,20 +63,30 @@ class Termination:
         """Return a conclusion if there have been too few learners for too long. Call this at every step."""
         return self._too_few.judge(ready, now, awaited)
 
+    def panel_of(self, reports: Mapping[str, EvaluationReport]) -> Panel:
+        """Return the panel of a version for which learners have sent these reports."""
+        plan = self._plan
+        if plan.selects_a_subset or self.learners_take_turns:
+            return Panel(plan.group_sizes or {}, is_sample=True)
+        gone = {name for name in self._evaluating_learners if name in plan.departed or not plan.is_member(name)}
+        return Panel.of(reports, frozenset(gone))
+
     def observe(self, observed: Observed) -> Conclusion | None:
         """Return a conclusion if the metrics end the federation. For each source, each version counts once, and only if
-        it is newer than the previous ones."""
-        if observed.version <= self._newest_versions.get(observed.source, -1):
+        it is newer than the previous ones and can be compared with them."""
+        if not self._record(observed):
             return None
-        self._newest_versions[observed.source] = observed.version
-        self._seen.append(observed)
-        self._metric_names.setdefault(observed.source, set()).update(observed.values)
-        return self._pass_to_watches(observed)
+        conclusions = [
+            self._judge(watch, observed.version)
+            for watch in self._new_watches()
+            if watch.source is observed.source and watch.metric in observed.values
+        ]
+        return next(filter(None, conclusions), None)
 
     @property
     def remark(self) -> str:
         """A warning if a metric that a criterion needs is missing in all reports so far; empty otherwise."""
-        for watch in self._watches:
+        for watch in self._new_watches():
             reported = self._metric_names.get(watch.source)
             if reported is not None and watch.metric not in reported:
                 names = ", ".join(metric_name(name, watch.source) for name in sorted(reported)) or "none"
@@ -86,11 +96,35 @@ class Termination:
                 )
         return ""
 
-    def _pass_to_watches(self, observed: Observed) -> Conclusion | None:
-        """Pass a version's metrics to every criterion that watches one of them, and return the first conclusion."""
-        conclusions = [
-            watch.observe(observed.version, observed.values[watch.metric])
-            for watch in self._watches
-            if watch.source is observed.source and watch.metric in observed.values
-        ]
-        return next(filter(None, conclusions), None)
+    def _record(self, observed: Observed) -> bool:
+        """Keep a version's metrics if it is newer than the previous ones of its source, and return whether it is."""
+        seen = self._seen[observed.source]
+        if observed.version <= next(reversed(seen), -1):
+            return False
+        seen[observed.version] = observed
+        self._comparisons[observed.source].add(observed.version, observed.panel)
+        self._metric_names.setdefault(observed.source, set()).update(observed.values)
+        if observed.source is MetricSource.LEARNERS and not observed.panel.is_sample:
+            self._evaluating_learners.update(observed.panel.sizes)
+        return True
+
+    def _new_watches(self) -> list[TargetMetric | PlateauWatch]:
+        """Return the criteria that depend on a metric, in their initial state."""
+        watches: list[TargetMetric | PlateauWatch] = []
+        if self._plan.target is not None:
+            watches.append(TargetMetric(self._plan.target))
+        if self._plan.plateau is not None:
+            watches.append(PlateauWatch(self._plan.plateau))
+        return watches
+
+    def _judge(self, watch: TargetMetric | PlateauWatch, newest: int) -> Conclusion | None:
+        """Pass the comparable versions to a new watch, and return its conclusion if the newest is one of them."""
+        versions = self._comparisons[watch.source].versions()
+        if newest not in versions:
+            return None
+        conclusion = None
+        for version in versions:
+            values = self._seen[watch.source][version].values
+            if watch.metric in values:
+                conclusion = watch.observe(version, values[watch.metric])
+        return conclusion

@@ -16,6 +16,7 @@ from metisfl_controller.rounds.bookkeeping.learners import Learners
 from metisfl_controller.rounds.bookkeeping.termination import Observed
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, combined_metrics
 from metisfl_controller.rounds.values.names import by_number
+from metisfl_controller.rounds.values.panels import Panel
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 
 
@@ -195,15 +196,12 @@ class Evaluators:
         reports = self._reports[version]
         conclusive = version not in self.versions
         means = combined_metrics(reports.values())
+        panel = Panel.of(reports)
         if means:
-            self._emit(
-                m.RecordMetrics(
-                    version, means, source=MetricSource.EVALUATORS, conclusive=conclusive, reports=dict(reports)
-                )
-            )
+            self._emit(m.RecordMetrics(version, means, MetricSource.EVALUATORS, conclusive, dict(reports), panel))
         if conclusive:
             values = {name: mean.value for name, mean in means.items()}
-            self._conclusive.append(Observed(MetricSource.EVALUATORS, version, values))
+            self._conclusive.append(Observed(MetricSource.EVALUATORS, version, values, panel))
         self._forget_reports()
 
     def _forget_reports(self) -> None:

@@ -39,15 +39,18 @@ class EvaluationJudge:
         means = evaluation.means()
         if not means and not any(NOISY_COUNTS in report.sums for report in evaluation.reports.values()):
             return None
-        self._emit(
-            m.RecordMetrics(evaluation.version, means, MetricSource.LEARNERS, conclusive, dict(evaluation.reports))
-        )
+        reports = dict(evaluation.reports)
+        panel = self._termination.panel_of(reports)
+        self._emit(m.RecordMetrics(evaluation.version, means, MetricSource.LEARNERS, conclusive, reports, panel))
 
         values = {name: mean.value for name, mean in means.items()}
-        observed = Observed(MetricSource.LEARNERS, evaluation.version, values)
+        observed = Observed(MetricSource.LEARNERS, evaluation.version, values, panel)
         conclusion = self._termination.observe(observed) if conclusive else None
+        self.warn_of_missing_metric()
+        return conclusion
 
+    def warn_of_missing_metric(self) -> None:
+        """Add or withdraw the warning that a criterion for the end depends on a metric that nobody has reported."""
         if (remark := self._termination.remark) != self._last_warning:
             self._last_warning = remark
             self._emit(m.Warn(WarningReason.TERMINATION_METRIC_MISSING, remark))
-        return conclusion

@@ -16,6 +16,7 @@ from metisfl_controller.rounds.policies.staleness import constant
 from metisfl_controller.rounds.policies.termination.plateau import Plateau
 from metisfl_controller.rounds.policies.termination.target import Target
 from metisfl_controller.rounds.values.evaluation import EvaluationReport
+from metisfl_controller.rounds.values.panels import Panel
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 
 Scripts = Callable[..., Any]
@@ -294,7 +295,7 @@ def test_a_version_that_becomes_conclusive_after_a_newer_one_does_not_count(scri
 
 
 def test_patience_of_evaluators_survives_a_restart(script: Scripts) -> None:
-    seen = [Observed(MetricSource.EVALUATORS, version, {"accuracy": 0.95}) for version in (2, 3)]
+    seen = [Observed(MetricSource.EVALUATORS, version, {"accuracy": 0.95}, Panel({"e-0": 10})) for version in (2, 3)]
     f = script(
         learners=1,
         max_rounds=9,

@@ -19,6 +19,7 @@ from metisfl_controller.rounds.policies.termination.max_rounds import MaxRounds
 from metisfl_controller.rounds.policies.termination.plateau import Plateau, PlateauWatch
 from metisfl_controller.rounds.policies.termination.target import Target, TargetMetric
 from metisfl_controller.rounds.policies.termination.too_few_learners import TooFewLearners
+from metisfl_controller.rounds.values.panels import Panel
 
 Scripts = Callable[..., Any]
 DEADLINE = 100.0
@@ -193,7 +194,7 @@ def test_only_evaluated_versions_count_for_patience(script: Scripts) -> None:
 
 def test_a_restart_does_not_forget_versions_that_met_the_target(script: Scripts) -> None:
     """The version that it finds is evaluated again, and so counts once."""
-    seen = [Observed(MetricSource.LEARNERS, version, {"accuracy": 0.95}) for version in (2, 3)]
+    seen = [Observed(MetricSource.LEARNERS, version, {"accuracy": 0.95}, Panel({"a-0": 10})) for version in (2, 3)]
     resumed = Resumed(version=4, started_at=900.0, observed=seen)
     f = script(
         learners=1, max_rounds=99, target=Target("accuracy", at_least=0.9, patience=4), incarnation=2, resumed=resumed

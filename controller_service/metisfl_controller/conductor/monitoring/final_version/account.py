@@ -188,7 +188,7 @@ class _Turns:
         self._version = weights.newest.version
         self._blend = weights.weighing.blend
         self._stays = population.stays
-        self._selects_a_subset = plan.buffering is None and (not plan.selects_all or plan.over_select > 0)
+        self._selects_a_subset = plan.selects_a_subset
         # Spare participants are meant to miss their round.
         self._missed = frozenset() if plan.over_select else frozenset(weights.newest.lost)
         self._versions_per_turn = 1

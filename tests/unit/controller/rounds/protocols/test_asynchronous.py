@@ -346,13 +346,16 @@ def test_one_version_at_a_time_is_evaluated_by_everybody(script: Callable[..., A
 def test_a_version_that_reaches_the_target_is_published_though_there_are_newer_ones(script: Callable[..., Any]) -> None:
     target = Target("accuracy", at_least=0.6)
     play = Play(script, **buffering() | {"evaluate_every": 1, "target": target})
-    play.act(
-        SURVEYS.replace(
-            "metrics 2 accuracy=0.65/20",
-            "metrics 2 accuracy=0.65/20, a-0 discards 2, a-1 discards 3, Complete: TargetMetricReached at 2",
-        )
-    )
+    play.act(SURVEYS.partition("b-0 is lost")[0])
+    said = play.f.evaluates(2, b_0=0.65)
+    assert {"a-0 discards 2", "a-1 discards 3", "Complete: TargetMetricReached at 2"} <= set(said)
     assert play.f.end.published == 2
+
+
+def test_a_version_that_a_lost_learner_has_not_evaluated_does_not_reach_the_target(script: Callable[..., Any]) -> None:
+    play = Play(script, **buffering() | {"evaluate_every": 1, "target": Target("accuracy", at_least=0.6)})
+    play.act(SURVEYS)
+    assert play.f.end is None
 
 
 def test_an_evaluation_ends_at_its_deadline(script: Callable[..., Any]) -> None:
