@@ -49,6 +49,7 @@ class Ending:
         """Record the outcome with its last warnings, wait until the results are delivered, and stop the learners."""
         self.versions.abandon()
         outcome = await self._outcome(command)
+        await self.committed.find_best()
         if command.complete:
             await self.committed.warn_if_best_is_missing()
         await self.monitor.before_end(self.machine.plan, outcome.published_version)

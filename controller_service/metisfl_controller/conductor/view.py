@@ -209,7 +209,11 @@ class ConductorView:
 def _federation_document(
     conductor: Conductor, published_version: StoredVersion | None, listed: Iterable[Learner] | None
 ) -> FederationDocument:
-    account = conductor.monitor.account(conductor.machine.plan)
+    result_account = conductor.monitor.account(conductor.machine.plan)
+    account = result_account
+    if conductor.committed.outcome is None and conductor.committed.best is not None:
+        # While the run goes on, the table of learners shows who takes part now.
+        account = conductor.monitor.account(conductor.machine.plan, of_result=False)
     not_returned = _not_returned(conductor, account) if listed is None else []
     earlier_evaluators = _earlier_evaluators(conductor) if listed is None else []
     if listed is None:
@@ -239,7 +243,7 @@ def _federation_document(
         committed_rounds=committed_rounds,
         round=_round_progress(machine.round, conductor) if machine.round else None,
         learners=_learners(conductor, learners, account) + not_returned,
-        trained_on=_trained_on(account) if account else None,
+        trained_on=_trained_on(result_account) if result_account else None,
         desired_learners=conductor.registry.desired,
         evaluators=_evaluators(conductor, learners) + earlier_evaluators,
         desired_evaluators=conductor.registry.desired_evaluators,
@@ -459,7 +463,7 @@ def _learners(conductor: Conductor, listed: list[Learner], account: Account | No
     for learner in listed:
         if learner.evaluator:
             continue
-        fields = _seen(conductor, learner) | _shares(account, learner.id)
+        fields = _seen(conductor, learner) | _shares(conductor.committed, account, learner.id)
         if not learner.train_examples and learner.id in account_entries:
             fields["train_examples"] = account_entries[learner.id].examples
         documents.append(LearnerDocument(**fields, contributions=contributions.get(learner.id, 0)))
@@ -492,25 +496,28 @@ def _not_returned(conductor: Conductor, account: Account | None) -> list[Learner
                     code_sha256=committed.code.latest(name),
                     contributions=committed.contributions.get(name, 0),
                     **counts,
-                    **_shares(account, name),
+                    **_shares(committed, account, name),
                 )
             )
     return documents
 
 
-def _shares(account: Account | None, learner: str) -> dict[str, Any]:
+def _shares(committed: CommittedState, account: Account | None, learner: str) -> dict[str, Any]:
     if account is None or (entry := account.entries.get(learner)) is None:
         return {}
+    is_earlier = committed.latest is not None and account.version < committed.latest.version
     return {
         "example_share": account.example_share(learner),
         "weight_share": entry.weight_share,
         "last_version": entry.last_version,
+        "result_rounds": entry.rounds if is_earlier else None,
     }
 
 
 def _trained_on(account: Account) -> TrainedOn:
     used = [entry.used_examples for entry in account.entries.values() if entry.used_examples]
-    return TrainedOn(examples=sum(used), learners=len(used), members=account.members)
+    missing = account.without_contribution()[:_MAX_NAMES]
+    return TrainedOn(examples=sum(used), learners=len(used), members=account.members, missing=missing or None)
 
 
 def _evaluators(conductor: Conductor, listed: list[Learner]) -> list[EvaluatorDocument]:

@@ -91,6 +91,8 @@ class CommittedState:
         self.data_sizes = DataSizes()
         self.weights = ModelWeights(weighing or Weighing())
         """The learners' shares in the newest version or, after the end, in the published one."""
+        self._best_weights = ModelWeights(self.weights.weighing)
+        self._finding_best = asyncio.Lock()
         self.counted: dict[str, str] = {}
         """The latest task of each learner whose result is in a version."""
         self.warnings = WarningList(logger(__name__))
@@ -162,10 +164,17 @@ class CommittedState:
         newest = self.weights.newest
         if version is None or newest is None or version >= newest.version:
             return
-        weights = ModelWeights(self.weights.weighing)
-        for record in await self.in_store(lambda: self.store.history.rounds(0, version)):
-            weights.add(record)
-        self.weights = weights
+        self.weights = await self._advanced(self.weights, version)
+
+    async def _advanced(self, weights: ModelWeights, version: int) -> ModelWeights:
+        """Add the rounds up to this version to `weights`, or to new ones if they are past it, and return the result."""
+        if weights.version > version:
+            weights = ModelWeights(weights.weighing)
+        if weights.version < version:
+            rounds = partial(self.store.history.rounds, weights.version, version - weights.version)
+            for record in await self.in_store(rounds):
+                weights.add(record)
+        return weights
 
     async def _restore_key_fingerprint(self) -> None:
         """Read the fingerprint of the model key from the newest version, if versions are encrypted.
@@ -320,7 +329,18 @@ class CommittedState:
 
     async def find_best(self) -> None:
         """Set `best` and `best_version` from the history."""
-        self.best, self.best_version = await self.in_store(self._best_with_file)
+        async with self._finding_best:
+            best, best_version = await self.in_store(self._best_with_file)
+            if best is not None:
+                self._best_weights = await self._advanced(self._best_weights, best.version)
+            self.best, self.best_version = best, best_version
+
+    def result_weights(self, *, has_personal_tensors: bool) -> ModelWeights:
+        """Return the learners' shares in the run's result so far: the best version if one is kept, or else the last.
+
+        Sites keep personal tensors only for the last version, which is therefore their result.
+        """
+        return self.weights if self.best is None or has_personal_tensors else self._best_weights
 
     def _best_with_file(self) -> tuple[BestVersion | None, StoredVersion | None]:
         best = self.store.best()
@@ -333,7 +353,6 @@ class CommittedState:
         criterion = self.store.best_by
         if criterion is None or self.latest is None:
             return
-        await self.find_best()
         best_ever = await self.in_store(lambda: self.store.best(stored=False))
         if best_ever is None:
             self._warn_of_unreported_metric(criterion)

@@ -94,6 +94,9 @@ class Contributor(NamedTuple):
     weight: float
     """The weight of its latest update by `spec.aggregation.weighting`."""
 
+    most_examples: int
+    """The largest number of examples behind any of its updates."""
+
 
 class _Update(NamedTuple):
     learner: str
@@ -114,6 +117,8 @@ class ModelWeights:
         self.weighing = weighing
         self.newest: RoundRecord | None = None
         """The newest round that has contributors. Rounds with secret participants have none."""
+        self.version = 0
+        """The version of the last round that was added."""
         self.contributors: dict[str, Contributor] = {}
         self.total_steps = 0.0
         """The sum of the factors c_k of all updates. A round of protocol Synchronous adds 1."""
@@ -125,6 +130,7 @@ class ModelWeights:
 
     def add(self, record: RoundRecord) -> None:
         """Update the learners' shares with the next committed round."""
+        self.version = record.version
         if not record.contributed:
             return
         self.newest = record
@@ -146,8 +152,13 @@ class ModelWeights:
             earlier = self.contributors.get(learner)
             versions = earlier.versions + 1 if earlier else 1
             examples = record.contributed[learner].examples
+            most_examples = max(examples, earlier.most_examples if earlier else 0)
             self.contributors[learner] = Contributor(
-                last_version=record.version, versions=versions, examples=examples, weight=weight
+                last_version=record.version,
+                versions=versions,
+                examples=examples,
+                weight=weight,
+                most_examples=most_examples,
             )
 
     def shares(self) -> Mapping[str, float]:

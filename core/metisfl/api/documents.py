@@ -159,10 +159,16 @@ class LearnerDocument(_Document):
     weight_share: float | None = Field(
         default=None,
         exclude_if=_is_unset,
-        description="Its share of the weight in `globalModel`, from 0 to 1; missing with a robust or custom rule",
+        description="Its share of the weight in `globalModel` or, after the end, in the result, from 0 to 1; missing "
+        "with a robust or custom rule",
     )
     last_version: int | None = Field(
-        default=None, exclude_if=_is_unset, description="The last version up to `globalModel` that it contributed to"
+        default=None, exclude_if=_is_unset, description="The last version up to that one that it contributed to"
+    )
+    result_rounds: int | None = Field(
+        default=None,
+        exclude_if=_is_unset,
+        description="If the run has ended, and its result is not the newest version: its `contributions` up to that",
     )
     last_seen: datetime | None = Field(default=None, description="When the controller last heard from it")
 
@@ -212,16 +218,24 @@ class GlobalModel(_Document):
 
 
 class TrainedOn(_Document):
-    """The training data behind a version, without the examples that are left out."""
+    """The training data behind a version, in all rounds up to it."""
 
     examples: int
     learners: int = Field(description="The number of learners that have these examples")
-    members: int = Field(description="The number of all learners that train, including those that have never joined")
+    members: int = Field(description="The number of all learners that train, have trained, or have never joined")
+    missing: list[str] | None = Field(
+        default=None, exclude_if=_is_unset, description="Up to five learners or groups that have no part in the version"
+    )
 
     def __str__(self) -> str:
         noun = "example" if self.examples == 1 else "examples"
         sites = "site" if self.members == 1 else "sites"
-        return f"{self.examples:,} {noun} at {self.learners:,} of {self.members:,} {sites}"
+        text = f"{self.examples:,} {noun} at {self.learners:,} of {self.members:,} {sites}"
+        if self.missing:
+            text += f"; none from {', '.join(self.missing)}"
+            if self.learners + len(self.missing) < self.members:
+                text += " and others"
+        return text
 
 
 class BestVersion(_Document):
@@ -342,8 +356,9 @@ class FederationDocument(_Document):
     trained_on: TrainedOn | None = Field(
         default=None,
         exclude_if=_is_unset,
-        description="The `examples` behind `globalModel`, at so many `learners` of all `members`; missing before the "
-        "first round, and if participants are secret",
+        description="The `examples` behind the result, which is `best` if there is one and no tensors are personal, "
+        "or else `globalModel`. They are at so many `learners` of all `members`, and `missing` names up to five "
+        "others. Left out before the first round, and if participants are secret",
     )
     best: BestVersion | None = Field(default=None, description="The best version so far, if one is kept")
     has_personal_tensors: bool = Field(

@@ -31,11 +31,12 @@ class WarningReason(StrEnum):
     attempt if it spends a privacy budget, was refused by an adapter, returns NaN, or has overwritten the weights that
     it was given."""
     EXAMPLES_LEFT_OUT = "ExamplesLeftOut"
-    """The final version lacks some learners, whatever the cause. The message gives their share of all training
-    examples. With protocol Asynchronous or rule FedRec, a learner counts as missing once it has been silent for five of
-    its usual turns. An asynchronous learner also does if it has less than a quarter of the weight that
-    aggregation.weighting gives it. Learners that the selection has passed over do not count. This warning does not
-    occur if participants are secret, or in a simulation whose clients take turns to connect."""
+    """The result, which is the best version or else the final one, lacks recent training by some learners, whatever the
+    cause. The message gives their share of all training examples. With protocol Asynchronous or rule FedRec, a learner
+    counts as missing once it has been silent for five of its usual turns. An asynchronous learner also does if it has
+    less than a quarter of the weight that aggregation.weighting gives it. Learners that were removed, or that the
+    selection has passed over, do not count. This warning does not occur if participants are secret, or in a simulation
+    whose clients take turns to connect."""
     MODEL_DIVERGED = "ModelDiverged"
     """The loss indicates that the final model is unusable. One of four conditions holds. (1) The final loss is NaN or
     infinite. (2) It is more than twice the first loss. (3) It is above 90 % of the first loss, and is also more than

@@ -132,6 +132,43 @@ async def test_after_a_restart_only_a_new_site_has_not_yet_joined(tmp_path):
     assert site_states(FederationDocument.model_validate(status)) == ["new: not yet joined", "site-0: lost"]
 
 
+async def test_the_account_describes_the_best_version(tmp_path):
+    # Each round adds 1 to the entry of its only participant.
+    class FirstIsBest(Learner):
+        def evaluate(self, weights):
+            return Evaluation(1, {"distance": abs(float(weights["w"].sum()) - 1)})
+
+    sites = [type("Site", (FirstIsBest, site(index, adds=True)), {}) for index in range(3)]
+    document = federation(
+        3,
+        3,
+        selection={"type": "RoundRobin", "roundRobin": {"learners": 1}},
+        evaluation={"best": {"metric": "distance", "goal": "Minimise"}},
+    )
+    async with controller(tmp_path, document) as addresses:
+        await asyncio.gather(*(learn(addresses["grpc"], index, sites[index], tmp_path) for index in range(3)))
+        status = (await get(addresses, "/v1/federation")).json()
+        model = safetensors.numpy.load((await get(addresses, "/v1/models/best")).content)["w"]
+
+    assert column(status, "resultRounds") == column(status, "weightShare") == model.tolist()
+    assert column(status, "contributions") == [1, 1, 1]
+    missing = [f"site-{index}" for index in range(3) if not model[index]]
+    assert status["trainedOn"] == {"examples": model @ EXAMPLES, "learners": 1, "members": 3, "missing": missing}
+    assert account(await after_restart(tmp_path, document)) == account(status)
+
+
+async def test_a_removed_learner_stays_in_the_account(tmp_path):
+    await run(tmp_path, federation(3, 2), adds=True)
+    with closing(sqlite3.connect(tmp_path / "state" / "history.sqlite")) as history, history:
+        history.execute("UPDATE federation SET state = '', published_version = NULL")  # as if it was interrupted
+    async with controller(tmp_path, federation(2, 3)) as addresses:
+        await asyncio.gather(*(learn(addresses["grpc"], index, site(index, adds=True), tmp_path) for index in range(2)))
+        status = (await get(addresses, "/v1/federation")).json()
+    assert column(status, "contributions") == [3, 3, 2]
+    assert status["trainedOn"] == {"examples": 1000, "learners": 3, "members": 3}
+    assert "ExamplesLeftOut" not in [each["reason"] for each in status["warnings"]]
+
+
 async def test_a_robust_rule_has_no_shares_of_the_weight(tmp_path):
     status, _ = await run(tmp_path, federation(3, 1, aggregation={"rule": "Median"}))
     assert column(status, "weightShare") == [None] * 3

@@ -77,7 +77,10 @@ async def test_a_crash_in_the_evaluation_does_not_cost_the_training(tmp_path):
 async def test_the_share_of_examples_that_the_final_version_lacks_is_reported(tmp_path, crashes, overwrites):
     value, warnings = await outcome(tmp_path, [large(*crashes, overwrites=overwrites), *[Small] * 3])
     assert value == pytest.approx(0.85)
-    assert "without 85 % of the training examples (850 of 1,000), which are at site-0" in warnings["ExamplesLeftOut"]
+    assert (
+        "no recent training on 85 % of the training examples (850 of 1,000), which are at site-0 (1 of 2 rounds"
+        in warnings["ExamplesLeftOut"]
+    )
 
 
 async def test_a_learner_that_has_ended_in_an_earlier_round_is_still_missing(tmp_path):
@@ -88,7 +91,7 @@ async def test_a_learner_that_has_ended_in_an_earlier_round_is_still_missing(tmp
         await asyncio.gather(*learners, return_exceptions=True)
     status, _, _ = await run(tmp_path, document, [])
     warnings = {each["reason"]: each["message"] for each in status["warnings"]}
-    assert "version 6 was made without 85 %" in warnings["ExamplesLeftOut"]
+    assert "version 6 was made with little or no recent training on 85 %" in warnings["ExamplesLeftOut"]
 
 
 @pytest.mark.parametrize("spec", [{}, {"selection": {"type": "RoundRobin", "roundRobin": {"learners": 2}}}])

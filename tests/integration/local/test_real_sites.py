@@ -99,7 +99,9 @@ def plain_loop(model, tables):
 
 def assert_account(document, sites, version):
     total = sum(ROWS[site] for site in sites)
-    assert document["trainedOn"] == {"examples": total, "learners": len(sites), "members": len(ROWS)}
+    trained_on = dict(document["trainedOn"])
+    assert {name.removesuffix("-0") for name in trained_on.pop("missing", [])} == set(ROWS) - set(sites)
+    assert trained_on == {"examples": total, "learners": len(sites), "members": len(ROWS)}
     learners = {learner["group"]: learner for learner in document["learners"]}
     for site in sites:
         share = pytest.approx(ROWS[site] / total)

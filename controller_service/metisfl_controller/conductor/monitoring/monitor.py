@@ -63,14 +63,18 @@ class Monitor:
         """Why learners were lost, until a round is committed after their return."""
         self.population = Population()
 
-    def account(self, plan: Plan) -> Account | None:
-        """Return the learners' contributions to the newest version, or None if there is none or participants are
-        secret.
+    def account(self, plan: Plan, *, of_result: bool = True) -> Account | None:
+        """Return the learners' contributions to the run's result so far, or else to its last version.
+
+        Returns None before the first round, and if participants are secret.
         """
-        if plan.sampling_rate is not None:
-            return None
         committed = self._committed
-        return account_of(plan, committed.weights, committed.members, committed.examples, self.population)
+        if plan.sampling_rate is not None or not committed.contributions:
+            return None
+        weights = committed.weights
+        if of_result:
+            weights = committed.result_weights(has_personal_tensors=self._registry.has_personal_tensors)
+        return account_of(plan, weights, committed.members, committed.examples, self.population)
 
     def note_member(self, event: m.LearnerReady | m.LearnerLost) -> None:
         """Record that a learner has come or gone. Secret participants and sampled clients leave no record."""

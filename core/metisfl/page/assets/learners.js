@@ -10,6 +10,7 @@ const MAX_PROBLEMS = 50;
 const HELD_OUT_COLUMN = { title: "held-out examples", number: true, cell: ({ testExamples }) => testExamples };
 /** Each is left out if no learner has its field, as when participants are secret. */
 const ACCOUNT_COLUMNS = [
+  { title: "rounds in the result", field: "resultRounds", number: true, cell: ({ resultRounds }) => resultRounds ?? "–" },
   { title: "share of examples", field: "exampleShare", number: true, cell: ({ exampleShare }) => percent(exampleShare) },
   { title: "share of weight", field: "weightShare", number: true, cell: ({ weightShare }) => percent(weightShare) },
   { title: "last version", field: "lastVersion", number: true, cell: ({ lastVersion }) => lastVersion ?? "–" },

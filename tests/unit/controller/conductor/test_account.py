@@ -61,18 +61,35 @@ def test_a_selection_does_not_hide_a_learner_that_has_gone_or_has_missed_its_rou
 
 def test_another_round_is_not_advised_for_a_site_that_has_left():
     found = account([[0, 1, 2], [0, 1]])
+    departed = replace(found, departed=frozenset({"a-2"}))
     assert "continue the run" in found.examples_left_out()
-    assert "a-2; further rounds cannot include" in replace(found, departed=frozenset({"a-2"})).examples_left_out()
+    assert "a-2 (1 of 2 rounds, last in version 1); further rounds cannot include" in departed.examples_left_out()
 
 
 def test_a_learner_that_was_removed_is_not_left_out():
     found = account([[0, 1, 2], [0, 1]], replace(ROUNDS, group_sizes={"a": 2}))
-    assert (sorted(found.entries), found.members, found.examples_left_out()) == (["a-0", "a-1"], 2, "")
+    assert (sorted(found.entries), found.members, found.examples_left_out()) == (["a-0", "a-1", "a-2"], 3, "")
+    assert (found.entries["a-2"].rounds, found.entries["a-2"].used_examples) == (1, 100)
+
+
+def test_only_a_learner_that_has_never_contributed_has_no_part_in_the_model():
+    assert account([[0, 1, 2], [0, 1]]).without_contribution() == []
+    found = account([[0, 1], [0, 1]])
+    assert found.without_contribution() == ["a-2"]
+    assert (
+        "was made without 33.3 % of the training examples (100 of 300), which are at a-2;" in found.examples_left_out()
+    )
+
+
+def test_nobody_has_a_part_in_the_initial_version():
+    found = account([])
+    assert (found.without_contribution(), found.examples_left_out()) == (["a-0", "a-1", "a-2"], "")
 
 
 def test_a_site_that_has_never_joined_is_a_member():
     plan = replace(ROUNDS, group_sizes={"a": 3, "b": 5}, external_groups=frozenset({"b"}))
-    assert account([[0, 1, 2]], plan).members == 4
+    found = account([[0, 1, 2]], plan)
+    assert (found.members, found.without_contribution()) == (4, ["b"])
 
 
 @pytest.mark.parametrize("blend", [Blend.MIXED, Blend.SUMMED, Blend.LATEST])

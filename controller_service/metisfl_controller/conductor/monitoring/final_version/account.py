@@ -1,4 +1,4 @@
-"""The account of who has made a version: each learner's examples, its weight, and its last contribution. Pure.
+"""The account of who has made a version: each learner's examples, its weight, and its contributions. Pure.
 
 The table of learners, the summary and the warning ExamplesLeftOut all come from it. It does not ask why a learner is
 missing, only whether the selection has passed it over.
@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Set
 from dataclasses import dataclass
 
 from metisfl.text import listed
@@ -42,8 +42,11 @@ class Entry:
     """One learner's part in a version."""
 
     examples: int
+    used_examples: int
+    """The number of its examples that this version or an earlier one was trained on."""
+
     missing_examples: int
-    """The number of the learner's examples that the version should reflect, but does not.
+    """The number of the learner's examples that recent rounds should have trained on, but have not.
 
     This is all of them if the learner was left out. For an aggregator, it can also be a part.
     """
@@ -54,9 +57,8 @@ class Entry:
     last_version: int | None
     """The last version to which the learner has contributed; None if it has never contributed."""
 
-    @property
-    def used_examples(self) -> int:
-        return 0 if self.last_version is None else self.examples - self.missing_examples
+    rounds: int
+    """The number of versions up to this one to which the learner has contributed."""
 
 
 @dataclass(frozen=True)
@@ -75,13 +77,25 @@ class Account:
     departed: frozenset[str] = frozenset()
     """The learners whose sites have left for good."""
 
+    unseen_groups: tuple[str, ...] = ()
+    """The groups of which no learner has ever joined."""
+
+    def without_contribution(self) -> list[str]:
+        """Return the learners and groups that have no part in the version, or nothing if learners are only a sample."""
+        if self.examples is None:
+            return []
+        return [*by_number(name for name, entry in self.entries.items() if not entry.rounds), *self.unseen_groups]
+
     def example_share(self, learner: str) -> float | None:
         """Return the learner's fraction of all examples, or None if either count is zero or unknown."""
         entry = self.entries[learner]
         return entry.examples / self.examples if entry.examples and self.examples else None
 
-    def examples_left_out(self) -> str:
-        """Return the message of the warning ExamplesLeftOut, or an empty text if no examples were left out."""
+    def examples_left_out(self, *, is_final: bool = True) -> str:
+        """Return the message of the warning ExamplesLeftOut, or an empty text if no examples were left out.
+
+        `is_final` is false if the account is that of an earlier, best version.
+        """
         names = by_number(name for name, entry in self.entries.items() if entry.missing_examples)
         if not names or not self.examples:
             return ""
@@ -92,82 +106,91 @@ class Account:
         percent = 100 * missing_examples / self.examples
         missing_in_words = f"{percent:.3g} % of the {total_in_words} ({missing_examples:,} of {self.examples:,})"
 
-        if self.departed.issuperset(names):
+        if not is_final:
+            advice = "compare it with the final version"
+        elif self.departed.issuperset(names):
             advice = "further rounds cannot include a site that has left, unless it joins again"
         elif self.keeps_earlier_updates:
             advice = "check whether these learners are away or slow"
         else:
             advice = "to include them, continue the run for another round"
 
-        if self.keeps_earlier_updates:
+        version = f"the {'final' if is_final else 'best'} version {self.version}"
+        if any(self.entries[name].rounds for name in names):
             return (
-                f"the final version {self.version} was made with little or no recent training on {missing_in_words}, "
+                f"{version} was made with little or no recent training on {missing_in_words}, "
                 f"which are at {listed(map(self._describe_learner, names), _NAMED_LEARNERS)}; {advice}"
             )
-        return (
-            f"the final version {self.version} was made without {missing_in_words}, which are at "
-            f"{listed(names, _NAMED_LEARNERS)}; {advice}"
-        )
+        return f"{version} was made without {missing_in_words}, which are at {listed(names, _NAMED_LEARNERS)}; {advice}"
 
     def _describe_learner(self, learner: str) -> str:
         entry = self.entries[learner]
         if entry.last_version is None:
             return f"{learner} (in no version)"
-        return (
-            f"{learner} ({100 * (entry.weight_share or 0):.1f} % of the weight, last in version {entry.last_version})"
-        )
+        if self.keeps_earlier_updates:
+            part = f"{100 * (entry.weight_share or 0):.1f} % of the weight"
+        else:
+            part = f"{entry.rounds} of {self.version} rounds"
+        return f"{learner} ({part}, last in version {entry.last_version})"
 
 
 def account_of(
     plan: Plan, weights: ModelWeights, members: Members, most_examples: Mapping[str, int], population: Population
-) -> Account | None:
-    """Return each learner's examples, weight and last contribution for the newest version in `weights`.
+) -> Account:
+    """Return each learner's examples, weight and contributions for the last version in `weights`.
 
-    `most_examples` is the largest number of examples that each learner has reported with an update. Returns None before
-    the first round, and if participants are secret.
+    `most_examples` is the largest number of examples that each learner has reported with an update in the whole run.
     """
-    if weights.newest is None:
-        return None
     shares = weights.shares()
-    # A learner that was removed from the federation is listed as long as it is part of the model.
-    names = [name for name in {*members.known, *weights.contributors} if plan.is_member(name) or shares.get(name)]
-    turns = _Turns(plan, weights, shares, len(names), population)
+    # A learner that has contributed stays in the account after it has been removed from the federation.
+    names = {*weights.contributors, *most_examples, *filter(plan.is_member, members.known)}
+    current_learners = sum(1 for name in names if plan.is_member(name) or shares.get(name))
+    # Nobody has missed a turn in the initial version.
+    turns = _Turns(plan, weights, shares, current_learners, population) if weights.newest else None
 
     entries = {}
     for name in names:
         member = members.get(name)
         contributor = weights.contributors.get(name)
-        used_examples = contributor.examples if contributor else 0
-        is_left_out = population.is_known and plan.is_member(name) and turns.is_left_out(name, member, contributor)
-        examples = used_examples or member.examples
+        latest_examples = contributor.examples if contributor else 0
+        examples = latest_examples or member.examples
+        used_examples = latest_examples
         if member.is_aggregator:
             # An aggregator reports the examples of those of its learners that have delivered.
             examples = max(member.examples, most_examples.get(name, 0))
+            used_examples = contributor.most_examples if contributor else 0
 
+        is_expected = population.is_known and plan.is_member(name)
         missing_examples = 0
-        if is_left_out:
+        if is_expected and turns is not None and turns.is_left_out(name, member, contributor):
             missing_examples = examples
-        elif contributor is not None:
-            missing_examples = examples - used_examples
+        elif contributor is not None and plan.is_member(name):
+            missing_examples = examples - latest_examples
         entries[name] = Entry(
             examples=examples,
+            used_examples=used_examples,
             missing_examples=missing_examples,
             weight_share=shares.get(name, 0.0) if weights.weighing.is_known else None,
             last_version=contributor.last_version if contributor else None,
+            rounds=contributor.versions if contributor else 0,
         )
 
+    seen_groups = {group_of(name) for name in (*names, *plan.revoked)}
     all_examples = sum(entry.examples for entry in entries.values())
     return Account(
-        version=weights.newest.version,
+        version=weights.version,
         entries=entries,
         members=_number_of_members(plan, names),
         examples=all_examples if population.is_known else None,
         keeps_earlier_updates=weights.weighing.blend is not Blend.ROUND,
         departed=members.departed,
+        unseen_groups=tuple(
+            name for name, size in (plan.group_sizes or {}).items() if size and name not in seen_groups
+        ),
     )
 
 
-def _number_of_members(plan: Plan, names: list[str]) -> int:
+def _number_of_members(plan: Plan, names: Set[str]) -> int:
     """Count the known and the expected learners. An external group is expected to have one learner, and any other group
     all of its learners."""
     count_by_group = Counter(group_of(name) for name in names)

@@ -25,7 +25,7 @@ class FinalReview:
     committed: CommittedState
 
     async def warn(self, version: int, account: Account | None) -> None:
-        """Add the warnings about the final version. `account` is that of this version, or None if its participants are
+        """Add the warnings about the final version. `account` is that of the run's result, or None if participants are
         secret."""
         store = self.committed.store
         # Read only the first round and the one that has created this version.
@@ -40,7 +40,7 @@ class FinalReview:
         message = self._missing_loss_message(final_round.version) or self._divergence_message(first_round, final_round)
         if message:
             self.committed.warnings.add(WarningReason.MODEL_DIVERGED, message)
-        if account is not None and (message := account.examples_left_out()):
+        if account is not None and (message := account.examples_left_out(is_final=account.version == version)):
             self.committed.warnings.add(WarningReason.EXAMPLES_LEFT_OUT, message)
 
     def _missing_loss_message(self, version: int) -> str:
