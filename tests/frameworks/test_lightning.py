@@ -23,6 +23,7 @@ from metisfl_learner.context.devices import free_memory_of
 from metisfl_learner.state.checkpoints import Checkpoints
 from tests.conformance.rounds import context, federate
 from tests.support.lightning_samples import fit, float16
+from tests.support.merging_layers import RATE, Merging, X, Y, check_merging
 from tests.support.site_gate import GatedSite, really_used
 from tests.support.torch_samples import INPUTS, LABELS, arrays, assert_equal, network, task
 
@@ -172,6 +173,22 @@ def test_a_cancelled_task_does_not_affect_the_next_one():
     with pytest.raises(TaskCancelled):
         learner.train(start, cancelled)
     assert_equal(learner.train(start, task()).weights, fit(TwoOptimizers(), LOADER, max_epochs=2))
+
+
+def test_a_layer_that_merges_its_adapter_is_loaded_in_training_mode():
+    class Module(Steps, lightning.LightningModule):
+        def training_step(self, batch, index):
+            return nn.functional.mse_loss(self(batch[0]), batch[1])
+
+        def validation_step(self, batch, index):
+            self.log("val_loss", self.training_step(batch, index))
+
+        def configure_optimizers(self):
+            return SGD([self.network.adapter], RATE)
+
+    module = Module()
+    module.network = Merging()
+    check_merging(LightningLearner(context(), module, (X, Y), (X, Y)), prefix="network.")
 
 
 def test_without_keep_optimizer_each_task_has_new_moments():

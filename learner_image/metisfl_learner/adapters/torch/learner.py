@@ -252,9 +252,9 @@ class TorchLearner(ModuleLearner):
         if task.privacy is not None and task.privacy.is_shared:
             return self._submit_gradients(weights, task, task.privacy)
 
+        self._set_mode(training=True)
         with self._during_training(weights, task) as batches:
             scaler = self._loss_scale.scaler(self._device) if self._loss_scale else None
-            self._set_mode(training=True)
             parameters = self._trainable_parameters()
             optimizer = self._optimizer(parameters, task.learning_rate)
             if ignores_rate(self._optimizer, optimizer, parameters, task.learning_rate):
@@ -286,7 +286,6 @@ class TorchLearner(ModuleLearner):
         )
 
     def evaluate(self, weights: Weights) -> Evaluation:
-        self._set_mode(training=False)
         examples = 0
         means = Means()
         collected = Collected(self._metrics, self.context.logger)
@@ -294,6 +293,7 @@ class TorchLearner(ModuleLearner):
 
         # Not inference_mode: models that keep tensors from one forward pass for the next could not train afterwards.
         with self._during_evaluation(weights), torch.no_grad(), self._autocast():
+            self._set_mode(training=False)
             for batch in self._parts(self._test.for_evaluation(self._evaluation_size)):
                 outputs, targets = self._forward(batch)
                 size = batch_size(batch) or batch_size(targets)
@@ -473,8 +473,8 @@ class TorchLearner(ModuleLearner):
 
     def _submit_gradients(self, weights: Weights, task: TrainingTask, privacy: PrivateTraining) -> TrainingResult:
         """Submit the clipped gradient sums of one batch, for a step with shared noise. The weights stay unchanged."""
+        self._set_mode(training=True)
         with self._during_training(weights, task):
-            self._set_mode(training=True)
             parameters = self._shared_parameters()
             optimizer = self._optimizer(list(parameters.values()), _TRIAL_RATE)
             if not _is_plain_sgd(optimizer, parameters.values()) or self._lr_schedule or self._max_grad_norm:

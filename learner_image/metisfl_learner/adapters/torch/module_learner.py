@@ -21,6 +21,7 @@ from metisfl_learner.adapters.torch.gradients import Correction, ProximalTerm, T
 from metisfl_learner.adapters.torch.tensors import quantized
 from metisfl_learner.adapters.torch.tensors import weights as state
 from metisfl_learner.adapters.torch.tensors.checksums import changed, checksums
+from metisfl_learner.adapters.torch.tensors.modes import switching_layers, training_mode
 from metisfl_learner.adapters.torch.tensors.parameter_names import first_names, parameters_in_state, tensors_outside
 from metisfl_learner.adapters.torch.tensors.personal import PersonalTensors
 from metisfl_learner.adapters.torch.tensors.sending import (
@@ -127,8 +128,9 @@ class ModuleLearner(Learner):
                 f"'{missing[0]}' is trained at each site and not sent, so the global model is incomplete; export a "
                 f"site's {PERSONAL_FILE}, which a local run has in learners/NAME/{PUBLISHED_FOLDER}"
             )
-        self._load_tensors(weights)
-        export_module(self.model, folder, self.context, self._export_batch(), merge=merge)
+        with training_mode(self.model):
+            self._load_tensors(weights)
+            export_module(self.model, folder, self.context, self._export_batch(), merge=merge)
 
     def _export_batch(self) -> Any:
         """Return the model's keyword arguments for a few examples, to compare the outputs of an export; None if
@@ -144,7 +146,8 @@ class ModuleLearner(Learner):
         """
         seed_torch(seed_generators(self.context, task.seed))
         self._load(weights)
-        if self._constants is None:
+        # A layer that has merged its adapter for an evaluation gets its frozen weight back with rounding errors.
+        if self._constants is None or switching_layers(self.model):
             self._constants = checksums(constant_tensors(self.model, self._roles))
         self._training_batch_size = self._train.size(task)
         if isinstance(self._train, LoaderBatches):

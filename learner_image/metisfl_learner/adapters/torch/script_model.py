@@ -20,6 +20,7 @@ from metisfl_learner.adapters.torch.tensors import quantized, shards
 from metisfl_learner.adapters.torch.tensors import weights as state
 from metisfl_learner.adapters.torch.tensors.checksums import changed, checksums
 from metisfl_learner.adapters.torch.tensors.lazy_layers import require_shapes
+from metisfl_learner.adapters.torch.tensors.modes import switching_layers, training_mode
 from metisfl_learner.adapters.torch.tensors.parameter_names import (
     memory_of,
     parameters_in_state,
@@ -93,12 +94,14 @@ class ScriptModule:
         ]
 
     def arrays(self, names: Collection[str]) -> Iterator[Array]:
-        for name, value in self._state(names).items():
+        with training_mode(self._module) as needs_copies:
+            tensors = {name: value.clone() if needs_copies else value for name, value in self._state(names).items()}
+        for name, value in tensors.items():
             yield state.array_of(name, shards.whole(value))
 
     def load(self, weights: Weights) -> None:
         sharded = self._sharded_tensors() if self.sharded else {}
-        with torch.no_grad():
+        with training_mode(self._module), torch.no_grad():
             for name in filter(sharded.__contains__, weights):
                 shards.load_part(sharded[name], state.tensor_of(weights[name]))
 
@@ -114,12 +117,13 @@ class ScriptModule:
             self._constant_checksums = checksums(constant_tensors(self._module, self._roles))
 
     def personal_state(self) -> dict[str, Any]:
-        own = self._module.state_dict()
-        return {name: own[name] for name in self._roles.personal}
+        with training_mode(self._module) as needs_copies:
+            own = self._module.state_dict()
+            return {name: own[name].clone() if needs_copies else own[name] for name in self._roles.personal}
 
     def load_personal_state(self, saved: Mapping[str, Any], /) -> None:
-        own = self._module.state_dict() | parameters_in_state(self._module)
-        with torch.no_grad():
+        with training_mode(self._module), torch.no_grad():
+            own = self._module.state_dict() | parameters_in_state(self._module)
             for name in self._roles.personal:
                 own[name].copy_(saved[name])
 
@@ -148,6 +152,9 @@ class ScriptModule:
             layer.training = training
 
     def begin_training(self) -> None:
+        # A layer that has merged its adapter for an evaluation gets its frozen weight back with rounding errors.
+        if switching_layers(self._module):
+            self._constant_checksums = checksums(constant_tensors(self._module, self._roles))
         self._checksums_before_round = checksums(self._trainable_parameters())
         self._steps.clear()
         self._hook = register_optimizer_step_post_hook(lambda optimizer, *_: self._steps.update([optimizer]))

@@ -12,6 +12,7 @@ import torch
 from torch import Tensor, nn
 
 from metisfl_learner.adapters.torch.tensors.buffers import is_expanded, unexpanded
+from metisfl_learner.adapters.torch.tensors.modes import training_mode
 from metisfl_learner.adapters.torch.tensors.parameter_names import memory_of
 from metisfl_learner.adapters.torch.tensors.plain_state import plain_state
 from metisfl_learner.adapters.torch.tensors.quantized import load_scales, scale_names
@@ -25,9 +26,12 @@ def weights_of(module: nn.Module, names: Iterable[str]) -> Weights:
 
 
 def views_of(module: nn.Module, names: Iterable[str]) -> Weights:
-    """Return these tensors of the module's state as arrays in the module's own memory, unless that is on a GPU."""
-    state = plain_state(module) or module.state_dict()
-    return {name: array_of(name, state[name]) for name in names}
+    """Return these tensors of the module's state as arrays in the module's own memory, unless that is on a GPU or
+    has other values than in training mode."""
+    with training_mode(module) as needs_copies:
+        state = plain_state(module) or module.state_dict()
+        views = {name: array_of(name, state[name]) for name in names}
+        return {name: view.copy() for name, view in views.items()} if needs_copies else views
 
 
 def load(module: nn.Module, weights: Weights) -> list[str]:
@@ -37,12 +41,13 @@ def load(module: nn.Module, weights: Weights) -> list[str]:
     because of the module's own loading code. Raises ValueError if `load_state_dict()` refuses one of the module's own
     names, and the tensor cannot be written directly either.
     """
-    state = plain_state(module)
-    if state is None or not _has_place_for(state, weights):
-        return _load_through_module(module, weights)
-    for name, tensor in state.items():
-        if name in weights:
-            _copy_into(tensor.detach(), np.asarray(weights[name]))
+    with training_mode(module):
+        state = plain_state(module)
+        if state is None or not _has_place_for(state, weights):
+            return _load_through_module(module, weights)
+        for name, tensor in state.items():
+            if name in weights:
+                _copy_into(tensor.detach(), np.asarray(weights[name]))
     # PyTorch does not notice what NumPy writes, and caches such as that of autocast rely on these counters.
     torch.autograd.graph.increment_version(tuple(state.values()))
     return []
