@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import subprocess
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 import numpy as np
@@ -15,7 +15,7 @@ from metisfl.wire.codecs import Codec
 from metisfl_learner import Learner, LearnerContext, TrainingTask, Weights
 from tests.conformance.overlap import check_overlap
 from tests.conformance.problems import PROBLEMS, TEST_EXAMPLES, Problem
-from tests.conformance.rounds import federate, tasks
+from tests.conformance.rounds import context, federate, received, tasks
 
 ROOT = Path(__file__).parents[2]
 
@@ -91,6 +91,22 @@ class Conformance:
 
     def test_overlap_with_int4(self, tmp_path):
         check_overlap(lambda site: self.learner(site, PROBLEMS["regression"]), tmp_path, Codec.INT4)
+
+
+def check_received_weights_are_returned(create: Callable[[LearnerContext], Learner], folder: Path) -> None:
+    """Check a learner whose optimiser has a learning rate of 0, and a copy of the weights that must not come back.
+
+    Each round has another global model, as it would with other sites. The learner is restarted before the last one.
+    """
+    for task in tasks():
+        if task.round != 2:
+            learner = create(context(folder))
+            initial = received(learner.initial_weights())
+        trainable = initial.keys() - set(learner.not_trainable)
+        weights = received({**initial, **{name: initial[name] + task.round for name in trainable}})
+        trained = learner.train(weights, task).weights
+        for name in trainable:
+            np.testing.assert_allclose(trained[name], weights[name], atol=1e-5, err_msg=name)
 
 
 def assert_close(found: Weights, expected: Weights, tolerance: float) -> None:

@@ -15,6 +15,7 @@ from metisfl_learner.adapters.jax import JaxLearner, load_model, named_arrays
 from tests.conformance.factors import RATE_CHANGE, STEPS_BEFORE_CHANGE, ConformanceWithFactors
 from tests.conformance.problems import FEATURES, IGNORED, PROBLEMS, VOCABULARY
 from tests.conformance.rounds import context, tasks
+from tests.conformance.suite import check_received_weights_are_returned
 
 OPTIMIZER = optax.chain(optax.clip_by_global_norm(0.5), optax.adam(optax.linear_schedule(0.002, 0.02, 20)))
 
@@ -123,3 +124,16 @@ def test_every_step_has_the_placement_that_the_user_has_chosen(sharded):
     found = train(params)
     assert all(sharding.is_equivalent_to(params["w"].sharding, 2) for sharding in used)
     np.testing.assert_allclose(found, train(start), atol=1e-5)
+
+
+def test_a_kept_optimiser_does_not_bring_back_old_weights(tmp_path):
+    start, data = {"w": np.zeros((FEATURES, 1), np.float32)}, PROBLEMS["regression"].train
+    # The second rate only weights the average of the iterates.
+    optimizer = optax.contrib.schedule_free(optax.sgd(0.0), 0.1)
+
+    def loss(params, x, y):
+        return optax.squared_error(x @ params["w"], y).mean()
+
+    check_received_weights_are_returned(
+        lambda site: JaxLearner(site, start, loss, optimizer, data, data, keep_optimizer=True), tmp_path
+    )

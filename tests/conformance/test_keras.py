@@ -8,8 +8,9 @@ import metisfl
 from metisfl_learner.adapters.keras import KerasLearner, load_weights
 from metisfl_learner.adapters.keras.weights import weights_of
 from tests.conformance.factors import RATE_CHANGE, ConformanceWithFactors
-from tests.conformance.problems import FEATURES, IGNORED, LENGTH, VOCABULARY
+from tests.conformance.problems import FEATURES, IGNORED, LENGTH, PROBLEMS, VOCABULARY
 from tests.conformance.rounds import EPOCHS, ROUNDS
+from tests.conformance.suite import check_received_weights_are_returned
 
 # Keras' own, with PyTorch and NumPy 2.
 pytestmark = pytest.mark.filterwarnings("ignore:__array__ implementation doesn't accept a copy:DeprecationWarning")
@@ -99,3 +100,17 @@ class TestKeras(ConformanceWithFactors):
         """Keras's accuracy would count ignored labels, so it is left out."""
         metrics = problem.metrics(outputs)
         return {"loss": metrics["loss"]} if problem.name == "tokens" else metrics
+
+
+@pytest.mark.parametrize(("name", "keep"), [("SGD", True), ("ScheduleFreeAdamW", True), ("ScheduleFreeAdamW", False)])
+def test_an_optimiser_does_not_bring_back_old_weights(tmp_path, name, keep):
+    if not hasattr(keras.optimizers, name):
+        pytest.skip(f"this release of Keras has no {name}")
+    problem = PROBLEMS["regression"]
+
+    def create(site):
+        optimizer = getattr(keras.optimizers, name)(0.0, use_ema=name == "SGD")
+        data = tuple(part[:8] for part in problem.train)
+        return KerasLearner(site, compiled(problem, optimizer, mixed=False), data, (), keep_optimizer=keep)
+
+    check_received_weights_are_returned(create, tmp_path)

@@ -13,7 +13,8 @@ from metisfl_learner.adapters.lightning import LightningLearner
 from tests.conformance.factors import RATE_CHANGE, STEPS_BEFORE_CHANGE, ConformanceWithFactors
 from tests.conformance.overlap import check_overlap
 from tests.conformance.problems import IGNORED, PROBLEMS
-from tests.conformance.torch_models import LOSSES, batches, network, published_outputs, warm_up
+from tests.conformance.suite import check_received_weights_are_returned
+from tests.conformance.torch_models import LOSSES, Lookahead, batches, network, published_outputs, warm_up
 from tests.support.lightning_samples import fit, float16
 
 # PyTorch's advice if a loss scale has skipped the first step.
@@ -104,3 +105,15 @@ def test_overlap_with_personal_tensors_accumulated_gradients_and_counters_in_val
         return LightningLearner(site, Counting(problem), *data, send=["network.1.*"], accumulate_grad_batches=2)
 
     check_overlap(create, tmp_path)
+
+
+def test_a_kept_optimiser_does_not_bring_back_old_weights(tmp_path):
+    problem = PROBLEMS["classification"]
+
+    class LookingAhead(Module):
+        def configure_optimizers(self):
+            return Lookahead(self.parameters(), 0.0)
+
+    check_received_weights_are_returned(
+        lambda site: LightningLearner(site, LookingAhead(problem), problem.train), tmp_path
+    )

@@ -4,10 +4,10 @@ import pytest
 import torch
 
 from metisfl_learner import TrainingTask, script
-from tests.conformance.problems import TEST_EXAMPLES, TRAIN_EXAMPLES
+from tests.conformance.problems import PROBLEMS, TEST_EXAMPLES, TRAIN_EXAMPLES
 from tests.conformance.rounds import BATCH_SIZE, LEARNING_RATE
-from tests.conformance.suite import Conformance
-from tests.conformance.torch_models import LOSSES, batches, network, published_outputs, warm_up
+from tests.conformance.suite import Conformance, check_received_weights_are_returned
+from tests.conformance.torch_models import LOSSES, Lookahead, batches, network, published_outputs, warm_up
 from tests.support.script_threads import scripts
 
 
@@ -65,3 +65,16 @@ class TestScript(Conformance):
 
     def predict(self, problem, model_file):
         return published_outputs(network(problem), problem, model_file)
+
+
+def test_a_kept_optimiser_does_not_bring_back_old_weights(tmp_path):
+    problem = PROBLEMS["classification"]
+
+    def look_ahead():
+        model = network(problem)
+        optimizer = Lookahead(model.parameters(), 0.0)
+        for _ in script.rounds(model, examples=TRAIN_EXAMPLES, keep=[optimizer]):
+            optimizer.step()
+
+    with scripts() as start:
+        check_received_weights_are_returned(lambda site: start(site, look_ahead), tmp_path)

@@ -4,11 +4,13 @@ import pytest
 import torch
 
 from metisfl_learner.adapters.torch import TorchLearner
+from metisfl_learner.adapters.torch.weight_copies import move_copies, offsets_of
 from tests.conformance.factors import RATE_CHANGE, STEPS_BEFORE_CHANGE, ConformanceWithFactors
 from tests.conformance.overlap import check_overlap
 from tests.conformance.problems import PROBLEMS
-from tests.conformance.rounds import LEARNING_RATE
-from tests.conformance.torch_models import LOSSES, batches, network, published_outputs, warm_up
+from tests.conformance.rounds import LEARNING_RATE, tasks
+from tests.conformance.suite import check_received_weights_are_returned
+from tests.conformance.torch_models import LOSSES, Lookahead, batches, network, published_outputs, warm_up
 
 # PyTorch's advice if a loss scale has skipped the first step.
 pytestmark = pytest.mark.filterwarnings("ignore:Detected call of `lr_scheduler.step:UserWarning")
@@ -56,3 +58,40 @@ def test_overlap_with_personal_tensors_and_dropout(tmp_path):
         return TorchLearner(site, model, problem.train, problem.test, send=["1.*"])
 
     check_overlap(create, tmp_path)
+
+
+@pytest.mark.parametrize("name", ["slow_buffer", "unknown"])
+def test_a_kept_optimiser_does_not_bring_back_old_weights(tmp_path, name):
+    problem = PROBLEMS["classification"]
+
+    def optimizer(parameters, rate):
+        return Lookahead(parameters, 0.0, name)
+
+    def create(site):
+        return TorchLearner(site, network(problem), problem.train, optimizer=optimizer, keep_optimizer=True)
+
+    check_received_weights_are_returned(create, tmp_path)
+
+
+def test_the_moments_of_an_unknown_optimiser_are_not_taken_for_weights():
+    class Own(torch.optim.Adam):
+        pass
+
+    problem = PROBLEMS["classification"]
+    model = network(problem)
+    optimizer = Own(model.parameters(), LEARNING_RATE)
+    for x, y in batches(problem, tasks()):
+        optimizer.zero_grad()
+        LOSSES[problem.name](model(x), y).backward()
+        optimizer.step()
+        assert offsets_of(optimizer) == {}
+
+
+def test_a_copy_keeps_its_offset_from_the_weights():
+    weight = torch.nn.Parameter(torch.tensor([1.0, 2.0]))
+    optimizer = Lookahead([weight], 0.0, "x0")
+    weight.data += 0.5
+    offsets = offsets_of(optimizer)
+    weight.data.fill_(7)
+    move_copies(optimizer, offsets)
+    assert optimizer.state[weight]["x0"].tolist() == [6.5, 6.5]

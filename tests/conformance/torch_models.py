@@ -37,3 +37,19 @@ def published_outputs(model, problem, model_file):
     model.load_state_dict(load_file(model_file))
     with torch.no_grad():
         return model.eval()(torch.tensor(problem.test[0]))
+
+
+class Lookahead(torch.optim.SGD):
+    """After each step, the weights return half of the way to a slow copy, which is the entry `name` of the state."""
+
+    def __init__(self, parameters, lr, name="slow_buffer"):
+        super().__init__(parameters, lr)
+        self.name = name
+        for weight in self.param_groups[0]["params"]:
+            self.state[weight][name] = weight.detach().clone()
+
+    def step(self, closure=None):
+        loss = super().step(closure)
+        for weight in self.param_groups[0]["params"]:
+            weight.data.copy_(self.state[weight][self.name].lerp_(weight.data, 0.5))
+        return loss

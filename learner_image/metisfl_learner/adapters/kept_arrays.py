@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 import numpy as np
 
@@ -52,6 +52,10 @@ class KeptOptimizer:
     """Stores an optimiser's arrays between tasks.
 
     They are not restored into another kind of optimiser, even if the shapes match.
+
+    Some of them may be copies of the weights, such as a moving average, which would undo the loading of a global model.
+    The argument `weights` maps the position of each such array to the current value of its weight. A copy is stored as
+    its offset from that weight, so that it moves along with the model.
     """
 
     def __init__(self, context: LearnerContext) -> None:
@@ -59,27 +63,37 @@ class KeptOptimizer:
         self._arrays = KeptArrays(context)
         self._digest = KeptArrays(context, "optimizer-kind")
 
-    def load(self, kind: str, new: Sequence[Array]) -> Sequence[Array]:
+    def load(self, kind: str, new: Sequence[Array], weights: Mapping[int, Array]) -> Sequence[Array]:
         """Return the saved optimiser state that the current task starts from.
 
         If there is none for this `kind` of optimiser, return `new`, the state before any step.
         """
-        digest = _digest(kind, new)
+        digest = _digest(kind, new, weights)
         saved_digest = self._digest.load([digest])[0]  # This is `digest` itself if nothing was saved.
         if np.array_equal(saved_digest, digest):
-            return self._arrays.load(new)
+            return _combined(np.add, self._arrays.load(_combined(np.subtract, new, weights)), weights)
         self._warn("OptimizerChanged", "the optimizer or its parameters have changed: its state begins at zero")
         return new
 
-    def save(self, kind: str, arrays: Sequence[Array]) -> None:
-        if _finite(arrays):
-            self._arrays.save(arrays)
-            self._digest.save([_digest(kind, arrays)])
+    def save(self, kind: str, arrays: Sequence[Array], weights: Mapping[int, Array]) -> None:
+        stored = _combined(np.subtract, arrays, weights)
+        if _finite(stored):
+            self._arrays.save(stored)
+            self._digest.save([_digest(kind, arrays, weights)])
 
 
-def _digest(kind: str, arrays: Sequence[Array]) -> Array:
-    """Return the SHA-256 hash of the optimiser's kind and of the arrays' dtypes and shapes, as an array of bytes."""
-    described = " ".join([kind, *(f"{array.dtype}{array.shape}" for array in arrays)])
+def _combined(operation: np.ufunc, arrays: Sequence[Array], weights: Mapping[int, Array]) -> list[Array]:
+    """Return the arrays, with the operation applied to each copy and its weight."""
+    result = list(arrays)
+    for position, weight in weights.items():
+        result[position] = np.asarray(operation(arrays[position], weight), arrays[position].dtype)
+    return result
+
+
+def _digest(kind: str, arrays: Sequence[Array], copies: Iterable[int]) -> Array:
+    """Return the SHA-256 hash of the optimiser's kind, the arrays' dtypes and shapes, and the positions of the
+    copies, as an array of bytes."""
+    described = " ".join([kind, *(f"{array.dtype}{array.shape}" for array in arrays), *map(str, copies)])
     return np.frombuffer(hashlib.sha256(described.encode()).digest(), np.uint8)
 
 

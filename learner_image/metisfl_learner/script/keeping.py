@@ -60,6 +60,7 @@ class Kept:
         state = {
             "kinds": self._kinds(),
             "objects": [part.get() for part in self._parts],
+            "offsets": list(map(self._model.record_offsets, self._objects)),
             "personal": self._model.personal_state(),
             "outside": [tensor.detach().cpu() for tensor in self._tensors_outside_model],
             "random": {source: part.get() for source, part in _generators(self._model).items()},
@@ -117,6 +118,8 @@ class Kept:
         try:
             for part, value in zip(self._parts, state["objects"], strict=True):
                 part.set(value)
+            for kept, offsets in zip(self._objects, state.get("offsets", ()), strict=False):
+                self._model.restore_offsets(kept, offsets)
             self._model.load_personal_state(state["personal"])
             if "outside" in state:
                 for tensor, saved in zip(self._tensors_outside_model, state["outside"], strict=True):

@@ -48,6 +48,15 @@ class ScriptModel(Protocol):
 
     def load_personal_state(self, state: Mapping[str, Any], /) -> None: ...
 
+    def record_offsets(self, optimizer: Any, /) -> Mapping[str, Any]:
+        """Return how far an optimiser's copies of the weights are from the weights. `load` keeps these offsets.
+
+        The result is empty for other objects.
+        """
+
+    def restore_offsets(self, optimizer: Any, offsets: Mapping[str, Any], /) -> None:
+        """Make `load` keep offsets that `record_offsets` has returned earlier."""
+
     def trained_outside(self, optimizers: Iterable[Any], /) -> list[Any]:
         """Return the tensors that these optimisers train and the model does not have. Other objects are skipped."""
 
@@ -165,6 +174,12 @@ class Arrays:
         return {}
 
     def load_personal_state(self, state: Mapping[str, Any]) -> None:
+        pass
+
+    def record_offsets(self, _optimizer: Any, /) -> Mapping[str, Any]:
+        return {}
+
+    def restore_offsets(self, _optimizer: Any, _offsets: Mapping[str, Any], /) -> None:
         pass
 
     def trained_outside(self, _optimizers: Iterable[Any], /) -> list[Any]:

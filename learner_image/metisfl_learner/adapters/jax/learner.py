@@ -119,6 +119,7 @@ class JaxLearner(Learner):
         self._step = jax.jit(self._steps.step)
         self._private_steps = PrivateSteps(self._steps, self._train)
         self._kept_optimizer = KeptOptimizer(context) if keep_optimizer else None
+        self.__weight_copies: list[int] | None = None
         self._batch_size: int | None = None
 
     def initial_weights(self) -> Weights:
@@ -170,7 +171,8 @@ class JaxLearner(Learner):
             means.add({"train_loss": loss.astype(np.promote_types(loss.dtype, np.float32))}, len(rows))
 
         if self._kept_optimizer is not None:
-            self._kept_optimizer.save(*_kind_and_arrays(current.optimizer_state))
+            copied = self.__copied_weights(current.params, task)
+            self._kept_optimizer.save(*_kind_and_arrays(current.optimizer_state), copied)
         trained = weights_of(self._steps.in_model_dtypes(current.params), current.state)
         check_steps(self, task, weights, trained)
         return TrainingResult(trained, self.train_examples, metrics=means.result())
@@ -189,7 +191,8 @@ class JaxLearner(Learner):
         start = self._steps.start(params, reseeded(state, seed), task.learning_rate)
         if self._kept_optimizer is None:
             return start
-        saved_arrays = iter(self._kept_optimizer.load(*_kind_and_arrays(start.optimizer_state)))
+        copied = self.__copied_weights(params, task)
+        saved_arrays = iter(self._kept_optimizer.load(*_kind_and_arrays(start.optimizer_state), copied))
 
         def restored_leaf(path: Any, new_leaf: Any) -> Any:
             values = next(saved_arrays)
@@ -197,6 +200,15 @@ class JaxLearner(Learner):
             return new_leaf if jax.tree_util.GetAttrKey("hyperparams") in path else array_like(new_leaf, values)
 
         return start._replace(optimizer_state=jax.tree_util.tree_map_with_path(restored_leaf, start.optimizer_state))
+
+    def __copied_weights(self, params: Tree, task: TrainingTask) -> dict[int, Array]:
+        """Map the position of each copy of a parameter in the optimiser's state to the value of that parameter."""
+        if self.__weight_copies is None:
+            self.__weight_copies = self._steps.weight_copies(params, task.learning_rate)
+        if not self.__weight_copies:
+            return {}
+        leaves = jax.tree.leaves(self._steps.start(params, None, task.learning_rate).optimizer_state)
+        return {position: np.asarray(leaves[position]) for position in self.__weight_copies}
 
     def _check_training(self) -> None:
         """Try a step, for which only shapes are computed, and warn of settings that will not work as intended."""

@@ -14,6 +14,9 @@ from metisfl_learner.adapters.jax.weights import Tree
 Optimizer: TypeAlias = Any
 """An optax.GradientTransformation, or a function that makes one from a learning rate."""
 
+_MARK = -0.8125
+"""A number that is exact in bfloat16, and with which no optimiser fills its state of its own accord."""
+
 
 class TrainState(NamedTuple):
     """The values that a training step changes: the parameters, the model's state and the optimiser's state."""
@@ -56,6 +59,12 @@ class JaxSteps:
         """Return the state before the first step, with a new optimiser."""
         params = jax.tree.map(lambda leaf: leaf.astype(np.float32) if leaf.dtype == np.float16 else leaf, params)
         return TrainState(params, state, self._optimizer(learning_rate).init(params))
+
+    def weight_copies(self, params: Tree, learning_rate: float) -> list[int]:
+        """Return the positions of the leaves of the optimiser's state that begin as copies of the parameters."""
+        marked = jax.tree.map(lambda leaf: jax.numpy.full_like(leaf, _MARK), params)
+        leaves = jax.tree.leaves(self.start(marked, None, learning_rate).optimizer_state)
+        return [position for position, leaf in enumerate(leaves) if np.size(leaf) and np.all(np.asarray(leaf) == _MARK)]
 
     def in_model_dtypes(self, params: Tree) -> Tree:
         """Return the parameters converted back to the model's own dtypes."""

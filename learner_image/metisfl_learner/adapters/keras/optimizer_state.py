@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 import keras
@@ -29,16 +29,22 @@ class OptimizerState:
         self._loss_scale = KeptArrays(context, "loss-scale")
 
     def restore(self) -> None:
-        """Reset the optimiser's variables, or load the saved ones if they are kept. The loss scale always continues."""
+        """Reset the optimiser's variables, or load the saved ones if they are kept. The loss scale always continues.
+
+        The model must already have the task's weights.
+        """
         variables = self._variables()
         initial = [
             np.broadcast_to(value, variable.shape)
             for value, variable in zip(self._initial_values, variables, strict=True)
         ]
+        weights = self._copied_weights()
+        for position, weight in weights.items():
+            initial[position] = weight
         if self._kept_optimizer is None:
             _assign(variables, initial)
         else:
-            _assign(variables, self._kept_optimizer.load(self._kind(), initial))
+            _assign(variables, self._kept_optimizer.load(self._kind(), initial, weights))
 
         if scale_variables := self._scale_variables():
             _assign(scale_variables, self._loss_scale.load(_arrays(scale_variables)))
@@ -50,7 +56,7 @@ class OptimizerState:
         recover.
         """
         if self._kept_optimizer is not None:
-            self._kept_optimizer.save(self._kind(), _arrays(self._variables()))
+            self._kept_optimizer.save(self._kind(), _arrays(self._variables()), self._copied_weights())
         if np.isfinite(as_numpy(loss)).all():
             self._loss_scale.save(_arrays(self._scale_variables()))
 
@@ -58,6 +64,15 @@ class OptimizerState:
         """Return the optimiser's own variables, without those of `KerasStepTerms`."""
         variables: Sequence[Any] = self._model.optimizer.variables[: len(self._initial_values)]
         return variables
+
+    def _copied_weights(self) -> dict[int, Array]:
+        """Map the position of each variable that is a copy of a weight to the current value of that weight."""
+        originals = {id(copy): weight for copy, weight in _weight_copies(inner_optimizer(self._model))}
+        return {
+            position: array_of(originals[id(variable)])
+            for position, variable in enumerate(self._variables())
+            if id(variable) in originals
+        }
 
     def _scale_variables(self) -> Sequence[Any]:
         """Return the variables of dynamic loss scaling, or an empty list if the optimiser does not scale the loss."""
@@ -72,6 +87,17 @@ class OptimizerState:
 def inner_optimizer(model: keras.Model) -> Any:
     """Return the optimiser that takes the steps. In mixed precision, it is inside another that scales the loss."""
     return getattr(model.optimizer, "inner_optimizer", model.optimizer)
+
+
+def _weight_copies(optimizer: Any) -> Iterator[tuple[Any, Any]]:
+    """Yield each variable from which the optimiser computes a weight, with that weight."""
+    for part in getattr(optimizer, "optimizers", ()):  # A MultiOptimizer has these.
+        yield from _weight_copies(part)
+    copies = [getattr(optimizer, "_model_variables_moving_average", ())]
+    if isinstance(optimizer, getattr(keras.optimizers, "ScheduleFreeAdamW", ())):
+        copies.append(optimizer._momentums)
+    for variables in copies:
+        yield from zip(variables, optimizer._trainable_variables, strict=False)
 
 
 def _arrays(variables: Sequence[Any]) -> list[Array]:

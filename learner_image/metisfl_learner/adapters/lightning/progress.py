@@ -17,6 +17,7 @@ from metisfl_learner.adapters.kept_arrays import KeptArrays
 from metisfl_learner.adapters.lightning.schedules import advance, contradicts
 from metisfl_learner.adapters.torch.batches import tensors_in
 from metisfl_learner.adapters.torch.precision import has_collapsed
+from metisfl_learner.adapters.torch.weight_copies import move_copies, offsets_of
 from metisfl_learner.learner import Array, LearnerContext
 from metisfl_learner.state.checkpoints import Checkpoints
 
@@ -79,6 +80,8 @@ class KeptProgress:
         saved_settings = saved.get("settings", self._settings)
         for optimizer, before, now in zip(trainer.optimizers, saved_settings, self._settings, strict=True):
             self._restore_optimizer(optimizer, _schedulers(trainer, optimizer), states, changed=before != now)
+        for optimizer, offsets in zip(trainer.optimizers, saved.get("offsets", ()), strict=False):
+            move_copies(optimizer, offsets)
 
         # Restore the loss scale, but keep the scaler's current settings.
         precision = trainer.precision_plugin
@@ -131,7 +134,8 @@ class KeptProgress:
         if not self._keep_optimizer:
             for state in states[: len(trainer.optimizers)]:
                 state["state"] = {}
-        return {"kinds": _describe_setup(trainer), "settings": self._settings, "states": states}
+        offsets = list(map(offsets_of, trainer.optimizers)) if self._keep_optimizer else []
+        return {"kinds": _describe_setup(trainer), "settings": self._settings, "states": states, "offsets": offsets}
 
 
 def _counters(trainer: Any) -> Array:

@@ -9,6 +9,7 @@ from typing import Any
 import numpy as np
 import torch
 
+from metisfl_learner.adapters.torch.weight_copies import Offsets, move_copies, offsets_of
 from metisfl_learner.learner import LearnerContext
 from metisfl_learner.state.array_stores import Flat
 from metisfl_learner.state.checkpoints import Checkpoints
@@ -37,16 +38,17 @@ class KeptOptimizerState:
             self._warn("OptimizerChanged", "the optimizer or its parameters have changed: its state begins at zero")
             return
         optimizer.load_state_dict({**optimizer.state_dict(), "state": saved["state"]})
+        move_copies(optimizer, saved.get("offsets", {}))
 
     def keep(self, optimizer: Any) -> None:
         """Save the optimiser's state for the next task, unless it is not finite, which would spoil all later tasks."""
         state = optimizer.state_dict()["state"]
         if not state or not all(_finite(value) for values in state.values() for value in values.values()):
             return
-        self._store.save(*_encode(_description(optimizer), state))
+        self._store.save(*_encode(_description(optimizer), state, offsets_of(optimizer)))
 
 
-def _encode(description: list[Any], state: dict[Any, dict[str, Any]]) -> Iterator[Flat]:
+def _encode(description: list[Any], state: dict[Any, dict[str, Any]], offsets: Offsets) -> Iterator[Flat]:
     """Yield the bytes of an optimiser's state for storage, each part padded to the alignment.
 
     The parts are the size of a `torch.save` document, that document with placeholders for tensors, and the bytes of
@@ -54,7 +56,7 @@ def _encode(description: list[Any], state: dict[Any, dict[str, Any]]) -> Iterato
     """
     outline = {index: _with_placeholders(values) for index, values in state.items()}
     file = io.BytesIO()
-    torch.save({"optimizer": description, "state": outline}, file)
+    torch.save({"optimizer": description, "state": outline, "offsets": offsets}, file)
     document = np.frombuffer(file.getbuffer(), np.uint8)
     tensors = [value for values in state.values() for value in values.values() if _is_stored_separately(value)]
     contents = [tensor.detach().cpu().reshape(-1).view(torch.uint8).numpy() for tensor in tensors]

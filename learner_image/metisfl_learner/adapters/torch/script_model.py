@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import Any
+from weakref import WeakKeyDictionary
 
 import torch
 from torch import nn
@@ -36,6 +37,7 @@ from metisfl_learner.adapters.torch.tensors.sending import (
     warn_of_other_values,
 )
 from metisfl_learner.adapters.torch.tensors.wrappers import SentNames, own_patterns, plain_names, unwrapped
+from metisfl_learner.adapters.torch.weight_copies import Offsets, move_copies, offsets_of
 from metisfl_learner.learner import Array, Weights
 
 
@@ -84,6 +86,8 @@ class ScriptModule:
         self._checksums_before_round: dict[str, int] = {}
         """The checksums of the trainable parameters at the start of the round."""
         self._steps: Counter[Any] = Counter()
+        self._offsets: WeakKeyDictionary[Any, Offsets] = WeakKeyDictionary()
+        """For each optimiser with copies of the weights, their offsets at the end of the last training."""
         self._hook: Any = None
         """The hook that counts the optimisers' steps during a round. It is None between rounds."""
 
@@ -113,6 +117,8 @@ class ScriptModule:
                 unsharded[name] = weights[name].copy() if sharded else weights[name]
         if unsharded and (differing := state.load(self._module, self._names.own(unsharded))):
             warn_of_other_values(differing[0], self.warnings.setdefault)
+        for optimizer, offsets in self._offsets.items():
+            move_copies(optimizer, offsets)
         if not weights.keys().isdisjoint(self.frozen):
             self._constant_checksums = checksums(constant_tensors(self._module, self._roles))
 
@@ -126,6 +132,17 @@ class ScriptModule:
             own = self._module.state_dict() | parameters_in_state(self._module)
             for name in self._roles.personal:
                 own[name].copy_(saved[name])
+
+    def record_offsets(self, optimizer: Any, /) -> Offsets:
+        offsets = offsets_of(optimizer)
+        self.restore_offsets(optimizer, offsets)
+        return offsets
+
+    def restore_offsets(self, optimizer: Any, offsets: Offsets, /) -> None:
+        if offsets:
+            # The newest entry is applied last, because a wrapper and its optimiser can share their state.
+            self._offsets.pop(optimizer, None)
+            self._offsets[optimizer] = offsets
 
     def trained_outside(self, optimizers: Iterable[Any]) -> list[Any]:
         return tensors_outside(self._module, (tensor for optimizer in optimizers for tensor in trained_by(optimizer)))
@@ -191,6 +208,9 @@ class ScriptModule:
                 "weights, which would ignore the global model; give it the model's parameters, and use torch.autocast"
             )
         warn_of_unsent(self.trained_outside(self._steps), self.warnings.setdefault)
+
+        for optimizer in {*self._offsets, *self._steps}:
+            self.record_offsets(optimizer)
 
         # Only optimisers that train a parameter of the model count.
         step_counts = [count for optimizer, count in self._steps.items() if ids_by_optimizer[optimizer] & model_ids]
