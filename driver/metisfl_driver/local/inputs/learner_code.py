@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import importlib
 import io
 import sys
 import sysconfig
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from types import FunctionType
+from types import FunctionType, ModuleType
 from typing import Any
 
 _MODULE = "given_learner"
@@ -101,9 +102,18 @@ def _pickled(learner: type) -> bytes:
     import cloudpickle
 
     defined = []
+    # cloudpickle adds each submodule whose name the code mentions, but fails on modules of a class of their own, such
+    # as torch.classes and torch.backends.cudnn.
+    special_modules = {
+        id(module): name
+        for name, module in reversed(list(sys.modules.items()))
+        if issubclass(type(module), ModuleType) and type(module) is not ModuleType
+    }
 
     class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         def reducer_override(self, value: Any) -> Any:
+            if id(value) in special_modules:
+                return importlib.import_module, (special_modules[id(value)],)
             if isinstance(value, type | FunctionType) and _is_global_of_program(value):
                 defined.append(value)
             return super().reducer_override(value)

@@ -40,3 +40,33 @@ def test_processes_that_a_learner_spawns_find_the_classes_and_functions_of_the_s
     subprocess.run([sys.executable, "-c", SCRIPT], cwd=tmp_path, check=True, timeout=60)
     learner = [sys.executable, "-c", "from given_learner import Mine; Mine().train()"]
     assert subprocess.check_output(learner, cwd=tmp_path, text=True, timeout=90).split() == ["True", "6"]
+
+
+PACKAGE = """
+import sys, types
+
+class Classes(types.ModuleType):
+    count = 7
+
+classes = sys.modules["package.classes"] = Classes("package.classes")
+"""
+WITH_PACKAGE = """
+from pathlib import Path
+import package
+from metisfl_driver.local.inputs.learner_code import code_of
+
+class Mine:
+    def train(self):
+        print(package.classes.count)
+
+for name, content in code_of(Mine).files.items():
+    Path(name).write_bytes(content if isinstance(content, bytes) else content.encode())
+"""
+
+
+def test_a_learner_may_mention_a_submodule_that_has_a_class_of_its_own_as_torch_classes_does(tmp_path):
+    (tmp_path / "package").mkdir()
+    (tmp_path / "package/__init__.py").write_text(PACKAGE)
+    subprocess.run([sys.executable, "-c", WITH_PACKAGE], cwd=tmp_path, check=True, timeout=60)
+    learner = [sys.executable, "-c", "from given_learner import Mine; Mine().train()"]
+    assert subprocess.check_output(learner, cwd=tmp_path, text=True, timeout=90).split() == ["7"]
