@@ -13,6 +13,9 @@ from metisfl_learner.adapters.keras.examples import as_numpy
 from metisfl_learner.adapters.keras.weights import array_of
 from metisfl_learner.learner import Array, LearnerContext
 
+_SCHEDULE_FREE: Any = getattr(keras.optimizers, "ScheduleFreeAdamW", ())
+"""Earlier releases of Keras do not have this class."""
+
 
 class OptimizerState:
     """The state of a model's optimiser. Unless `keep` is set, each task starts with the values that the built optimiser
@@ -94,7 +97,7 @@ def _weight_copies(optimizer: Any) -> Iterator[tuple[Any, Any]]:
     for part in getattr(optimizer, "optimizers", ()):  # A MultiOptimizer has these.
         yield from _weight_copies(part)
     copies = [getattr(optimizer, "_model_variables_moving_average", ())]
-    if isinstance(optimizer, getattr(keras.optimizers, "ScheduleFreeAdamW", ())):
+    if isinstance(optimizer, _SCHEDULE_FREE):
         copies.append(optimizer._momentums)
     for variables in copies:
         yield from zip(variables, optimizer._trainable_variables, strict=False)
