@@ -10,12 +10,14 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import metisfl
+from metisfl.archive.manifest import FROZEN_FILE, MODELS, model_file
 from metisfl.archive.reading import UNFINISHED
 from metisfl.federation import earlier_defaults, fixed_fields
-from metisfl.formats import FIRST_STATE, migrate_state
+from metisfl.formats import FIRST_STATE, UNSENT_TENSORS, migrate_state, state_format
 from metisfl.host import locks
 from metisfl.host.durability import make_directory
 from metisfl.spec import Federation
+from metisfl.spec.initial_model import InitialModelSource
 from metisfl.spec.protocol import ProtocolType
 from metisfl.wire.model_files import is_of_mock_run
 from metisfl_controller.state.database import connect, create_missing_tables, transaction
@@ -242,7 +244,37 @@ def _continue_run(state: OpenedState, start: Start) -> None:
             # All learners are new, so the open round begins again.
             state.masked_sums.discard_content()
             forget_request(state.directory)
+        starts_anew = reopened and _may_replace_initial_model(state, start.federation)
+        if starts_anew:
+            _forget_initial_model(database)
     state.masked_sums.clean()
+    if starts_anew:
+        for name in (model_file(0), FROZEN_FILE):
+            (state.directory / MODELS / name).unlink(missing_ok=True)
+
+
+def _may_replace_initial_model(state: OpenedState, federation: Federation | None) -> bool:
+    """Return whether nothing has been trained, so that a fix of the learners' code may change their model."""
+    if federation is None or not federation.spec.kind.facts.has_rounds:
+        return False
+    # The earlier federation may no longer run, or exist.
+    if federation.spec.initial_model.from_ is InitialModelSource.FEDERATION:
+        return False
+    # Once learners were asked to open a masked sum, its round must be repeated with the same contributors.
+    if state.masked_sums.read() is not None:
+        return False
+    (newest,) = state.database.execute("SELECT max(version) FROM versions").fetchone()
+    return bool(newest == 0)
+
+
+def _forget_initial_model(database: sqlite3.Connection) -> None:
+    """Delete version 0 with its metrics and its layout, in the caller's transaction. Spent privacy stays recorded."""
+    tables = list(_VERSION_COLUMNS)
+    if state_format(database) >= UNSENT_TENSORS:
+        tables += ["published", "unsent"]
+    for table in tables:
+        database.execute(f"DELETE FROM {table}")
+    database.execute("UPDATE federation SET layout = NULL")
 
 
 def is_in_use(directory: Path) -> bool:

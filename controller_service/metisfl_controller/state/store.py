@@ -78,7 +78,8 @@ class Store:
     take effect with the next commit. With `keep_initial`, version 0 is kept too: it is the only model of a group that
     may be sent without masks.
 
-    A run that has ended before the time `continue_before` continues. `source_sha256`: the learners' code, if known.
+    A run that has ended before the time `continue_before` continues, with a new initial model if it has finished no
+    round. `source_sha256`: the learners' code, if known.
     """
 
     def __init__(

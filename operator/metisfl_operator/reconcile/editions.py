@@ -47,6 +47,11 @@ def choose_edition(kube: Kube, situation: Situation) -> Situation:
     return situation
 
 
+def was_continued(situation: Situation) -> bool:
+    """Return whether the run has ever been continued after its end."""
+    return CONTINUE_ANNOTATION in _annotations(situation.configuration)
+
+
 def _rollout(kube: Kube, situation: Situation) -> Rollout:
     """Decide which edition the pods should have, and whether they must wait for older pods."""
     spec = situation.federation.spec

@@ -16,7 +16,7 @@ from metisfl.spec.status import ConditionType, FederationStatus
 from metisfl_operator.api_server.kube import Kube
 from metisfl_operator.reconcile.conditions import find
 from metisfl_operator.reconcile.desired import earlier_plan
-from metisfl_operator.reconcile.editions import is_retried
+from metisfl_operator.reconcile.editions import is_retried, was_continued
 from metisfl_operator.reconcile.ending import Ending, without_ending
 from metisfl_operator.reconcile.lifecycle import Lifecycle
 from metisfl_operator.reconcile.observe import Observed
@@ -75,9 +75,18 @@ def _new_loss(kube: Kube, situation: Situation) -> Judgement | None:
     # The server is asked as well, because the cache only holds claims that have the operator's label.
     if situation.observed.child(_CLAIM, name) is None and kube.get(_CLAIM, situation.owner.namespace, name) is None:
         return _loss(situation, "was deleted")
+    if _replaces_initial_model(situation):
+        return None
     if situation.document is not None and _is_another_run(situation.document, situation.previous):
         return _loss(situation, "has an empty or a different volume")
     return None
+
+
+def _replaces_initial_model(situation: Situation) -> bool:
+    """Return whether the run was continued without a finished round, so that its controller discards version 0."""
+    model = situation.previous.global_model
+    is_untrained = model is not None and model.version == 0 and situation.federation.spec.kind.facts.has_rounds
+    return is_untrained and was_continued(situation)
 
 
 def _has_results(federation: Federation, status: FederationStatus) -> bool:

@@ -44,6 +44,22 @@ def retry(world):
     look(world)
 
 
+@pytest.mark.parametrize("version", [0, 1])
+def test_a_retried_run_may_only_discard_its_untrained_model(world, version):
+    world.start()
+    has_trained(world, version, FederationState.FAILED)
+    world.edit(retryRequestedAt="now")
+    look(world)
+    world.space.pods()
+    look(world)
+    world.space.pods(*PODS)
+    for pod in PODS:
+        world.space.pod_runs(pod)
+    world.controller.says(FederationState.INITIALISING)
+    look(world)
+    assert is_lost(world) is bool(version)
+
+
 @pytest.mark.parametrize("state", [FederationState.TRAINING, FederationState.COMPLETE])
 def test_a_deleted_claim_is_not_replaced_until_a_retry(world, state):
     world.start()

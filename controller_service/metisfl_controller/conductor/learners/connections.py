@@ -66,9 +66,9 @@ _WRAPPERS_REMEDY = (
 _OTHER_LAYOUT = "this learner's model has another layout than the federation's: "
 """Learners recognise these words."""
 _TORCH_FRAMEWORKS = ("torch", "lightning", "transformers", "script")
-_EARLIER_REMEDY = (
-    "release 0.3 takes parameters in a checkpoint wrapper or with renamed keys for buffers; if this learner has that "
-    "release, upgrade it"
+_ROLES_REMEDY = (
+    "if you have changed `send` or which parameters are frozen, undo that or start a new run; if this learner has "
+    "release 0.3, which takes parameters in a checkpoint wrapper or with renamed keys for buffers, upgrade it"
 )
 _BUFFERS_REMEDY = (
     "earlier releases of FlowerLearner declare buffers as trainable: upgrade all learners, or start a new federation "
@@ -468,11 +468,11 @@ class Connections:
         if not differences:
             return None
 
-        # Add a remedy if the differences look like those that an earlier release causes.
+        # Add a remedy if the differences look like those that an earlier release or another `send` causes.
         if learner.framework == "flower" and _only_flags_differ(expected, layout):
             differences = [differences[0], _BUFFERS_REMEDY]
         elif learner.framework in _TORCH_FRAMEWORKS and _shapes(layout, own_unsent) == _shapes(expected, unsent):
-            differences = [*differences, _EARLIER_REMEDY]
+            differences = [*differences, _ROLES_REMEDY]
         return _OTHER_LAYOUT + "; ".join(differences)
 
     def ties_are_known(self, asked: str) -> bool:

@@ -7,10 +7,13 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
+import pytest
+
+from metisfl.wire.layout import Layout
 from metisfl_controller.output.lineage import lineage
 from metisfl_controller.state.records import Outcome
 from metisfl_controller.state.store import Store
-from tests.support.committed_versions import LAYOUT, model, record
+from tests.support.committed_versions import ARRAYS, LAYOUT, model, record
 from tests.support.operator_situations import federation
 
 
@@ -34,6 +37,29 @@ def test_only_an_end_before_the_given_time_is_undone(tmp_path: Path) -> None:
             snapshot = store.snapshot()
         assert (snapshot.outcome is not None) is ended
         assert (snapshot.latest and snapshot.latest.version, snapshot.started_at) == (1, 90.0)
+
+
+@pytest.mark.parametrize(("rounds", "before", "newest"), [(0, 501.0, None), (0, None, 0), (1, 501.0, 1)])
+def test_only_a_continued_run_without_rounds_takes_a_new_initial_model(tmp_path: Path, rounds, before, newest) -> None:
+    training = federation({})
+    with opened(tmp_path, federation=training) as store:
+        if rounds:
+            commit(store, 1)
+        else:
+            store.commit_initial(LAYOUT, model())
+        store.record_outcome(Outcome("Failed", "LearnersFailed", "", 500.0, rounds))
+    for _ in range(2):  # The controller may stop again before it has a model.
+        with opened(tmp_path, federation=training, continue_before=before) as store:
+            snapshot = store.snapshot()
+        assert (snapshot.latest and snapshot.latest.version) == newest
+        assert snapshot.layout == (None if newest is None else LAYOUT)
+
+    if newest is None:
+        other = Layout.of(ARRAYS)
+        with opened(tmp_path, federation=training, continue_before=before) as store:
+            store.commit_initial(other, other.pack(ARRAYS))
+        with opened(tmp_path, federation=training, continue_before=before) as store:
+            assert store.snapshot().layout == other
 
 
 def test_the_lineage_names_the_code_of_each_round(tmp_path: Path) -> None:
