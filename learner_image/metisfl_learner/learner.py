@@ -14,6 +14,7 @@ from enum import StrEnum
 from functools import partial
 from itertools import islice
 from os import PathLike
+from os.path import normpath
 from pathlib import Path
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, ClassVar
@@ -204,6 +205,15 @@ class LearnerContext:
         if place.count > 1 and path:
             self.sources.fingerprints.add_path(name, path)
         return place
+
+    def is_trained_on(self, path: str | PathLike[str]) -> bool:
+        """Return whether other learners may train on the file or folder that an evaluator's parameter names.
+
+        If this is False, the evaluator can use all of the data, and not only a held-out part. It is True whenever the
+        spec does not give the answer, and if the site's policy requires differential privacy.
+        """
+        splitting = self.tables.splitting
+        return splitting.held_out_only or splitting.trained_on.get(normpath(path), True)
 
     def _place_in(self, source: Any) -> tuple[str, PartitionPlace]:
         """Return the parameter that names a source, and this learner's partition of it."""

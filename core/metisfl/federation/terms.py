@@ -81,7 +81,7 @@ def join_response(common: pb.JoinResponse, sources: Sources, group: str, ordinal
     if is_evaluator:
         # Evaluators get the whole data set, because they measure on all of its held-out examples.
         terms.partition.count = 1
-        terms.trained_on.update(sources.trained_on(group) if common.table else {})
+        terms.trained_on.update(sources.trained_on(group))
     else:
         terms.partition.index = sources.plan.index(group, ordinal)
         terms.partition.count = sources.plan.count

@@ -206,6 +206,9 @@ def test_a_folder_differs_if_other_volumes_are_mounted_inside_of_it():
 def test_an_evaluator_knows_whether_learners_train_on_its_volume(fields, is_trained_on):
     sources = deployed(federation(*own_claims("a", "b"), fields | {"name": "e", "role": "Evaluator"}))
     assert terms_of(sources, "e").trained_on["data/table.csv"] is is_trained_on
+    context = local_context(Terms.of(terms_of(sources, "e")), {})
+    assert context.is_trained_on("./data/table.csv") is is_trained_on
+    assert context.is_trained_on("unknown.csv")
 
 
 def test_images_may_hold_copies_of_one_file_unless_each_group_names_it():

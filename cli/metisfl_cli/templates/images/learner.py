@@ -49,6 +49,8 @@ class MyLearner(TorchLearner):
         owners = checksums // 5 % partition.count
         train = np.flatnonzero(~held_out & (owners == partition.index))
         test = np.flatnonzero(held_out)[partition.index :: partition.count]
+        if context.evaluator and not context.is_trained_on(folder):
+            test = np.arange(len(files))
         if not len(train) or not len(test):
             raise ValueError(f"{folder} has too few images for each learner to train and to test; add more")
 
