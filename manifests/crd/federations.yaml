@@ -2706,7 +2706,7 @@ spec:
                         maximum: 100000
                         minimum: 1
                         type: integer
-                    required: &id007
+                    required:
                     - index
                     - count
                     type: object
@@ -2719,7 +2719,7 @@ spec:
                     description: The group's partition of the data that a learner parameter names, by the parameter's name.
                       It is set if not all learners of the parent were given the same data.
                     additionalProperties:
-                      description: A partition of the data.
+                      description: A group's part of the data that a learner parameter names.
                       properties:
                         index:
                           description: Number of the partition, from 0.
@@ -2732,7 +2732,16 @@ spec:
                           maximum: 100000
                           minimum: 1
                           type: integer
-                      required: *id007
+                        size:
+                          default: 1
+                          description: Number of consecutive partitions, one for each of the group's learners. With 1, they
+                            divide that partition.
+                          maximum: 100000
+                          minimum: 1
+                          type: integer
+                      required:
+                      - index
+                      - count
                       type: object
                 required:
                 - federation
@@ -3454,7 +3463,7 @@ spec:
                           maxLength: 32
                           type: string
                           description: 'With private metrics: the standard error that the noise causes, as a decimal string.'
-                      required: &id008
+                      required: &id007
                       - name
                       - value
                       type: object
@@ -3487,7 +3496,7 @@ spec:
                       maxLength: 32
                       type: string
                       description: 'With private metrics: the standard error that the noise causes, as a decimal string.'
-                  required: *id008
+                  required: *id007
                   type: object
                 maxItems: 64
                 type: array

@@ -11,7 +11,7 @@ from typing import NoReturn
 
 from metisfl.api.documents import LearnerState
 from metisfl.federation.sources import Sources
-from metisfl.spec.aggregators import PartitionSpec
+from metisfl.spec.aggregators import SourcePartitionSpec
 from metisfl.text import listed, shortened
 from metisfl.wire.input_names import NO_NAMES, InputNames
 from metisfl.wire.layout import Layout
@@ -53,7 +53,7 @@ class Learner:
     parameters: Mapping[str, str]
     evaluator: bool = False
     """Whether it only evaluates."""
-    source_partitions: Mapping[str, PartitionSpec] = field(default_factory=dict)
+    source_partitions: Mapping[str, SourcePartitionSpec] = field(default_factory=dict)
     """Its partitions of the sources that not all learners were given, by the parameter's name."""
     lease: str = ""
     last_seen: float = 0.0

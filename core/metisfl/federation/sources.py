@@ -7,7 +7,6 @@ every parameter is treated as one, and the learner picks the parameter from whic
 from __future__ import annotations
 
 import json
-import math
 from collections import Counter
 from collections.abc import Collection, Mapping
 from posixpath import isabs, normpath
@@ -28,7 +27,7 @@ from metisfl.federation.locations import (
 )
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import FederationSpec, LearnerGroup
-from metisfl.spec.aggregators import PartitionSpec
+from metisfl.spec.aggregators import SourcePartitionSpec
 from metisfl.wire.sources import DATA, UNNAMED
 
 
@@ -73,6 +72,10 @@ class Sources:
 
         groups = [group for group in spec.training_groups if group.name in plan.offsets]
         self._groups = {group.name: group for group in sorted(groups, key=lambda group: plan.offsets[group.name])}
+        self._sizes = {
+            group.name: dict.fromkeys(self._divided_by_learners(group), group.learners_per_replica) for group in groups
+        }
+        """For each group, the number of partitions that each replica has of those sources."""
         self._blocks = {
             group.name: {name: self._block(group, name) for name in self.locations[group.name]} for group in groups
         }
@@ -127,7 +130,7 @@ class Sources:
         rooms = ((group, self.plan.room(group.name)) for group in self.spec.training_groups)
         return {group.name: room for group, room in rooms if room < group.size}
 
-    def partitions(self, group: str, ordinal: int) -> dict[str, PartitionSpec]:
+    def partitions(self, group: str, ordinal: int) -> dict[str, SourcePartitionSpec]:
         """Return a learner's partition of each source of data, by the name of the parameter that gives the source.
 
         The key UNNAMED stands for data that no parameter names. A source is left out if the learner's partition of it
@@ -140,9 +143,10 @@ class Sources:
         for name, block in self._blocks[group].items():
             if block is None:
                 continue
-            index = 0 if block == _WHOLE else block.first + ordinal
-            if (index, block.total) != planned_partition:
-                partitions[name] = PartitionSpec.model_construct(index=index, count=block.total)
+            size = self._sizes[group].get(name, 1)
+            index = 0 if block == _WHOLE else block.first + ordinal * size
+            if size > 1 or (index, block.total) != planned_partition:
+                partitions[name] = SourcePartitionSpec.model_construct(index=index, count=block.total, size=size)
         return partitions
 
     def possibly_shared(self, group: str) -> list[str]:
@@ -196,8 +200,7 @@ class Sources:
         for group in self.spec.learner_groups:
             if group.pods and self.parameters[group.name].get(DATA):
                 source = sources[group.name] = self.locations[group.name][DATA]
-                behind_each = [] if group.aggregator is None else [group.aggregator.learners, *group.aggregator.levels]
-                readers[source] += group.pods * math.prod(behind_each)
+                readers[source] += group.pods * group.learners_per_replica
         return [group for group, source in sources.items() if source is not None and readers[source] > 1]
 
     @property
@@ -240,19 +243,20 @@ class Sources:
         if location is None:
             return _WHOLE
 
-        # The groups that read this source get consecutive partitions, one for each learner.
-        readers = [group]
-        if self._may_share(group, name):
-            candidates = [other for other in self._groups.values() if self._may_share(other, name)]
-            readers = [other for other in candidates if self.locations[other.name].get(name) == location]
-        sizes = [min(reader.size, self.plan.room(reader.name)) for reader in readers]
+        # The groups that read this source get consecutive partitions.
+        readers = self._readers(group, name)
+        sizes = [min(each.size, self.plan.room(each.name)) * self._sizes[each.name].get(name, 1) for each in readers]
         first = sum(sizes[: readers.index(group)])
         total = max(sum(sizes), 1)
 
-        # Below a parent, they subdivide the partition that the parent has given to this federation.
+        # Below a parent, they take or subdivide the partitions that the parent has given to this federation.
         if (parent := self.spec.parent) is not None:
-            parent_partition = (parent.source_partitions or {}).get(name, parent.partition)
-            return Block(parent_partition.index * total + first, parent_partition.count * total)
+            given = (parent.source_partitions or {}).get(name, parent.partition)
+            if name in self._sizes[group.name]:
+                return Block(given.index + first, given.count)
+            return Block(given.index * total + first, given.count * total)
+        if name in self._sizes[group.name]:
+            return Block(first, total)
 
         planned_groups = [other for other in self._groups.values() if not self.plan.has_added(other.name)]
         is_given_to_group = name in group.parameters or is_on_volume(location)
@@ -261,6 +265,25 @@ class Sources:
             # The plan reserves partitions, so that no rows move when learners are added or removed.
             return None
         return Block(first, total)
+
+    def _readers(self, group: LearnerGroup, name: str) -> list[LearnerGroup]:
+        """Return the groups that divide a group's source, including itself."""
+        location = self.locations[group.name][name]
+        if location is None or not self._may_share(group, name):
+            return [group]
+        candidates = [other for other in self._groups.values() if self._may_share(other, name)]
+        return [other for other in candidates if self.locations[other.name].get(name) == location]
+
+    def _divided_by_learners(self, group: LearnerGroup) -> list[str]:
+        """Return the group's sources that have a partition for each learner behind an aggregator, not for each replica.
+
+        That is needed if the readers' replicas stand for different numbers of learners. They would otherwise divide the
+        source by different counts, and partition 1 of 4 need not be a part of partition 0 of 2.
+        """
+        names = self.locations[group.name]
+        if (parent := self.spec.parent) is not None:
+            return [name for name, given in (parent.source_partitions or {}).items() if given.size > 1]
+        return [name for name in names if len({each.learners_per_replica for each in self._readers(group, name)}) > 1]
 
     def _may_share(self, group: LearnerGroup, name: str) -> bool:
         """Return whether a group counts among the readers of a source. A group that was added with its own data does

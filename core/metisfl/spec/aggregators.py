@@ -45,6 +45,13 @@ class PartitionSpec(SpecModel):
     """Number of partitions."""
 
 
+class SourcePartitionSpec(PartitionSpec):
+    """A group's part of the data that a learner parameter names."""
+
+    size: Annotated[int, Field(ge=1, le=100_000)] = 1
+    """Number of consecutive partitions, one for each of the group's learners. With 1, they divide that partition."""
+
+
 class ParentSpec(SpecModel):
     """Identifies the parent federation. A learner group that has an aggregator runs as a federation of its own, whose
     parent is the federation that declares the group. The group's controller runs a round when the parent sends a model,
@@ -63,7 +70,7 @@ class ParentSpec(SpecModel):
     """The partition of the parent federation's data that is assigned to this group. The group's learners divide it
     among themselves."""
 
-    source_partitions: Annotated[dict[str, PartitionSpec], Field(max_length=65)] | None = None
+    source_partitions: Annotated[dict[str, SourcePartitionSpec], Field(max_length=65)] | None = None
     """The group's partition of the data that a learner parameter names, by the parameter's name. It is set if not all
     learners of the parent were given the same data."""
 

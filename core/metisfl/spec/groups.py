@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from enum import StrEnum
 from typing import Annotated
 
@@ -131,6 +132,11 @@ class LearnerGroup(PodOptions):
     def pods(self) -> int:
         """Number of learners that run in pods of the cluster, or as processes of `metisfl run`."""
         return 0 if self.external else self.replicas
+
+    @property
+    def learners_per_replica(self) -> int:
+        """Number of learners behind each of the group's aggregators, or 1 if it has none."""
+        return 1 if self.aggregator is None else math.prod([self.aggregator.learners, *self.aggregator.levels])
 
     @property
     def awaited(self) -> int:

@@ -25,7 +25,7 @@ from metisfl.federation.inheritance import CLIP_NORM, DIFFERENTIAL_PRIVACY, MASK
 from metisfl.federation.terms import differential_privacy_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.settings import SettingsError
-from metisfl.spec.aggregators import ParentSpec, PartitionSpec
+from metisfl.spec.aggregators import ParentSpec, PartitionSpec, SourcePartitionSpec
 from metisfl.spec.derived import read_table
 from metisfl.spec.privacy import DifferentialPrivacySpec
 from metisfl.spec.studies import read_analyses
@@ -86,7 +86,7 @@ def group_terms(response: pb.JoinResponse, own_parameters: Mapping[str, str]) ->
             ordinal=int(ordinal),
             partition=partition,
             # The site's files are its own, so only the learners of its group divide them.
-            source_partitions=dict.fromkeys([*parameters, UNNAMED], PartitionSpec(index=0, count=1)),
+            source_partitions=dict.fromkeys([*parameters, UNNAMED], SourcePartitionSpec(index=0, count=1)),
         )
         terms = GroupTerms(
             parent=parent,

@@ -20,7 +20,7 @@ from metisfl_operator.resources.controller import controller_set
 from metisfl_operator.resources.disruption import disruption_budget
 from metisfl_operator.resources.edition import Rollout
 from metisfl_operator.resources.expose import exposure
-from metisfl_operator.resources.groups import group_federations
+from metisfl_operator.resources.groups import for_earlier_controller, group_federations
 from metisfl_operator.resources.learners import learner_claims, learner_set
 from metisfl_operator.resources.metadata import Manifest, Owner, stamped
 from metisfl_operator.resources.mounts import sources_in_pods
@@ -28,7 +28,7 @@ from metisfl_operator.resources.network import network_policies
 from metisfl_operator.resources.pod_settings import Upgrade
 from metisfl_operator.resources.rollback import fields_annotation, stored_plan
 from metisfl_operator.resources.service import controller_service
-from metisfl_operator.settings import Settings
+from metisfl_operator.settings import KNOWS_SOURCES, Settings
 
 
 @dataclass(frozen=True)
@@ -118,6 +118,8 @@ def desired(
         if not blocked_by_claims(claims, observed):
             manifests.append(learner_set(owner, federation, group, settings, 0 if rollout.held else size, edition))
     for group_federation in group_federations(owner, federation, sources, edition):
+        if settings.template_version < KNOWS_SOURCES:
+            group_federation = for_earlier_controller(group_federation)
         manifests.append(_with_suspension(group_federation, stage, in_queue=placement is not None))
 
     if upgrade is not None:

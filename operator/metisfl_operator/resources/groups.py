@@ -46,6 +46,14 @@ def group_federations(
     ]
 
 
+def for_earlier_controller(group_federation: Manifest) -> Manifest:
+    """Return a group's Federation without the ranges of partitions, which controllers up to 0.6.0 would refuse."""
+    parent = dict(group_federation["spec"]["parent"])
+    if known := {name: given for name, given in parent.pop("sourcePartitions", {}).items() if "size" not in given}:
+        parent["sourcePartitions"] = known
+    return {**group_federation, "spec": {**group_federation["spec"], "parent": parent}}
+
+
 def _spec(below: Federation, parent: Federation, edition: Edition) -> Manifest:
     """Return the spec of the group's Federation `below`, with the code and continuation of its parent's edition."""
     spec = below.spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude_defaults=True)

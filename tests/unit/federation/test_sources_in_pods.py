@@ -9,6 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from metisfl.federation.configuration import SOURCES_FILE
+from metisfl.federation.groups import groups_of
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.federation.terms import common_terms, join_response
 from metisfl.spec import parse_federation
@@ -16,6 +17,8 @@ from metisfl_learner.tasks.local import local_context
 from metisfl_learner.terms import Terms
 from metisfl_learner.user_code.loading import EntrypointError, construct
 from metisfl_operator.resources.configmap import digests_of
+from metisfl_operator.resources.groups import for_earlier_controller, group_federations
+from metisfl_operator.resources.metadata import Owner
 from tests.support.deployed import config_map_data, deployed, read_by_controller
 
 TABLE = {"columns": [{"name": "x"}]}
@@ -149,6 +152,36 @@ def test_sites_with_their_own_data_can_be_added_and_nothing_changes_for_the_othe
         groups, files, sources = [*groups, added], files | added_files, edited
         assert_every_row_is_used_once(sources, files)
         assert len({terms_of(sources, *learner).partition.index for learner in files}) == len(files)
+
+
+def places_of_all_learners(found):
+    sources = deployed(found)
+    places = [place for below in groups_of(found, sources).values() for place in places_of_all_learners(below)]
+    for group in found.spec.learner_groups:
+        if group.aggregator is None:
+            places += [place_of(sources, group.name, ordinal) for ordinal in range(group.replicas)]
+    return places
+
+
+aggregators = st.fixed_dictionaries({"learners": st.integers(1, 3), "levels": st.lists(st.integers(1, 2), max_size=1)})
+
+
+@settings(max_examples=40, derandomize=True)
+@given(st.lists(st.tuples(st.integers(1, 2), st.none() | aggregators), min_size=1, max_size=3))
+def test_learners_with_and_without_aggregators_divide_a_file_by_the_same_count(shapes):
+    groups = [
+        {"name": f"g{number}", "replicas": replicas, **({"aggregator": aggregator} if aggregator else {})}
+        for number, (replicas, aggregator) in enumerate(shapes)
+    ]
+    places = places_of_all_learners(federation(*groups))
+    assert sorted(places) == [(index, len(places)) for index in range(len(places))]
+
+
+def test_pods_of_earlier_releases_get_no_range_of_partitions():
+    found = federation({"name": "a", "aggregator": {"learners": 2}}, {"name": "b"})
+    (below,) = group_federations(Owner("f", "lab", "u-1"), found, deployed(found))
+    assert below["spec"]["parent"]["sourcePartitions"]["data"] == {"index": 0, "count": 3, "size": 2}
+    assert "sourcePartitions" not in for_earlier_controller(below)["spec"]["parent"]
 
 
 def own_claims(*names, **fields):
