@@ -349,7 +349,7 @@ class CommittedState:
         return best, self.store.history.version(best.version)
 
     async def warn_if_best_is_missing(self) -> None:
-        """Warn if the metric of `evaluation.best` was never reported, or if the best version is no longer stored."""
+        """Warn if the metric of `evaluation.best` was never reported, or if the best version may be an earlier one."""
         criterion = self.store.best_by
         if criterion is None or self.latest is None:
             return
@@ -360,6 +360,12 @@ class CommittedState:
             message = (
                 f"version {best_ever.version} had the best {criterion.metric}, {best_ever.value:.6g}, "
                 "but is no longer stored"
+            )
+            self.warnings.add(WarningReason.BEST_VERSION_MISSING, message)
+        elif (peak := await self.in_store(lambda: self.store.history.earlier_peak(criterion))) is not None:
+            message = (
+                f"version {self.best.version} is only the best since the evaluating sites changed; before that, "
+                f"{criterion.metric} was best in version {peak}, which may be the better model"
             )
             self.warnings.add(WarningReason.BEST_VERSION_MISSING, message)
 

@@ -14,7 +14,7 @@ from metisfl.spec.best import BestSpec
 from metisfl.spec.termination import Goal, MetricSource
 from metisfl_controller.rounds.bookkeeping.termination import Observed
 from metisfl_controller.rounds.values.evaluation import Mean, Total, private_means
-from metisfl_controller.rounds.values.panels import Comparison
+from metisfl_controller.rounds.values.panels import LASTING_ABSENCE, Comparison
 from metisfl_controller.rounds.values.training_report import TrainingReport
 from metisfl_controller.state.data_sizes import ReportedSize, read_data_sizes
 from metisfl_controller.state.learner_code import LearnerCode, read_learner_code
@@ -94,12 +94,30 @@ class HistoryReader:
         return None
 
     def possibly_best(self, by: BestSpec) -> set[int]:
-        """Return the best stored version, and those that become the best if an absent site returns or stays away."""
+        """Return the best stored version, those that become the best if an absent site returns or stays away, and the
+        best one from before the sites changed."""
         ranking = self._ranking(by, stored=True)
+        comparison = self._comparison(by.source)
+        earlier = range(min(comparison.versions(), default=0))
         winners: set[int] = set()
-        for versions in map(set, self._comparison(by.source).alternatives()):
+        for versions in map(set, [*comparison.alternatives(), earlier]):
             winners.update(islice((version for version, _ in ranking if version in versions), 1))
         return winners
+
+    def earlier_peak(self, by: BestSpec) -> int | None:
+        """Return the best version from before the sites changed, if the model may have only become worse since then.
+
+        That is the case if later versions were already worse before the change, and the versions after it are too few
+        or begin with their best one.
+        """
+        ranking = [version for version, _ in self._ranking(by, stored=False)]
+        compared = set(self._comparison(by.source).versions()).intersection(ranking)
+        first = min(compared, default=0)
+        earlier = [version for version in ranking if version < first]
+        if not earlier or earlier[0] == max(earlier):
+            return None
+        best = next(version for version in ranking if version in compared)
+        return earlier[0] if best == first or len(compared) <= LASTING_ABSENCE else None
 
     def _ranking(self, by: BestSpec, *, stored: bool) -> list[tuple[int, float]]:
         """Return the versions that have a conclusive value of a metric, each with that value, the best first."""

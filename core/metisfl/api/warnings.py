@@ -65,7 +65,8 @@ class WarningReason(StrEnum):
     TARGET_REACHED_UNTRAINED = "TargetReachedUntrained"
     """The initial model met termination.targetMetric before any training."""
     BEST_VERSION_MISSING = "BestVersionMissing"
-    """No model version has the metric of evaluation.best, or the best version was deleted before that field was set."""
+    """No model version has the metric of evaluation.best, or the best version was deleted before that field was set.
+    Or the model had already peaked when the evaluating sites changed, and only later versions were compared."""
     VALUES_CLIPPED = "ValuesClipped"
     """Secure aggregation: a learner's update exceeded clippingRange."""
     DOMINANT_WEIGHT = "DominantWeight"

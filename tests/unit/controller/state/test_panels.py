@@ -68,6 +68,25 @@ def test_only_versions_of_the_same_sites_are_compared(tmp_path, history, best, e
     assert run(tmp_path, history) == (best, end)
 
 
+@pytest.mark.parametrize(
+    ("history", "upgraded_at", "peak"),
+    [
+        ("abc5 abc2 abc4 abc5 ab6 ab7 ab8", 0, 1),
+        ("ab5 ab2 ab4 ab5 abc7", 0, 1),
+        ("abc3 abc2 abc3 ab4 abc5", 3, 1),
+        ("ab3 ab2 abc9", 0, None),
+        ("ab3 ab2 ab3 abc9 abc8 abc7 abc6", 0, None),
+        ("ab5 ab2 ab4 ab5", 0, None),
+    ],
+    ids=["an absence", "an arrival", "an absence at an upgrade", "no peak", "improving again", "no change"],
+)
+def test_a_peak_from_before_a_change_of_sites_is_kept_and_named(tmp_path, history, upgraded_at, peak):
+    run(tmp_path, history, upgraded_at=upgraded_at)
+    with closing(Store(tmp_path, "uid", "study", keep_versions=1)) as store:
+        assert store.history.earlier_peak(BestSpec(metric="loss", goal=Goal.MINIMISE)) == peak
+        assert peak is None or store.path(store.history.version(peak)).exists()
+
+
 def test_a_site_that_has_left_is_not_waited_for(tmp_path):
     assert run(tmp_path, "abc3 abc2 ab6 ab5", departs_at=2) == (3, None)
 
