@@ -26,7 +26,7 @@ from metisfl.wire.capabilities import (
     announced,
     refusal,
 )
-from metisfl_learner import ProtocolCapability as OfClass
+from metisfl_learner import Capability as OfClass
 
 TIME_TRAVEL: Any = ProtocolCapability(1000, "TimeTravel", since="3.1.4", meaning="train before it is asked")  # type: ignore[arg-type]
 NEEDS = [
