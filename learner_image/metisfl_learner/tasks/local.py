@@ -9,7 +9,7 @@ from pathlib import Path
 from metisfl import logs
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.federation.sources import Sources
-from metisfl.federation.terms import common_terms, join_response
+from metisfl.federation.terms import common_terms, join_response, transport_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import Federation
 from metisfl.wire.transport import Transport
@@ -27,16 +27,21 @@ class LocalTerms:
     """The terms that the controller of a new federation gives its learners, without masks and keys."""
 
     def __init__(self, federation: Federation, partitions: PartitionPlan, uid: str = "") -> None:
-        self._sources = Sources.on_one_machine(federation.spec, partitions)
-        self._common = common_terms(federation.spec)
+        spec = federation.spec
+        self._sources = Sources.on_one_machine(spec, partitions)
+        self._common = common_terms(spec)
         self._common.federation = federation.metadata.name
         self._common.federation_uid = uid
+        # A simulation's spec leaves the masks out. They still allow shared noise, and decide how updates are encoded.
+        self._transport = transport_of(spec)
+        if spec.secure_aggregation is not None and self._common.differential_privacy.colluders:
+            self._common.secure_aggregation.min_contributors = spec.secure_aggregation.min_contributors
 
     def of(self, group: str, ordinal: int) -> Terms:
         """Return the terms of the learner with this ordinal in a group."""
         terms = Terms.of(join_response(self._common, self._sources, group, ordinal))
         # A learner that stands in for an external site reads this machine's files, so nothing is unclear about them.
-        return replace(terms, secure_aggregation=None, encryption=None, possibly_shared=())
+        return replace(terms, transport=self._transport, secure_aggregation=None, encryption=None, possibly_shared=())
 
 
 def local_context(terms: Terms, parameters: Mapping[str, str], state_dir: Path | None = None) -> LearnerContext:
