@@ -87,6 +87,12 @@ def test_the_moments_of_an_unknown_optimiser_are_not_taken_for_weights():
         assert offsets_of(optimizer) == {}
 
 
+def test_a_momentum_that_equals_the_weights_is_no_copy():
+    weight = torch.nn.Parameter(torch.arange(32.0))
+    assert offsets_of(Lookahead([weight], 0.0, "unknown"))
+    assert offsets_of(Lookahead([weight], 0.0, "velocity")) == {}
+
+
 def test_a_copy_keeps_its_offset_from_the_weights():
     weight = torch.nn.Parameter(torch.tensor([1.0, 2.0]))
     optimizer = Lookahead([weight], 0.0, "x0")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from functools import cached_property, partial
 from typing import Any
 
@@ -292,8 +292,10 @@ class TorchLearner(ModuleLearner):
         pooled = PooledMetrics(self._pooled_metrics)
 
         # Not inference_mode: models that keep tensors from one forward pass for the next could not train afterwards.
-        with self._during_evaluation(weights), torch.no_grad(), self._autocast():
+        with self._during_evaluation(weights), torch.no_grad(), ExitStack() as stack:
+            # Layers that merge their weights in eval() must not do so in a lower precision.
             self._set_mode(training=False)
+            stack.enter_context(self._autocast())
             for batch in self._parts(self._test.for_evaluation(self._evaluation_size)):
                 outputs, targets = self._forward(batch)
                 size = batch_size(batch) or batch_size(targets)

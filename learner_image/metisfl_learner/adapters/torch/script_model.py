@@ -139,9 +139,10 @@ class ScriptModule:
         return offsets
 
     def restore_offsets(self, optimizer: Any, offsets: Offsets, /) -> None:
+        if optimizer in self._offsets:
+            del self._offsets[optimizer]
         if offsets:
             # The newest entry is applied last, because a wrapper and its optimiser can share their state.
-            self._offsets.pop(optimizer, None)
             self._offsets[optimizer] = offsets
 
     def trained_outside(self, optimizers: Iterable[Any]) -> list[Any]:

@@ -22,6 +22,9 @@ Offsets: TypeAlias = Mapping[str, Mapping[int, Tensor]]
 _COPY_NAMES = re.compile(r"z|x0|cached_params|.*(slow|lookahead|master)_(param|weight|buff).*")
 """The names of such entries in common packages. Values alone do not show a copy of weights that are still near 0."""
 
+_MOMENTUM_NAMES = re.compile(r"m|v|.*(momentum|velocity|exp_avg).*")
+"""These are no copies, although a momentum equals the weights after the first step of a model that starts at 0."""
+
 _MIN_COMPARED_VALUES = 16
 """With fewer weights than this, a momentum could resemble them by chance."""
 
@@ -33,7 +36,10 @@ def offsets_of(optimizer: Any) -> Offsets:
     """Return the offsets of the optimiser's copies from the current weights. Most optimisers have none."""
     offsets = {}
     for name, pairs in _entries(optimizer):
-        if _COPY_NAMES.fullmatch(name.rpartition("/")[2]) or _resembles_weights(list(pairs.values())):
+        entry = name.rpartition("/")[2]
+        if _MOMENTUM_NAMES.fullmatch(entry):
+            continue
+        if _COPY_NAMES.fullmatch(entry) or _resembles_weights(list(pairs.values())):
             offsets[name] = {index: _wide(copy).cpu() - _wide(weight).cpu() for index, (copy, weight) in pairs.items()}
     return offsets
 
