@@ -149,7 +149,7 @@ async def test_the_warnings_of_a_group_reach_its_parent_without_unshared_text(tm
     async with running(tmp_path, members) as (root, _, tasks):
         await asyncio.gather(*tasks)
         *warnings, left_out = (await root.get("/v1/federation")).json()["warnings"]
-    assert "without 25 % of the training examples" in left_out["message"]
+    assert "25 % of the training examples (10 of 40), which are at site-0 (some of its learners)" in left_out["message"]
     assert sorted((each["reason"], each["learner"], each["rounds"], each["lastRound"]) for each in warnings) == [
         ("NeverContributed", "site-0/site-1", 2, 2),
         ("TaskFailed", "site-0/site-1", 2, 2),

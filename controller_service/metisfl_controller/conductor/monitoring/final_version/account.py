@@ -127,6 +127,8 @@ class Account:
         entry = self.entries[learner]
         if entry.last_version is None:
             return f"{learner} (in no version)"
+        if entry.missing_examples < entry.examples:
+            return f"{learner} (some of its learners)"
         if self.keeps_earlier_updates:
             part = f"{100 * (entry.weight_share or 0):.1f} % of the weight"
         else:
