@@ -63,5 +63,5 @@ def follow(cluster: Cluster, name: str) -> int:
             raise click.ClickException(f"Federation '{name}' is not valid: {error}") from error
         except KeyboardInterrupt:
             return 130
-    click.echo("\n".join([main_condition(resource), *rows_lines(resource), *watch.remaining_warnings(resource)]))
+    click.echo("\n".join([*rows_lines(resource), main_condition(resource), *watch.remaining_warnings(resource)]))
     return 1 if holds(resource, "Failed") else 0
