@@ -31,7 +31,7 @@ FIELDS = {
     "keyFingerprint codeSha256 wantsModel onlyToLeave readsSourcePartitions",
     "LearnerMessage": "ready heartbeat evaluation failure masking warnings delayed hasPersonalTensors",
     "Ready": "leaseId trainExamples testExamples layout heldTasks runningTask unsent inputNames offersEarlierLayout "
-    "usableRows partitions",
+    "usableRows partitions fingerprints",
     "Heartbeat": "activity taskId progress",
     "DelayedHeartbeat": "heartbeat ageMilliseconds",
     "Evaluation": "taskId modelVersion examples metrics undefinedMetrics onlyForMeans localBaseline sums",
@@ -43,7 +43,7 @@ FIELDS = {
     "UploadHeader": "leaseId taskId kind baseVersion sections report unsent granted",
     "TrainingReport": "examples batches epochs seconds metrics undefinedMetrics metricsForMeans usedExamples "
     "evaluation privacy attestation stepSize",
-    "SumMessage": "leaseId taskId values masking failure warnings attestation following",
+    "SumMessage": "leaseId taskId values masking failure warnings attestation following fingerprints",
     "LeaveRequest": "leaseId error reason",
 }
 """What a site can send, as far as the promises below take it into account. Before you add a field, decide which of them
@@ -94,7 +94,7 @@ def _planted_cell_stays(start):
     for sent in start.sent:
         assert data.PLANTED_CELL not in f"{sent.fields}{sent.content}", sent.fields
         assert "usedExamples" not in sent.fields.get("report", {}), sent.fields
-        assert "usableRows" not in sent.fields.get("ready", sent.fields), sent.fields
+        assert {"usableRows", "fingerprints"}.isdisjoint(sent.fields.get("ready", sent.fields)), sent.fields
 
 
 def _ledger_is_complete(start):
