@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import shlex
+from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal, TypeAlias
 
 import click
 
@@ -14,20 +15,25 @@ from metisfl_cli.options import cluster_options, connected_cluster
 from metisfl_cli.run_folders.choice import local_run, target_argument
 
 if TYPE_CHECKING:
-    from metisfl.api.client import Version
     from metisfl.encryption.keys import ModelKey
+    from metisfl_driver.cluster.access import Cluster
+
+Choice: TypeAlias = int | Literal["best", "result"] | None
+"""The value of --version. None stands for the final version, or else the newest one."""
 
 
-def parse_version(_context: click.Context, _option: click.Parameter, text: str | None) -> Version | None:
-    """Parse the value of an option that chooses a model version: a number or "best". This is a Click callback."""
+def parse_version(_context: click.Context, _option: click.Parameter, text: str | None) -> Choice:
+    """Parse the value of an option that chooses a model version. This is a Click callback."""
     if text is None:
         return None
     if text.lower() == "best":
         return "best"
+    if text.lower() == "result":
+        return "result"
     try:
         return int(click.IntRange(min=0)(text))
     except click.BadParameter:
-        raise click.BadParameter(f"{text!r} is neither a number from 0 nor 'best'") from None
+        raise click.BadParameter(f"{text!r} is neither a number from 0 nor 'best' or 'result'") from None
 
 
 @click.group(cls=LazyGroup, table={"export": "model_export"})
@@ -50,9 +56,10 @@ def model() -> None:
 @click.option(
     "--version",
     "model_version",
-    metavar="N|best",
+    metavar="N|result|best",
     callback=parse_version,
-    help="Version to download.  [default: the final one, otherwise the newest]",
+    help="Version to download. The result is the best version if the run keeps one, and otherwise the final one.  "
+    "[default: the final one, otherwise the newest]",
 )
 @key_option("The model key, to decrypt the model of a federation whose models are encrypted.")
 def get(
@@ -60,7 +67,7 @@ def get(
     output: Path,
     namespace: str | None,
     kube_context: str | None,
-    model_version: Version | None,
+    model_version: Choice,
     key_file: Path | None,
 ) -> None:
     """Save the model of the run in FOLDER, or of Federation NAME, as a safetensors file.
@@ -71,28 +78,27 @@ def get(
 
     \b
     Examples:
-      metisfl model get ./trained
-      metisfl model get digits
+      metisfl model get ./trained --version result
+      metisfl model get digits --version result
       metisfl model get digits -n hospital -o digits.safetensors --version 7
-      metisfl model get digits -o best.safetensors --version best
       metisfl model get digits --key model.key
     """
-    from metisfl.display.formatting import size
+    from metisfl.display.formatting import not_the_result, size
     from metisfl.encryption.errors import EncryptionError
     from metisfl.encryption.files import is_encrypted
     from metisfl.host.downloads import DownloadError
 
     key = None if key_file is None else _read_key_unless_target(output, key_file)
+    version: int | None
+    result: int | None
     try:
         if run := local_run(name, namespace, kube_context):
             from metisfl_cli.run_folders.files import save_model
 
-            version: int | None = save_model(run, model_version, output, key)
+            version, result = save_model(run, model_version, output, key)
         else:
             with connected_cluster(kube_context, namespace) as cluster:
-                from metisfl_driver.cluster.controller import fetch_model
-
-                version = fetch_model(cluster, name, model_version, output, key)
+                version, result = _download(cluster, name, model_version, output, key)
         file_bytes = output.stat().st_size
         encrypted = is_encrypted(output)
     except (DownloadError, EncryptionError) as error:
@@ -100,11 +106,34 @@ def get(
     except OSError as error:
         raise click.ClickException(f"{output} cannot be written: {error.strerror or error}") from error
     click.echo(f"{output}: {size(file_bytes)}")
+    if model_version is None and version is not None and result is not None and version != result:
+        click.echo(not_the_result(version, result), err=True)
     if encrypted:
         command = shlex.join(["metisfl", "model", "decrypt", str(output), "--key", "FILE"])
         click.echo(f"the model is encrypted; to read it, run: {command}", err=True)
     elif key is not None and version == 0 and model_version != 0:  # Version 0 arrived without being asked for.
         click.echo("this is version 0, the initial model, which is not encrypted", err=True)
+
+
+def _download(
+    cluster: Cluster, name: str, choice: Choice, target: Path, key: ModelKey | None
+) -> tuple[int | None, int | None]:
+    """Download a version of a Federation's model. Returns its number and that of the result, if they are known."""
+    from metisfl_driver.cluster.access import ClusterError
+    from metisfl_driver.cluster.controller import fetch_model, progress
+    from metisfl_driver.cluster.waking import with_controller
+
+    result = None
+    if choice == "result":
+        with_controller(cluster, name)
+        result = progress(cluster, name).result_version
+        return fetch_model(cluster, name, result, target, key), result
+
+    version = fetch_model(cluster, name, choice, target, key)
+    if choice is None:
+        with suppress(ClusterError):  # The download has succeeded, and only a remark depends on this.
+            result = progress(cluster, name).result_version
+    return version, result
 
 
 @model.command(short_help="Decrypt a model.")

@@ -46,8 +46,9 @@ _PREDICTION = {
 )
 @click.option(
     "--version",
-    type=click.Choice(["final", "best"]),
-    help="Which version of a run's folder to export. best is that of spec.evaluation.best.  [default: final]",
+    type=click.Choice(["result", "final", "best"]),
+    help="Which version of a run's folder to export. The result is the best version if the run keeps one, and "
+    "otherwise the final one.  [default: final]",
 )
 @click.option("--merge", is_flag=True, help="Merge adapters such as LoRA into their base model, and write all of it.")
 @click.option("--learner", metavar="NAME", help="Learner of the FILE, such as silo-a-0.  [default: the first one]")
@@ -72,8 +73,8 @@ def export(
 
     \b
     Examples:
-      metisfl model export federation.yaml trained -o adapter
-      metisfl model export federation.yaml trained --version best --merge -o fine-tuned
+      metisfl model export federation.yaml trained --version result -o adapter
+      metisfl model export federation.yaml trained --version result --merge -o fine-tuned
     """
     require("learner", "threadpoolctl")
     from metisfl.display.formatting import size

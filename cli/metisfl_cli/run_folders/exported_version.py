@@ -7,12 +7,13 @@ from pathlib import Path
 import click
 
 from metisfl.display.formatting import best_text
+from metisfl.wire.model_files import find_model
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.results.record import SummaryError, read_record
 
 
 def chosen_file(model: Path, version: str | None) -> Path:
-    """Return `model` if it is a file, or else the "best" or "final" version in that run's folder.
+    """Return `model` if it is a file, or else the "result", "best" or "final" version in that run's folder.
 
     Raises click.UsageError.
     """
@@ -21,6 +22,11 @@ def chosen_file(model: Path, version: str | None) -> Path:
             raise click.UsageError(f"--version chooses from the folder of a run, and {model} is not a folder")
         return model
     folder = RunFolder(model)
+    if version == "result":
+        try:
+            return find_model(model)
+        except FileNotFoundError as error:
+            raise click.UsageError(str(error)) from error
     if version != "best":
         return folder.model
     if not folder.best.exists():
@@ -29,7 +35,7 @@ def chosen_file(model: Path, version: str | None) -> Path:
 
 
 def version_lines(file: Path) -> list[str]:
-    """Return lines that say which version `file` holds, and that point to a better one if the run has kept one."""
+    """Return lines that say which version `file` holds, and that point to the run's result if that is another."""
     folder = RunFolder(file.parent)
     try:
         document = read_record(folder.summary).document
@@ -42,7 +48,7 @@ def version_lines(file: Path) -> list[str]:
     if file != folder.model or last is None:
         return [f"exporting {file}"]
     lines = [f"exporting {file}, the last version (version {last.version})"]
-    if best is not None and best.version != last.version and not document.has_personal_tensors:
-        option = f"{folder.root} --version best"
-        lines.append(f"the run has a better version ({best_text(best)}); to export it, use {option}")
+    if best is not None and document.result_version != last.version:
+        option = f"{folder.root} --version result"
+        lines.append(f"the run's result is a better version ({best_text(best)}); to export it, use {option}")
     return lines

@@ -205,7 +205,9 @@ class LearnerCalls:
         self.warn(learner, message.warnings)
         if message.has_personal_tensors:
             learner.wants_model = True
-            conductor.registry.has_personal_tensors = True
+            if not conductor.committed.has_personal_tensors:
+                conductor.committed.has_personal_tensors = True
+                conductor.background.start(conductor.committed.save_personal_tensors())
         for delayed in message.delayed[-MAX_DELAYED_HEARTBEATS:]:
             conductor.connections.heartbeat(learner, delayed.heartbeat, delayed.age_milliseconds / 1000)
 

@@ -255,7 +255,7 @@ def _federation_document(
         calibration_curves=_calibration_curves(committed, spec.table.min_count if spec.table else 1),
         global_model=_global_model(published_version or committed.latest),
         best=committed.best,
-        has_personal_tensors=conductor.registry.has_personal_tensors,
+        has_personal_tensors=committed.has_personal_tensors,
         compiling=KernelProgress(ready=compiling.ready, needed=compiling.needed) if compiling else None,
         output=conductor.delivery.document,
         privacy=conductor.privacy.document,

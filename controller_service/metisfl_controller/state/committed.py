@@ -13,6 +13,7 @@ from metisfl.api.warnings import WarningReason
 from metisfl.host.disks import disk_errors
 from metisfl.logs import logger
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.result import choose_result
 from metisfl.spec.best import BestSpec
 from metisfl.spec.termination import MetricSource
 from metisfl.wire.input_names import NO_NAMES, InputNames
@@ -73,6 +74,8 @@ class CommittedState:
         """Set together with the outcome."""
         self.best_version: StoredVersion | None = None
         """The file of `best`."""
+        self.has_personal_tensors = False
+        """Whether a learner has reported personal tensors, which the global model lacks."""
         self.code = CodeRecord()
         self.version_metrics: dict[int, dict[str, Mean]] = {}
         """Metrics of every evaluated version, from learners."""
@@ -126,6 +129,7 @@ class CommittedState:
             self.take_layout(snapshot.layout, snapshot.unsent)
         await self._restore_key_fingerprint()
         self.published_version = await self.published()
+        self.has_personal_tensors = await self.in_store(self.store.history.has_personal_tensors)
 
         self.code = CodeRecord(await self.in_store(self.store.history.learner_code))
         self.warnings.restore(await self.in_store(self.store.history.warnings))
@@ -335,12 +339,21 @@ class CommittedState:
                 self._best_weights = await self._advanced(self._best_weights, best.version)
             self.best, self.best_version = best, best_version
 
-    def result_weights(self, *, has_personal_tensors: bool) -> ModelWeights:
-        """Return the learners' shares in the run's result so far: the best version if one is kept, or else the last.
+    @property
+    def result(self) -> StoredVersion | None:
+        """The version that is the run's result so far."""
+        last = self.published_version or self.latest
+        return choose_result(last=last, best=self.best_version, has_personal_tensors=self.has_personal_tensors)
 
-        Sites keep personal tensors only for the last version, which is therefore their result.
-        """
-        return self.weights if self.best is None or has_personal_tensors else self._best_weights
+    @property
+    def result_weights(self) -> ModelWeights:
+        """The learners' shares in the run's result so far."""
+        best = self._best_weights if self.best else None
+        return choose_result(last=self.weights, best=best, has_personal_tensors=self.has_personal_tensors)
+
+    async def save_personal_tensors(self) -> None:
+        """Store that the model has personal tensors."""
+        await self.in_store(self.store.record_personal_tensors)
 
     def _best_with_file(self) -> tuple[BestVersion | None, StoredVersion | None]:
         best = self.store.best()

@@ -283,6 +283,9 @@ class HistoryReader:
     def data_sizes(self) -> dict[str, ReportedSize]:
         return read_data_sizes(self._database)
 
+    def has_personal_tensors(self) -> bool:
+        return self._database.execute("SELECT 1 FROM personal_tensors").fetchone() is not None
+
     def members(self) -> dict[str, Member]:
         return read_members(self._database)
 

@@ -269,7 +269,7 @@ def _may_replace_initial_model(state: OpenedState, federation: Federation | None
 
 def _forget_initial_model(database: sqlite3.Connection) -> None:
     """Delete version 0 with its metrics and its layout, in the caller's transaction. Spent privacy stays recorded."""
-    tables = list(_VERSION_COLUMNS)
+    tables = [*_VERSION_COLUMNS, "personal_tensors"]
     if state_format(database) >= UNSENT_TENSORS:
         tables += ["published", "unsent"]
     for table in tables:

@@ -149,8 +149,6 @@ class Registry:
     """Groups that only evaluate."""
     learners: dict[str, Learner] = field(default_factory=dict)
     refusals: dict[str, str] = field(default_factory=dict)
-    has_personal_tensors: bool = False
-    """Whether a learner has reported personal tensors, which the global model lacks."""
     _by_lease: dict[str, Learner] = field(default_factory=dict)
     _present: Counter[str] = field(default_factory=Counter)
     """Number of leases in each group."""

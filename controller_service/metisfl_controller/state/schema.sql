@@ -121,6 +121,11 @@ CREATE TABLE IF NOT EXISTS data_sizes (
   partitions     INTEGER
 );
 
+-- This has a row once a learner has reported personal tensors, which the global model lacks.
+CREATE TABLE IF NOT EXISTS personal_tensors (
+  id INTEGER PRIMARY KEY CHECK (id = 1)
+);
+
 -- Metrics of versions. Only conclusive ones can end the federation.
 CREATE TABLE IF NOT EXISTS evaluations (
   version    INTEGER NOT NULL REFERENCES versions (version),

@@ -359,6 +359,9 @@ class Store:
         with transaction(self._database):
             write_data_sizes(self._database, sizes)
 
+    def record_personal_tensors(self) -> None:
+        self._database.execute("INSERT OR IGNORE INTO personal_tensors (id) VALUES (1)")
+
     def record_warnings(self, warnings: Sequence[WarningDocument]) -> None:
         with transaction(self._database):
             write_warnings(self._database, warnings)

@@ -12,6 +12,7 @@ from enum import StrEnum
 from pydantic import BaseModel, ConfigDict, Field
 from pydantic.alias_generators import to_camel
 
+from metisfl.result import choose_result
 from metisfl.text import plural
 
 
@@ -381,6 +382,15 @@ class FederationDocument(_Document):
     warnings: list[WarningDocument] = Field(default=[], description="Problems so far, oldest first")
     start_time: datetime | None = Field(default=None, description="When the first round began")
     completion_time: datetime | None = Field(default=None, description="When the federation completed or failed")
+
+    @property
+    def result_version(self) -> int | None:
+        """The version that is the run's result so far; None if there is no model."""
+        return choose_result(
+            last=self.global_model.version if self.global_model else None,
+            best=self.best.version if self.best else None,
+            has_personal_tensors=self.has_personal_tensors,
+        )
 
 
 class CommittedRound(_Document):

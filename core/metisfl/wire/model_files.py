@@ -10,6 +10,7 @@ from typing import Any, BinaryIO
 
 from numpy.typing import NDArray
 
+from metisfl.result import choose_result
 from metisfl.wire.encrypted import METADATA_KEY, require_clear
 from metisfl.wire.input_names import NO_NAMES, InputNames
 from metisfl.wire.layout import Layout
@@ -43,14 +44,28 @@ class Model(dict[str, NDArray[Any]]):
 
 
 def find_model(path: str | os.PathLike[str]) -> Path:
-    """Return the file of the model to predict with. If `path` is the output folder of a run, this is the best version
-    if the run has kept one, and otherwise the last version. If `path` is a file, it is returned as it is. Raises
-    FileNotFoundError if there is no model."""
+    """Return the file of the model to predict with. If `path` is the output folder of a run, this is the run's
+    result: the best version if the run has kept one and no tensors are personal, and otherwise the last version. If
+    `path` is a file, it is returned as it is. Raises FileNotFoundError if there is no model."""
     path = Path(path)
-    for file in (path / "best.safetensors", path / "model.safetensors", path):
+    best = path / "best.safetensors"
+    result = choose_result(
+        last=path / "model.safetensors",
+        best=best if best.is_file() else None,
+        has_personal_tensors=_has_personal_tensors(path),
+    )
+    for file in (result, path):
         if file.is_file():
             return file
     raise FileNotFoundError(f"{path} is neither a model file nor the output folder of a run that has saved a model")
+
+
+def _has_personal_tensors(folder: Path) -> bool:
+    """Return whether the output folder of a run or of a site shows that the model has personal tensors."""
+    try:
+        return bool(json.loads((folder / "summary.json").read_bytes())["document"]["hasPersonalTensors"])
+    except (OSError, ValueError, KeyError, TypeError):
+        return (folder / PERSONAL_FILE).is_file()
 
 
 def read_model(path: str | os.PathLike[str]) -> Model:

@@ -10,6 +10,7 @@ import pytest
 from click.testing import Result
 
 from metisfl_driver.cluster import waking
+from tests.support.local_samples import overfitted
 from tests.support.scripted_api_server import Answer, ApiServer, federation, status
 from tests.unit.cli.model_files import MODEL, OBJECT, PROXY, model
 
@@ -44,6 +45,24 @@ def test_namespace_and_context_can_be_chosen(
 def test_a_version_can_be_chosen(server: ApiServer, get: Callable[..., Result], version: str) -> None:
     server.answers = {OBJECT.format("lab"): federation(), PROXY.format("lab", version): model()}
     assert get("--version", version).exit_code == 0
+
+
+@pytest.mark.parametrize(("has_personal_tensors", "result"), [(False, 2), (True, 4)])
+def test_the_result_can_be_chosen_and_is_named_if_the_default_is_another_version(
+    server: ApiServer, get: Callable[..., Result], has_personal_tensors: bool, result: int
+) -> None:
+    document = overfitted(has_personal_tensors=has_personal_tensors).document
+    server.answers = {
+        OBJECT.format("lab"): federation(),
+        PROXY.format("lab", "").replace("models/", "federation"): (200, {}, document.model_dump_json().encode()),
+        PROXY.format("lab", result): model(),
+        PROXY.format("lab", "latest"): (200, {"X-Metisfl-Version": "4"}, MODEL),
+    }
+    chosen = get("--version", "result")
+    assert (chosen.exit_code, chosen.stderr) == (0, "")
+    assert PROXY.format("lab", "latest") not in server.asked
+    remark = "this is version 4, but the run's result is version 2; to get it, use --version result\n"
+    assert get().stderr == ("" if has_personal_tensors else remark)
 
 
 def test_a_damaged_model_is_not_kept(server: ApiServer, get: Callable[..., Result], tmp_path: Path) -> None:

@@ -71,9 +71,7 @@ class Monitor:
         committed = self._committed
         if plan.sampling_rate is not None or not committed.contributions:
             return None
-        weights = committed.weights
-        if of_result:
-            weights = committed.result_weights(has_personal_tensors=self._registry.has_personal_tensors)
+        weights = committed.result_weights if of_result else committed.weights
         return account_of(plan, weights, committed.members, committed.examples, self.population)
 
     def note_member(self, event: m.LearnerReady | m.LearnerLost) -> None:

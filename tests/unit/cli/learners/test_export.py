@@ -141,10 +141,12 @@ def test_the_last_version_is_named_and_the_best_one_can_be_chosen(export):
     Path("run/summary.json").write_text(overfitted().model_dump_json(by_alias=True))
     told = export().output
     assert "the last version (version 4)" in told
-    assert "a better version (version 2, loss 0.25); to export it, use run --version best" in told
+    assert "a better version (version 2, loss 0.25); to export it, use run --version result" in told
     torch.testing.assert_close(torch.load("exported/model.pt"), TRAINED, rtol=0, atol=0)
     assert "the best version (version 2, " in export("Tuned", "--version", "best", "-o", "best").output
     torch.testing.assert_close(torch.load("best/model.pt"), best, rtol=0, atol=0)
+    assert "the best version (version 2, " in export("Tuned", "--version", "result", "-o", "result").output
+    torch.testing.assert_close(torch.load("result/model.pt"), best, rtol=0, atol=0)
     assert "is not a folder" in export("Tuned", "--version", "best", "-o", "x", model="run/model.safetensors").output
 
 
@@ -152,7 +154,9 @@ def test_an_incomplete_best_version_is_not_recommended(export):
     Path("run/summary.json").write_text(overfitted(has_personal_tensors=True).model_dump_json(by_alias=True))
     told = export().output
     assert "the last version (version 4)" in told
-    assert "--version best" not in told
+    assert "--version" not in told
+    save_file(TRAINED, "run/best.safetensors")
+    assert "the last version (version 4)" in export("Tuned", "--version", "result", "-o", "result").output
 
 
 def test_a_state_dict_that_is_not_read_back_as_it_was_written_is_refused(export, monkeypatch):

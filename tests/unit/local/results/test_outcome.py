@@ -130,3 +130,4 @@ def test_with_personal_tensors_the_last_version_is_the_result(tmp_path: Path) ->
     assert "  loss     0.555 (version 4), mean over sites" in result_lines(outcome, folder, "")
     assert compare(["run"], [run]).results["loss (mean over sites)"] == ["0.555"]
     assert outcome.best_metrics["loss"].value == 0.25
+    assert find_model(tmp_path) == folder.model

@@ -1,0 +1,16 @@
+"""Decides which version of a model is the result of a run. Everything that reports on a run asks this module. Pure."""
+
+from __future__ import annotations
+
+from typing import TypeVar
+
+T = TypeVar("T")
+
+
+def choose_result(*, last: T, best: T | None, has_personal_tensors: bool) -> T:
+    """Return `best` if the run keeps a best version, and otherwise `last`, which is the final or the newest version.
+
+    The two can be anything that belongs to a version, such as its number or its file. Sites keep personal tensors only
+    for the last version, so no complete model of an earlier one exists.
+    """
+    return last if best is None or has_personal_tensors else best
