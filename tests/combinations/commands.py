@@ -8,7 +8,7 @@ from functools import partial
 from pathlib import Path
 from typing import NoReturn
 
-from tests.combinations.learner import record_uploads
+from tests.combinations.learner import record_holds, record_uploads
 from tests.support.commands import become_command
 from tests.support.processes import Process
 
@@ -20,4 +20,5 @@ def metisfl(folder: Path, log: str, *arguments: str, environment: Mapping[str, s
 
 def _command(folder: Path, arguments: Sequence[str]) -> NoReturn:
     record_uploads()
+    record_holds()
     become_command(folder, arguments, dict(os.environ))

@@ -18,6 +18,7 @@ from metisfl_learner.adapters.kept_arrays import KeptArrays
 from metisfl_learner.connection import transfers
 from metisfl_learner.learner import Weights
 from metisfl_learner.pooling import PooledMetrics
+from metisfl_learner.session.task_tracker import TaskTracker
 from tests.combinations import model
 from tests.combinations.factors import parse
 from tests.combinations.journal import Journal, learner_name
@@ -169,3 +170,15 @@ def record_uploads() -> None:
         return receipt
 
     transfers.send = recording
+
+
+def record_holds() -> None:
+    """Record for each message of a controller whether it tells this process, or a fork, to wait for slower learners."""
+    receive = TaskTracker.receive
+
+    def recording(tracker: TaskTracker, task: pb.Task) -> Any:
+        name = learner_name(Path(os.environ[LearnerVariable.STATE_DIR]))
+        Journal(Path.cwd()).write("told", name, is_held=task.reason.startswith("waiting for slower learners"))
+        return receive(tracker, task)
+
+    TaskTracker.receive = recording

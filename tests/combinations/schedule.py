@@ -37,9 +37,11 @@ class Schedule:
             self._wait_for_special_member(learner, task)
 
     def interruption_is_due(self) -> bool:
-        """Whether one update of the interrupted round was accepted or, without rounds, all learners wait."""
+        """Whether one update of the interrupted round was accepted or, without rounds, all wait or are held."""
         if self.plan.asynchronous:
-            return {entry.learner for entry in self.journal.read("waiting")} == set(self.plan.learners)
+            waiting = {entry.learner for entry in self.journal.read("waiting")}
+            is_held = {entry.learner: entry.is_held for entry in self.journal.read("told")}
+            return bool(waiting) and all(name in waiting or is_held.get(member_of(name)) for name in self.plan.learners)
         if self.plan.overlaps:
             # The update of the round before may be accepted after the training for this one has begun.
             base = str(self.plan.interrupted_round - 1)

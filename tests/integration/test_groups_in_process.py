@@ -64,7 +64,7 @@ async def test_a_bfloat16_model_is_averaged(tmp_path):
 async def test_every_buffered_update_of_a_group_comes_from_a_training_of_its_own(tmp_path):
     seeds = []
     member = stepper(before_training=lambda _, task: seeds.append(task.seed))
-    protocol = {"type": "Asynchronous", "asynchronous": {"bufferSize": 4}}
+    protocol = {"type": "Asynchronous", "asynchronous": {"bufferSize": 4, "mixing": "1"}}
     _, rounds = await complete(tmp_path, [member], stepper(before_training=never_finish), rounds=1, protocol=protocol)
     assert len(set(seeds)) >= rounds[0]["updates"] == 4
 

@@ -113,6 +113,7 @@ def assemble_conductor(
         now=clock(),
         affords=privacy.plan_round,
         training=training,
+        work=lambda version: committed.weights.work(version),
     )
 
     # The parts that turn uploads into a version.

@@ -32,6 +32,7 @@ from metisfl_controller.rounds.phases import Phase, Resumed
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.policies.parameters import Validating
 from metisfl_controller.rounds.policies.termination.conclusion import STOPPED_WITHOUT_MODEL, Conclusion
+from metisfl_controller.rounds.policies.termination.work import Work, one_round_each
 from metisfl_controller.rounds.sources import Due, RequestedRounds, RoundSource
 from metisfl_controller.rounds.start.gathering import Gathering
 from metisfl_controller.rounds.start.initial_model import InitialModelRequest
@@ -58,11 +59,12 @@ class Machine:
         now: float,
         affords: Callable[[Plan, int], bool] = lambda plan, version: True,
         training: type[RoundTraining] = RoundTraining,
+        work: Work = one_round_each,
     ) -> None:
         """Start in the phase that `resumed` describes.
 
         `affords` says whether the controller's privacy budget allows a round from a given version. `training` is the
-        class that runs rounds, which depends on how updates are protected.
+        class that runs rounds, which depends on how updates are protected. `work` measures the patience of termination.
         """
         self._affords = affords
         self.plan = plan
@@ -84,7 +86,7 @@ class Machine:
         self._gathering = Gathering(self._learners, plan)
         self._initial = InitialModelRequest(self._learners, plan.round_deadline)
         self._training = training_of(training, plan, self._learners, self._commands.append, resumed)
-        self.termination = Termination(plan, resumed.observed)
+        self.termination = Termination(plan, resumed.observed, work)
         self._judging = EvaluationJudge(self.termination, self._commands.append)
         self.evaluators = Evaluators(self._learners, self._commands.append, resumed.version)
         self.validation = Validation(self.evaluators, self.termination, self._commands.append)

@@ -121,7 +121,8 @@ class ModelWeights:
         """The version of the last round that was added."""
         self.contributors: dict[str, Contributor] = {}
         self.total_steps = 0.0
-        """The sum of the factors c_k of all updates. A round of protocol Synchronous adds 1."""
+        """The number of synchronous rounds that all updates are worth, which is usually the sum of their c_k."""
+        self._total_steps_at = {0: 0.0}
         self._federation = ""
         self._factor_sums: defaultdict[str, float] = defaultdict(float)
         self._parts: dict[str, float] = {}
@@ -145,6 +146,8 @@ class ModelWeights:
             self._parts = {}
         for update in updates:
             self._add_to_shares(update, factor=update.scale * update.weight / total)
+        if self.weighing.is_asynchronous:
+            self._total_steps_at[record.version] = self.total_steps
 
         # A learner with several updates in this round counts once, with the weight of the last one.
         due_weights = {update.learner: update.due_weight for update in updates}
@@ -160,6 +163,12 @@ class ModelWeights:
                 weight=weight,
                 most_examples=most_examples,
             )
+
+    def work(self, version: int) -> float:
+        """Return the number of synchronous rounds that the training up to a version is worth."""
+        if not self.weighing.is_asynchronous:
+            return version
+        return self._total_steps_at.get(version, self.total_steps)
 
     def shares(self) -> Mapping[str, float]:
         """Each learner's share of the newest version, from 0 to 1. Learners without a share may be missing."""
@@ -212,13 +221,15 @@ class ModelWeights:
 
     def _add_to_shares(self, update: _Update, factor: float) -> None:
         """Add an update to its learner's shares. `factor` is c_k, with which it has entered its version."""
-        self.total_steps += factor
         self._factor_sums[update.learner] += factor
         if self.weighing.blend is Blend.MIXED:
             self._reduce_all(1 - factor)
             self._parts[update.learner] = self._parts.get(update.learner, 0.0) + factor / self._unit
         else:
             self._parts[update.learner] = update.scale * update.weight
+        # With FedRec, an update replaces only one of the learners' models.
+        replaces_one = self.weighing.blend is Blend.LATEST and self.weighing.is_asynchronous
+        self.total_steps += factor / len(self._parts) if replaces_one else factor
 
     def _reduce_all(self, kept: float) -> None:
         """Multiply all shares by `kept`. Only their common unit changes, unless that is about to underflow."""

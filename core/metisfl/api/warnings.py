@@ -100,6 +100,9 @@ class WarningReason(StrEnum):
     (BudgetRecordLost), such as that of private metrics or of a training task that it has not reported. (4) A learner
     that joined late may be an earlier learner under a new name, which has not reported its last training task or has
     already evaluated the same version."""
+    PRIVACY_BUDGET_WASTED = "PrivacyBudgetWasted"
+    """With differential privacy, protocol Asynchronous has mixing, staleness, or a bufferSize above the number of
+    learners. The budget then pays for less training than with Synchronous."""
     STATE_NOT_STORED = "StateNotStored"
     """A custom rule changes a class attribute or a global variable. The change is lost if the controller restarts."""
     CHANGE_IGNORED = "ChangeIgnored"

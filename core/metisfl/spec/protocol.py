@@ -122,11 +122,13 @@ class StalenessSpec(SpecModel):
 
 
 class AsynchronousSpec(SpecModel):
-    """Learners train without waiting for each other, and their updates are added to the global model as they arrive. By
+    """Learners train at their own pace, and their updates are added to the global model as they arrive. By
     default, the steps are balanced: a version adds Σ c_k·Δ_k to the model, where Δ_k is the change that learner k has
     made. The step sizes c_k are such that each learner's share of all steps follows aggregation.weighting, whatever its
     speed. They add up to at most 1 in a version. Tensors that are not trained move by the same fractions towards the
-    learners' values. Set mixing or staleness to use the published formulas of FedAsync and FedBuff instead."""
+    learners' values. A learner waits while its next update would count as less than a quarter of a round. With
+    differential privacy, it waits until all others have trained as often. Set mixing or staleness to use the published
+    formulas of FedAsync and FedBuff instead, with which no learner waits."""
 
     buffer_size: Annotated[int, Field(ge=1, le=10_000)] = 1
     """Number of updates that make a new version."""
@@ -151,7 +153,7 @@ class AsynchronousSpec(SpecModel):
 
     round_deadline_seconds: DeadlineSeconds = 600
     """If no update arrives for this long, idle learners are asked again. After three such periods the federation
-    fails. Balanced steps reserve a learner's share for at most three such periods after its last update."""
+    fails. Others wait for a learner, and reserve its share, for at most three such periods after it began to train."""
 
     @property
     def uses_published_formula(self) -> bool:
@@ -172,8 +174,8 @@ class ProtocolSpec(SpecModel):
 
     type: ProtocolType = ProtocolType.SYNCHRONOUS
     """Synchronous: training runs in rounds, and all participants of a round start from the same version.
-    SemiSynchronous: the same, but all participants train for about the same time. Asynchronous: learners never wait for
-    each other, and updates are aggregated as they arrive."""
+    SemiSynchronous: the same, but all participants train for about the same time. Asynchronous: learners train at their
+    own pace, and updates are aggregated as they arrive."""
 
     synchronous: SynchronousSpec | None = None
     """For type Synchronous: how many updates a round waits for and for how long, what happens to late updates, and

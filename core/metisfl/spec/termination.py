@@ -37,7 +37,8 @@ class TargetMetricSpec(SpecModel):
     """Target for metrics that decrease as the model improves, such as loss."""
 
     patience: _Versions = 1
-    """Number of consecutive evaluated versions that must reach the target."""
+    """Number of consecutive evaluated versions that must reach the target. With protocol Asynchronous, they must also
+    span as much training as this number of synchronous versions."""
 
     source: MetricSource = MetricSource.LEARNERS
     """Whose metrics are used. Learners: the mean over the learners' held-out examples. Evaluators: the mean over the
@@ -51,7 +52,8 @@ class PlateauSpec(SpecModel):
     """Name of the metric, as reported by the learner's `evaluate`."""
 
     rounds: _Versions = 5
-    """Number of consecutive evaluated versions that do not improve on the best version before them."""
+    """Number of consecutive evaluated versions that do not improve on the best version before them. With protocol
+    Asynchronous, their training must also be worth this number of synchronous rounds."""
 
     min_delta: DecimalString = "0"
     """Minimum change that counts as an improvement, as a decimal string. The change must be greater than this."""

@@ -75,6 +75,6 @@ def test_a_run(start_lines: Starter, protocol: str) -> None:
         assert batches["silo-b-0"] == 8
         assert batches["silo-a-0"] > 16
     else:
-        # Nobody waits for the slow one, and it is heard all the same.
+        # The others train while the slow one does, and it is heard all the same.
         assert learners["silo-b-0"].contributions >= 1
         assert max(entry.staleness for entry in record.rounds) > 0

@@ -14,6 +14,7 @@ from metisfl_controller.rounds.policies.termination.max_rounds import MaxRounds
 from metisfl_controller.rounds.policies.termination.plateau import PlateauWatch
 from metisfl_controller.rounds.policies.termination.target import TargetMetric
 from metisfl_controller.rounds.policies.termination.too_few_learners import TooFewLearners
+from metisfl_controller.rounds.policies.termination.work import Work, one_round_each
 from metisfl_controller.rounds.values.evaluation import EvaluationReport
 from metisfl_controller.rounds.values.panels import Comparison, Panel
 
@@ -32,7 +33,8 @@ class Termination:
     """Applies the criteria for the end of a federation. `observed` are the metrics that earlier controllers recorded,
     oldest first. They do not include the version with which this controller started, because it is evaluated again."""
 
-    def __init__(self, plan: Plan, observed: Iterable[Observed] = ()) -> None:
+    def __init__(self, plan: Plan, observed: Iterable[Observed] = (), work: Work = one_round_each) -> None:
+        self._work = work
         self.learners_take_turns = False
         """Whether the connected learners are only a sample, as in a simulation of a large population."""
         self._seen: dict[MetricSource, dict[int, Observed]] = {source: {} for source in MetricSource}
@@ -112,9 +114,9 @@ class Termination:
         """Return the criteria that depend on a metric, in their initial state."""
         watches: list[TargetMetric | PlateauWatch] = []
         if self._plan.target is not None:
-            watches.append(TargetMetric(self._plan.target))
+            watches.append(TargetMetric(self._plan.target, self._work))
         if self._plan.plateau is not None:
-            watches.append(PlateauWatch(self._plan.plateau))
+            watches.append(PlateauWatch(self._plan.plateau, self._work))
         return watches
 
     def _judge(self, watch: TargetMetric | PlateauWatch, newest: int) -> Conclusion | None:

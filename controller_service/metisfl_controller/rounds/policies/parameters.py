@@ -47,11 +47,19 @@ class Buffering:
     balanced: bool = False
     """Whether `Balance` chooses the step sizes, instead of `mixing` and `weight`."""
 
+    holds_learners: bool = False
+    """Whether a learner waits while its next update would hardly count, which the published formulas do not."""
+
     @classmethod
     def of(cls, spec: AsynchronousSpec, *, balanced: bool = False) -> Buffering:
         if not spec.uses_published_formula:
             return cls(
-                size=spec.buffer_size, mixing=1.0, weight=constant, max_staleness=spec.max_staleness, balanced=balanced
+                size=spec.buffer_size,
+                mixing=1.0,
+                weight=constant,
+                max_staleness=spec.max_staleness,
+                balanced=balanced,
+                holds_learners=True,
             )
         weight = weight_of(spec.staleness_or_default)
         return cls(

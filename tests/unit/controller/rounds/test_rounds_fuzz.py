@@ -23,10 +23,11 @@ from metisfl_controller.rounds.policies.selection.random import Random
 from metisfl_controller.rounds.policies.selection.round_robin import RoundRobin
 from metisfl_controller.rounds.policies.staleness import polynomial
 from metisfl_controller.rounds.policies.termination.target import Target
+from metisfl_controller.rounds.training.asynchronous.training import BufferTraining
 from metisfl_controller.rounds.values.evaluation import EvaluationReport
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 
-BALANCED = Buffering(1, 1.0, polynomial(0), None, balanced=True)
+BALANCED = Buffering(1, 1.0, polynomial(0), None, balanced=True, holds_learners=True)
 LEARNERS = ("a-0", "a-1", "a-2", "b-0")
 EVALUATORS = ("e-0", "e-1")
 
@@ -117,7 +118,7 @@ class World:
                 self.selected = len(self.machine.participants)
             case m.Fold(task, weight, _, scale):
                 assert weight > 0
-                assert 0 < scale <= 1
+                assert 0 < scale <= (self.plan.buffering.size if self.plan.buffering else 1)
                 assert task not in self.counted, "counted twice"
                 assert task not in self.folded, "folded twice"
                 assert self.update(task) not in map(self.update, [*self.counted, *self.folded]), (
@@ -282,6 +283,7 @@ plans = st.builds(
     buffering=st.sampled_from(
         [None, None, *(Buffering(size, 0.5, polynomial(0.5), 2) for size in (1, 2, 5)), BALANCED]
     ),
+    learners_spend_privacy=st.booleans(),
     max_duration=st.sampled_from([None, 100.0]),
     target=st.sampled_from(
         [
@@ -375,6 +377,14 @@ class Misfortune(RuleBasedStateMachine):
                 if machine.expects(order.task) and order.task.kind is Kind.TRAIN:
                     assert order.task.base_version in machine.versions
 
+    @invariant()
+    def somebody_works_while_learners_are_held(self) -> None:
+        if not hasattr(self, "world") or self.world.machine.phase is not Phase.TRAINING:
+            return
+        training = self.world.machine._training
+        if isinstance(training, BufferTraining) and training._balance.held:
+            assert any(map(training._is_busy, self.world.machine.ready))
+
     def teardown(self) -> None:
         if hasattr(self, "world") and self.world.ended is None:
             self.world.settle_down()
@@ -385,6 +395,25 @@ TestMisfortune = Misfortune.TestCase
 TestMisfortune.settings = settings(
     max_examples=60, stateful_step_count=40, deadline=None, suppress_health_check=[HealthCheck.too_slow]
 )
+
+
+class MisfortuneWithHeldLearners(Misfortune):
+    """Long asynchronous runs that have begun, so that some learners are far enough ahead to be held."""
+
+    @initialize(plan=plans, size=st.sampled_from([1, 2, 5]), head_start=st.lists(st.sampled_from(LEARNERS[:3])))
+    def begin(self, plan: Plan, size: int, head_start: list[str]) -> None:  # type: ignore[override]
+        world = self.world = World(replace(plan, buffering=replace(BALANCED, size=size), max_rounds=30, target=None))
+        for learner in LEARNERS:
+            world.appear(learner, restarted=False)
+        for learner in [LEARNERS[0], *head_start, *LEARNERS[:3] * 4]:
+            if learner in world.work:
+                world.finish(learner)
+            while world.committing is not None:
+                world.commit()
+
+
+TestMisfortuneWithHeldLearners = MisfortuneWithHeldLearners.TestCase
+TestMisfortuneWithHeldLearners.settings = settings(TestMisfortune.settings, max_examples=30)
 
 
 @pytest.mark.parametrize("seed", range(20))

@@ -267,3 +267,12 @@ def test_metrics_of_too_few_learners_are_shown_and_do_not_count(script: Scripts)
     (recorded,) = [command for command in commands if isinstance(command, m.RecordMetrics)]
     assert (recorded.version, recorded.conclusive) == (0, False)
     assert f.end is None
+
+
+@pytest.mark.parametrize(("rounds_per_version", "plateau_at", "target_at"), [(1, 3, 2), (0.25, 12, 8), (2, 3, 2)])
+def test_patience_needs_both_the_versions_and_the_training(rounds_per_version, plateau_at, target_at) -> None:
+    def work(version: int) -> float:
+        return version * rounds_per_version
+
+    assert first(PlateauWatch(Plateau("m", 3, Goal.MAXIMISE), work), [1.0] * 20) == plateau_at
+    assert first(TargetMetric(Target("m", at_least=1, patience=3), work), [1.0] * 20) == target_at

@@ -1,7 +1,8 @@
 """Ends a federation when a metric stops improving.
 
 best ← v_t when v_t is better than best by more than minDelta. The plateau is reached when this has not happened for
-`rounds` consecutive evaluated versions (early stopping, Prechelt 1998).
+`rounds` consecutive evaluated versions (early stopping, Prechelt 1998), and for as many rounds of training. The second
+condition only matters with protocol Asynchronous, where a version is worth a part of a round.
 """
 
 from __future__ import annotations
@@ -11,11 +12,12 @@ from dataclasses import dataclass
 from metisfl.api.reasons import RunReason
 from metisfl.spec.termination import Goal, MetricSource
 from metisfl_controller.rounds.policies.termination.conclusion import Conclusion, metric_name
+from metisfl_controller.rounds.policies.termination.work import Work, one_round_each
 
 
 @dataclass(frozen=True)
 class Plateau:
-    """The settings of `termination.plateau`. `rounds` counts evaluated versions."""
+    """The settings of `termination.plateau`. `rounds` counts evaluated versions, and rounds of training."""
 
     metric: str
     rounds: int
@@ -27,10 +29,11 @@ class Plateau:
 class PlateauWatch:
     """Keeps the best value so far, and how many versions ago it was reached."""
 
-    def __init__(self, plateau: Plateau) -> None:
+    def __init__(self, plateau: Plateau, work: Work = one_round_each) -> None:
         self.metric = plateau.metric
         self.source = plateau.source
         self._plateau = plateau
+        self._work = work
         self._best: tuple[int, float] | None = None
         self._versions_since_best = 0
 
@@ -45,10 +48,11 @@ class PlateauWatch:
             return None
 
         self._versions_since_best += 1
-        if self._versions_since_best < self._plateau.rounds:
+        best_version, best_value = self._best
+        rounds_since_best = self._work(version) - self._work(best_version)
+        if min(self._versions_since_best, rounds_since_best) < self._plateau.rounds:
             return None
 
-        best_version, best_value = self._best
         margin_in_words = f" by more than {self._plateau.min_delta:g}" if self._plateau.min_delta else ""
         return Conclusion(
             RunReason.PLATEAU,

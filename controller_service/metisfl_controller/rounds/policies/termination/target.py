@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from metisfl.api.reasons import RunReason
 from metisfl.spec.termination import MetricSource
 from metisfl_controller.rounds.policies.termination.conclusion import Conclusion, metric_name
+from metisfl_controller.rounds.policies.termination.work import Work, one_round_each
 
 
 @dataclass(frozen=True)
@@ -30,25 +31,28 @@ class Target:
 
 
 class TargetMetric:
-    """Counts the consecutive versions that have reached a target."""
+    """Counts the consecutive versions that have reached a target, and the rounds of training between them."""
 
-    def __init__(self, target: Target) -> None:
+    def __init__(self, target: Target, work: Work = one_round_each) -> None:
         self.metric = target.metric
         self.source = target.source
         self._target = target
-        self._in_a_row = 0
+        self._work = work
+        self._streak: list[int] = []
 
     def observe(self, version: int, value: float) -> Conclusion | None:
         """Record the metric of a version, and return a conclusion if enough versions in a row have met the target.
 
         The version must be newer than the previous ones.
         """
-        self._in_a_row = self._in_a_row + 1 if self._target.met_by(value) else 0
-        if self._in_a_row < self._target.patience:
+        if not self._target.met_by(value):
+            self._streak.clear()
             return None
-        streak_in_words = (
-            f", in {self._target.patience} evaluated versions in a row" if self._target.patience > 1 else ""
-        )
+        self._streak.append(version)
+        rounds = 1 + (self._work(version) - self._work(self._streak[0]))
+        if min(len(self._streak), rounds) < self._target.patience:
+            return None
+        streak_in_words = f", in {len(self._streak)} evaluated versions in a row" if self._target.patience > 1 else ""
         return Conclusion(
             RunReason.TARGET_METRIC_REACHED, f"version {version} reached {self._target}: {value:.6g}{streak_in_words}"
         )

@@ -10,8 +10,9 @@ x_k is the model of learner k, Δ_k the change made by its training, n_k its wei
 (without effect for size = 1), and τ_k the number of versions created since its own base. s scales the change and not
 its weight, because a factor that all weights share would cancel out in the mean.
 
-A learner gets its next task, from the newest version, as soon as it has delivered. It only waits while a version is
-being written. So a fast learner never waits for others, and can have several updates in one version.
+A learner gets its next task, from the newest version, as soon as it has delivered and no version is being written. So
+it can have several updates in one version. Except with the published formulas, `balance` holds a learner whose next
+update would hardly count.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ from metisfl_controller.rounds.phases import Resumed
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.policies.parameters import Buffering
 from metisfl_controller.rounds.training.asynchronous.arrivals import Arrival, Arrivals
-from metisfl_controller.rounds.training.asynchronous.balance import Balance
+from metisfl_controller.rounds.training.asynchronous.balance import Balance, EqualTurns
 from metisfl_controller.rounds.training.asynchronous.counted import update_key
 from metisfl_controller.rounds.training.asynchronous.running import RunningTasks
 from metisfl_controller.rounds.training.interface import Close, GiveUp, RoundStatus, SettledEvaluation, Step
@@ -63,7 +64,7 @@ class BufferTraining:
         self._emit = emit
         self._arrivals = Arrivals(buffering, resumed.version or 0, resumed.counted)
         self._running = RunningTasks()
-        self._balance = Balance()
+        self._balance = _balance_for(plan)
         self._lost_at: dict[str, float] = {}
         """When learners with running tasks were lost, in that order."""
         self._maybe_idle: set[str] = set()
@@ -160,16 +161,37 @@ class BufferTraining:
         # Learners that have connected before training began may hold tasks of an earlier controller.
         if not self._tracks_learners:
             self._tracks_learners = True
+            self._warn_of_wasted_budget()
             for learner in by_number(self._learners.ready):
                 self._take_over_tasks(learner, now)
 
         self._drop_old()
-        longest_silence = self._plan.max_attempts * self._plan.round_deadline
-        self._stop_waiting(since=now - longest_silence)
+        self._stop_waiting(now)
 
-        if self._plan.evaluates(version):
+        if self._plan.evaluates(version) and self._evaluations.version is None:
             self._evaluations.open(Evaluation(version, dict(reports)), now + self._plan.round_deadline)
+            self._maybe_idle.update(self._balance.held)  # They get no training task that could ask for metrics.
         self._fold_waiting()
+
+    def _warn_of_wasted_budget(self) -> None:
+        """Warn if the settings let a private run spend its budget on updates that count as less than a round."""
+        if not self._plan.learners_spend_privacy:
+            return
+        buffering = self._arrivals.buffering
+        sizes = self._plan.group_sizes
+        if not buffering.holds_learners:
+            cause = "mixing and staleness shrink each update, and let the fastest learner spend its budget first"
+            remedy = "remove both from protocol.asynchronous"
+        elif sizes is not None and buffering.size > sum(sizes.values()):
+            cause = "a version counts as at most one round, but each learner pays for several updates in it"
+            remedy = f"set protocol.asynchronous.bufferSize to at most {sum(sizes.values())}"
+        else:
+            return
+        message = (
+            f"expect a worse model than Synchronous gives for the same ε, because {cause}; in a new run, {remedy}, or "
+            "use protocol Synchronous"
+        )
+        self._emit(m.Warn(WarningReason.PRIVACY_BUDGET_WASTED, message))
 
     def next_step(self, now: float, *, last: bool) -> Step | None:
         """Close the version if its buffer is full, and give up if no updates arrive.
@@ -187,7 +209,9 @@ class BufferTraining:
             why = failures_in_words(self._failed)
             return GiveUp(RunReason.LEARNERS_FAILED, f"every learner failed before any update had arrived: {why}")
 
-        if self.awaited:
+        self._resume_held(now)
+        # While learners are held, the wait is limited by `_stop_waiting`, after which they train again.
+        if self.awaited or (self._balance.held and now >= self._deadline_at):
             self._restart_deadline(now)
         elif now >= self._deadline_at or all_failed:
             if self._attempt >= self._plan.max_attempts:
@@ -198,6 +222,15 @@ class BufferTraining:
 
         self._give_work_to_idle(now)
         return None
+
+    def _resume_held(self, now: float) -> None:
+        """Let the held learners train whose turn has come, and give them a whole deadline for that."""
+        if self._balance.held:
+            self._stop_waiting(now)
+        if resumed := self._balance.resume(now):
+            self._maybe_idle.update(resumed)
+            self._waiting_since = now
+            self._attempt = 1
 
     def _give_work_to_idle(self, now: float) -> None:
         """Give a task to each ready learner that has none, unless its last task has failed."""
@@ -231,7 +264,7 @@ class BufferTraining:
             self._learners.discard(task, reason)
         self._running = RunningTasks()
         self._tracks_learners = False
-        self._balance = Balance()
+        self._balance = _balance_for(self._plan)
         self._arrivals.abandon()
         self._evaluations.abandon(reason)
         self._begun = self._open = False
@@ -295,7 +328,7 @@ class BufferTraining:
             self._evaluations.stop_waiting_for(task.learner)  # A learner evaluates before it trains.
 
         weight = self._plan.weigh(report)
-        step = self._balance.step(task.learner, weight, now)
+        step = self._balance.step(task.learner, weight, now, may_hold=self._arrivals.buffering.holds_learners)
         self._arrivals.add(Arrival(task, weight, report.batches, step))
 
         self._waiting_since = now
@@ -377,12 +410,13 @@ class BufferTraining:
         message = f"its work was dropped because it was more than {limit} old; raise protocol.asynchronous.maxStaleness"
         self._emit(m.Warn(WarningReason.UPDATE_REFUSED, message, task.learner, self._newest + 1))
 
-    def _stop_waiting(self, since: float) -> None:
-        """Stop waiting for learners that have been silent or lost since this time.
+    def _stop_waiting(self, now: float) -> None:
+        """Stop waiting for learners that have been silent or lost for as long as all attempts at a version may take.
 
-        They then no longer reduce the others' step sizes, or keep old versions on disk. Their results still count if
-        they return with them.
+        They then no longer hold back the others, or keep old versions on disk. Their results still count if they return
+        with them.
         """
+        since = now - self._plan.max_attempts * self._plan.round_deadline
         self._balance.release_silent(since)
         long_lost = list(takewhile(lambda name: self._lost_at[name] < since, self._lost_at))
         for learner in long_lost:
@@ -395,10 +429,15 @@ class BufferTraining:
         self._maybe_idle.add(task.learner)
 
     def _give_work(self, learner: str, now: float) -> None:
-        """Ask an idle learner for its missing metrics of an earlier version, or else to train from the newest one."""
+        """Ask an idle learner for missing metrics that its next training would not report, or else to train from the
+        newest version, unless it is held."""
         self._expect_update(learner, now)
-        if self._evaluations.lacks(learner) and self._evaluations.version != self._newest:
+        is_held = learner in self._balance.held
+        if self._evaluations.lacks(learner) and (is_held or self._evaluations.version != self._newest):
             self._evaluations.ask(learner, self._newest + 1)
+            return
+        if is_held:
+            self._emit(m.Wait(learner, "waiting for slower learners, without which another update would hardly count"))
             return
 
         self._attempts[learner] += 1
@@ -425,6 +464,10 @@ class BufferTraining:
         if evaluation is None:
             return None
         return SettledEvaluation(evaluation, enough=len(evaluation.reports) >= self._plan.min_learners)
+
+
+def _balance_for(plan: Plan) -> Balance:
+    return EqualTurns() if plan.learners_spend_privacy else Balance()
 
 
 def _parse_task_id(text: str) -> TaskId | None:

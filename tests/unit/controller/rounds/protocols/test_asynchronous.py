@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -254,9 +255,10 @@ def test_staler_updates_never_count_for_more(kind: StalenessType, staleness: int
 # ---- the defaults
 
 
-def with_defaults(script: Callable[..., Any]) -> Any:
-    defaults = Buffering.of(AsynchronousSpec(), balanced=True)
-    f = script(learners=2, min_learners=1, max_rounds=1000, buffering=defaults)
+def with_defaults(script: Callable[..., Any], *, holds: bool = False, size: int = 1, **plan: Any) -> Any:
+    """Two learners with balanced steps. Without `holds`, one can get arbitrarily far ahead."""
+    defaults = replace(Buffering.of(AsynchronousSpec(buffer_size=size), balanced=True), holds_learners=holds)
+    f = script(learners=2, min_learners=1, max_rounds=1000, buffering=defaults, **plan)
     for learner in ("a-0", "a-1"):
         f.do(m.LearnerReady(learner, examples=10))
     f.uploads("a-0")
@@ -317,6 +319,91 @@ def test_without_a_limit_no_update_counts_twice(script: Callable[..., Any], late
     steps_of(f, "a-0", 1 + later_updates)
     f.ready("a-0", held=(str(first),))
     assert not f.machine.expects(first)
+
+
+# ---- a learner that is ahead is held
+
+
+def with_a_held_learner(script: Callable[..., Any], **settings: Any) -> Any:
+    """a-0 has trained until it was told to wait, and a-1 is still at work on its first task."""
+    f = with_defaults(script, holds=True, **{"evaluate_every": 1000} | settings)
+    for _ in range(5):
+        said = f.uploads("a-0")
+        if said[-1].startswith("commit"):
+            said = f.committed(f.machine.version + 1)
+        if "a-0 waits" in said:
+            return f
+    raise AssertionError("a-0 is not held")
+
+
+def trains(said: list[str]) -> list[str]:
+    return [line.split()[0] for line in said if " trains " in line]
+
+
+HELD = pytest.mark.parametrize("settings", [{}, {"size": 10}, {"learners_spend_privacy": True}], ids=str)
+
+
+@HELD
+@pytest.mark.parametrize("event", ["uploads", "lost", "fails", "is_rejected"])
+def test_a_held_learner_trains_once_the_slow_one_delivers_or_is_out(script, settings, event) -> None:
+    f = with_a_held_learner(script, **settings)
+    said = getattr(f, event)("a-1")
+    if said[-1].startswith("commit"):
+        said = f.committed(f.machine.version + 1)
+    assert "a-0" in trains(said)
+
+
+@HELD
+def test_a_learner_that_hangs_makes_the_others_wait_for_three_deadlines_and_the_run_goes_on(script, settings) -> None:
+    f = with_a_held_learner(script, **settings)
+    assert [line for _ in range(3) for line in f.after(100)] == []
+    assert trains(f.after(1)) == ["a-0"]
+    assert f.after(100) + f.after(100) + f.after(99) == [], "it has three deadlines for its training"
+    assert f.uploads("a-0")[0].startswith("fold a-0")
+    assert f.machine.expects(f.tasks["a-1"])
+
+
+def test_a_held_learner_evaluates_without_training(script: Callable[..., Any]) -> None:
+    f = with_defaults(script, holds=True, learners_spend_privacy=True)
+    f.evaluates(0, a_0=0.5, a_1=0.5)
+    f.uploads("a-0")
+    assert f.committed(1) == ["begin 2", "a-0 evaluates 1"]
+    assert f.evaluates(1, a_0=0.5) == ["a-0 waits"]
+
+
+def test_a_held_learner_is_asked_for_its_metrics_when_an_evaluation_begins(script: Callable[..., Any]) -> None:
+    defaults = Buffering.of(AsynchronousSpec(), balanced=True)
+    f = script(learners=3, max_rounds=9, buffering=defaults, learners_spend_privacy=True, evaluate_every=2)
+    f.started("a-0", "a-1", "a-2")
+    f.evaluates(0, a_0=0.5, a_1=0.5, a_2=0.5)
+    f.uploads("a-0")
+    assert f.committed(1) == ["begin 2", "a-0 waits"]
+    f.uploads("a-1")
+    assert f.committed(2) == ["begin 3", "a-0 evaluates 2", "a-1 evaluates 2"]
+
+
+def test_a_private_learner_gets_no_second_turn_by_reconnecting(script: Callable[..., Any]) -> None:
+    f = with_a_held_learner(script, learners_spend_privacy=True)
+    f.lost("a-0")
+    assert f.ready("a-0") == ["a-0 waits"]
+
+
+@pytest.mark.parametrize("is_private", [False, True])
+def test_a_single_learner_is_never_held(script: Callable[..., Any], is_private: bool) -> None:
+    defaults = Buffering.of(AsynchronousSpec(), balanced=True)
+    f = script(learners=1, max_rounds=99, buffering=defaults, learners_spend_privacy=is_private)
+    f.started("a-0")
+    assert steps_of(f, "a-0", 10) == pytest.approx([1] * 10)
+
+
+@pytest.mark.parametrize(
+    ("settings", "advice"),
+    [({}, ""), ({"buffer_size": 2}, ""), ({"buffer_size": 3}, "bufferSize to at most 2"), ({"mixing": "1"}, "remove")],
+)
+def test_a_private_run_says_at_its_start_if_it_wastes_its_budget(script, settings, advice) -> None:
+    plan = {"buffering": Buffering.of(AsynchronousSpec(**settings)), "group_sizes": {"a": 2}}
+    said = script(learners=2, learners_spend_privacy=True, **plan).started("a-0", "a-1")
+    assert [advice in line for line in said if line.startswith("remark")] == [True] * bool(advice)
 
 
 # ---- evaluation: one version at a time

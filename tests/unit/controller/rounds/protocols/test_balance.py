@@ -5,7 +5,7 @@ import heapq
 import numpy as np
 import pytest
 
-from metisfl_controller.rounds.training.asynchronous.balance import Balance
+from metisfl_controller.rounds.training.asynchronous.balance import Balance, EqualTurns
 
 
 def steps(weights, seconds, until, *, announced=True):
@@ -62,3 +62,53 @@ def test_the_update_of_a_learner_that_has_left_reserves_no_share():
     balance.expect("stays", 10, now=0)
     assert balance.step("left", 30, now=1) == 0.75
     assert balance.step("stays", 10, now=2) == 1
+
+
+def steps_with_holding(balance, weights, seconds, until):
+    """Like `steps`, but a learner that is held begins its next training when it is resumed."""
+    found = [[] for _ in weights]
+    for learner, weight in enumerate(weights):
+        balance.expect(str(learner), weight, now=0)
+    due = sorted((time, learner) for learner, time in enumerate(seconds))
+    while due[0][0] <= until:  # This fails if nobody trains.
+        now, learner = heapq.heappop(due)
+        found[learner].append(balance.step(str(learner), weights[learner], now, may_hold=True))
+        continuing = [] if str(learner) in balance.held else [learner]
+        for each in [*continuing, *map(int, balance.resume(now))]:
+            heapq.heappush(due, (now + seconds[each], each))
+    return found
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_holding_keeps_the_shares_and_leaves_hardly_any_tiny_update(seed):
+    random = np.random.default_rng(seed)
+    learners = random.integers(2, 9)
+    weights, seconds = random.integers(10, 2000, learners), random.lognormal(sigma=1.5, size=learners)
+    found = steps_with_holding(Balance(), weights.tolist(), seconds, until=100 * seconds.max())
+    shares, totals = weights / weights.sum(), np.array([sum(each) for each in found])
+    assert totals / totals.sum() == pytest.approx(shares, abs=0.02)
+    assert totals.sum() > 99, "Synchronous would have made 100 rounds in this time"
+    rounds = np.concatenate([np.divide(each, share) for each, share in zip(found, shares, strict=True)])
+    assert np.mean(rounds < 0.1) < 0.05
+
+
+def test_many_learners_of_similar_speed_lose_no_time_by_holding():
+    seconds = np.random.default_rng(0).uniform(1, 2, size=100)
+    held = steps_with_holding(Balance(), [1] * 100, seconds, until=40)
+    assert sum(map(sum, held)) > 0.98 * sum(map(sum, steps([1] * 100, seconds, until=40)))
+
+
+def test_with_equal_turns_every_update_has_the_step_of_a_synchronous_round():
+    found = steps_with_holding(EqualTurns(), [10, 30, 60], [1, 2, 8], until=80)
+    assert found == [pytest.approx([share] * 10) for share in (0.1, 0.3, 0.6)]
+
+
+def test_learners_that_keep_arriving_do_not_prolong_a_turn():
+    turns = EqualTurns()
+    for learner in ("fast", "slow"):
+        turns.expect(learner, 10, now=0)
+    turns.step("fast", 10, now=1, may_hold=True)
+    turns.expect("new", 10, now=2)
+    assert turns.resume(now=2) == []
+    turns.step("slow", 10, now=3, may_hold=True)
+    assert turns.resume(now=3) == ["fast", "slow"]
