@@ -808,7 +808,7 @@ spec:
                     default: Synchronous
                     description: 'Synchronous: training runs in rounds, and all participants of a round start from the same
                       version. SemiSynchronous: the same, but all participants train for about the same time. Asynchronous:
-                      learners never wait for each other, and updates are aggregated as they arrive.'
+                      learners train at their own pace, and updates are aggregated as they arrive.'
                   synchronous:
                     description: 'For type Synchronous: how many updates a round waits for and for how long, what happens
                       to late updates, and whether learners train for the next round in advance.'
@@ -947,8 +947,8 @@ spec:
                           divided by bufferSize. By default there is no limit.
                       roundDeadlineSeconds:
                         description: 'If no update arrives for this long, idle learners are asked again. After three such
-                          periods the federation fails. Balanced steps reserve a learner''s share for at most three such periods
-                          after its last update. Default: 600.'
+                          periods the federation fails. Others wait for a learner, and reserve its share, for at most three
+                          such periods after it began to train. Default: 600.'
                         maximum: 604800
                         minimum: 1
                         type: integer
@@ -1569,7 +1569,8 @@ spec:
                         description: Target for metrics that decrease as the model improves, such as loss.
                       patience:
                         default: 1
-                        description: Number of consecutive evaluated versions that must reach the target.
+                        description: Number of consecutive evaluated versions that must reach the target. With protocol Asynchronous,
+                          they must also span as much training as this number of synchronous versions.
                         maximum: 10000
                         minimum: 1
                         type: integer
@@ -1597,7 +1598,7 @@ spec:
                       rounds:
                         default: 5
                         description: Number of consecutive evaluated versions that do not improve on the best version before
-                          them.
+                          them. With protocol Asynchronous, their training must also be worth this number of synchronous rounds.
                         maximum: 10000
                         minimum: 1
                         type: integer
@@ -2962,7 +2963,7 @@ spec:
               message: 'aggregation.rule FedRec with protocol Asynchronous requires bufferSize 1: it stores whole models,
                 and with a larger buffer learners send differences to a version that may no longer be available'
             - rule: '!(self.protocol.type == ''Asynchronous'') || self.selection.type == ''All'''
-              message: 'protocol Asynchronous requires selection.type All: every learner gets its next task immediately'
+              message: 'protocol Asynchronous requires selection.type All: there are no rounds to select learners for'
             - rule: '!(self.transport.codec == ''TopK'' && self.aggregation.rule in [''Median'', ''TrimmedMean'', ''Bulyan''])'
               message: 'transport.codec TopK cannot be used with aggregation.rule Median, TrimmedMean or Bulyan: values that
                 an update omits count as 0, so these rules hardly change a parameter that fewer than half of the learners

@@ -768,7 +768,7 @@ spec:
                     default: Synchronous
                     description: 'Synchronous: training runs in rounds, and all participants of a round start from the same
                       version. SemiSynchronous: the same, but all participants train for about the same time. Asynchronous:
-                      learners never wait for each other, and updates are aggregated as they arrive.'
+                      learners train at their own pace, and updates are aggregated as they arrive.'
                   synchronous:
                     description: 'For type Synchronous: how many updates a round waits for and for how long, what happens
                       to late updates, and whether learners train for the next round in advance.'
@@ -900,8 +900,8 @@ spec:
                           divided by bufferSize. By default there is no limit.
                       roundDeadlineSeconds:
                         description: 'If no update arrives for this long, idle learners are asked again. After three such
-                          periods the federation fails. Balanced steps reserve a learner''s share for at most three such periods
-                          after its last update. Default: 600.'
+                          periods the federation fails. Others wait for a learner, and reserve its share, for at most three
+                          such periods after it began to train. Default: 600.'
                         maximum: 604800
                         minimum: 1
                         type: integer
@@ -1444,7 +1444,8 @@ spec:
                         description: Target for metrics that decrease as the model improves, such as loss.
                       patience:
                         default: 1
-                        description: Number of consecutive evaluated versions that must reach the target.
+                        description: Number of consecutive evaluated versions that must reach the target. With protocol Asynchronous,
+                          they must also span as much training as this number of synchronous versions.
                         maximum: 10000
                         minimum: 1
                         type: integer
@@ -1469,7 +1470,7 @@ spec:
                       rounds:
                         default: 5
                         description: Number of consecutive evaluated versions that do not improve on the best version before
-                          them.
+                          them. With protocol Asynchronous, their training must also be worth this number of synchronous rounds.
                         maximum: 10000
                         minimum: 1
                         type: integer

@@ -69,7 +69,7 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     ),
     require(
         ASYNCHRONOUS.implies(equals("selection.type", "All")),
-        "protocol Asynchronous requires selection.type All: every learner gets its next task immediately",
+        "protocol Asynchronous requires selection.type All: there are no rounds to select learners for",
     ),
     require(
         ~(equals("transport.codec", CodecName.TOPK) & one_of("aggregation.rule", _BY_COORDINATE)),
