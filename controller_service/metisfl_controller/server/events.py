@@ -26,6 +26,7 @@ from metisfl.api.statistics import StatisticsDocument
 from metisfl.display.estimate import time_left
 from metisfl.page.content import settings_document
 from metisfl.publication.corrections import for_web_page
+from metisfl.publication.views import views_of
 from metisfl_controller.conductor.view import ConductorView
 
 MAX_VIEWERS = 16
@@ -149,6 +150,7 @@ class Events:
         if (analyses := view.analyses) is not None and analyses is not known.analyses:
             known.analyses = analyses
             changes["analyses"] = for_web_page(analyses)
+            changes["analysis_views"] = views_of(analyses.root)
 
         self._add_learners(known, document, changes)
         if activities := view.activities(known.position.activity, _MAX_ACTIVITIES):

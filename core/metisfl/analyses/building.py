@@ -3,39 +3,21 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 import numpy as np
 
-from metisfl.analyses.built_in import BuiltIn
-from metisfl.analyses.descriptive.baseline import Table
-from metisfl.analyses.descriptive.weighted_table import WeightedTable
+from metisfl.analyses.built_in import named
 from metisfl.analyses.interface import Analysis, AnalysisError, Result
 from metisfl.analyses.propensity import Weighted
-from metisfl.analyses.regression.analysis import Regression
 from metisfl.analyses.regression.pooled_curve import CoxWithPooledCurve, covering_curves
-from metisfl.analyses.survival.kaplan_meier import KaplanMeier
-from metisfl.analyses.survival.weighted_curves import WeightedKaplanMeier
-from metisfl.analyses.trees.boosting import BoostedTrees
+from metisfl.analyses.types import IMPLEMENTATIONS
 from metisfl.api.analyses import AnalysisResult, CustomResult
 from metisfl.entrypoints import ClassKind
-from metisfl.spec.analyses import AnalysisSpec, AnalysisType
+from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.studies import propensity_model, weights_problems
 from metisfl.spec.table import TableSpec
-
-_BUILT_IN: Mapping[AnalysisType, type[BuiltIn]] = {
-    AnalysisType.TABLE: Table,
-    AnalysisType.GLM: Regression,
-    AnalysisType.KAPLAN_MEIER: KaplanMeier,
-    AnalysisType.COX: Regression,
-    AnalysisType.BOOSTED_TREES: BoostedTrees,
-}
-_WITH_WEIGHTS: Mapping[AnalysisType, type[BuiltIn]] = {
-    **_BUILT_IN,
-    AnalysisType.TABLE: WeightedTable,
-    AnalysisType.KAPLAN_MEIER: WeightedKaplanMeier,
-}
 
 
 def build_analysis(
@@ -56,14 +38,16 @@ def build_analysis(
         raise AnalysisError("; ".join(problems))
     if curves := covering_curves(spec, table, study):
         return CoxWithPooledCurve(spec, table, masked, curves)
-    if spec.entrypoint is None:
+    implementation = IMPLEMENTATIONS[spec.type]
+    if implementation.analysis is not None:
         model = propensity_model(spec, study)
         if model is None:
-            return _BUILT_IN[spec.type](spec, table, masked)
-        return Weighted(_WITH_WEIGHTS[spec.type](spec, table, masked), model)
+            return implementation.analysis(spec, table, masked)
+        weighted = implementation.weighted or implementation.analysis
+        return Weighted(weighted(spec, table, masked), model)
     kind: ClassKind[Analysis] = ClassKind(Analysis, "metisfl.extensions.Analysis", "custom analysis", component)
     # The user's code may change the lists in the table, which `read_table` shares with every later reader.
-    return kind.load(spec.entrypoint)(spec, table.model_copy(deep=True), masked)
+    return kind.load(named(spec.entrypoint))(spec, table.model_copy(deep=True), masked)
 
 
 def document_of(result: Result) -> AnalysisResult:

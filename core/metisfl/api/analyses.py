@@ -466,7 +466,8 @@ class CustomResult(_Document):
     problems: list[Problem] = []
 
 
-AnalysisResult: TypeAlias = RegressionResult | TableResult | SurvivalResult | TreesResult | CustomResult
+BuiltInResult: TypeAlias = RegressionResult | TableResult | SurvivalResult | TreesResult
+AnalysisResult: TypeAlias = BuiltInResult | CustomResult
 
 
 class AnalysesDocument(RootModel[dict[str, Annotated[AnalysisResult, Field(discriminator="type")]]]):

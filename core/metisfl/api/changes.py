@@ -21,6 +21,7 @@ from metisfl.api.documents import (
     _Document,
 )
 from metisfl.api.statistics import StatisticsDocument
+from metisfl.api.views import ResultView
 
 MAX_LOST_NAMES = 20
 
@@ -114,6 +115,7 @@ class ChangesDocument(_Document):
     )
     statistics: StatisticsDocument | None = None
     analyses: AnalysesDocument | None = None
+    analysis_views: dict[str, ResultView] | None = Field(default=None, description="How the page shows `analyses`")
     activities: list[ActivityDocument] | None = None
     run: RunDocument | None = Field(default=None, description="Only in reports")
 

@@ -9,6 +9,7 @@ from metisfl.federation.sources import Sources
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
 from metisfl.spec.aggregation_rules import AggregationRule
+from metisfl.spec.analyses import TYPES
 from metisfl.spec.noise import noise_of
 from metisfl.spec.privacy import DifferentialPrivacySpec, PrivacyUnit
 from metisfl.spec.server_optimizer import ServerOptimizerType
@@ -258,7 +259,11 @@ def _expression_and_model_needs(spec: FederationSpec) -> Iterator[Need]:
     if not recipe.is_plain or any(entry.where for entry in analyses):
         reason = "the spec has where, derived, or a column that is a date, auxiliary or optional"
         yield Need(EXPRESSIONS, reason, _LEAVE_OUT)
+    capabilities = {capability.name: capability for capability in KNOWN}
     for entry in analyses:
+        capability = capabilities[TYPES[entry.type].capability]
+        if capability is not ANALYSES:  # Every study needs that one.
+            yield Need(capability, f"analysis {entry.name} has type {entry.type}", _LEAVE_OUT)
         if option := entry.further_option(recipe.resolved()):
             yield Need(FURTHER_MODELS, f"analysis {entry.name} has {option}", _LEAVE_OUT)
 

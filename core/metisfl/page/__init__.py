@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 _MODULES = (
     *("format", "elements", "activities", "state", "series", "spans", "charts", "table", "plot"),
     *("summary", "warnings", "metrics", "flow", "statistics", "confusion", "roc", "calibration"),
-    *("estimates", "forest", "survival", "analyses"),
+    *("forest", "survival", "analyses"),
     *("sites", "timeline", "learners", "models", "rounds"),
     *("sections", "connection", "main"),
 )
@@ -34,7 +34,7 @@ _MODULES = (
 _COMPARISON_MODULES = ("format", "elements", "series", "charts", "table", "comparison")
 _PUBLICATION_MODULES = (
     *("format", "elements", "series", "charts", "table", "plot", "flow", "statistics"),
-    *("estimates", "forest", "survival", "analyses", "publication"),
+    *("forest", "survival", "analyses", "publication"),
 )
 
 _OWN_SERVER = "'self'"

@@ -11,9 +11,11 @@ from itertools import combinations
 from metisfl.api.analyses import AnalysesDocument, AnalysisResult, CustomResult, ProblemReason, TreesResult
 from metisfl.api.documents import _Document
 from metisfl.api.statistics import StatisticsDocument
+from metisfl.api.views import ResultView
 from metisfl.disclosure.counts import ROUNDING
 from metisfl.publication.corrections import corrected
 from metisfl.publication.fields import with_rounded_numbers
+from metisfl.publication.views import views_of
 
 _WITHHOLDING = (
     ProblemReason.SMALL_GROUP,
@@ -32,6 +34,7 @@ class Publication(_Document):
     similar_rows: list[str] = []
     """The analyses whose difference could reveal a person. A reviewer reads this first."""
     notes: list[str] = []
+    analysis_views: dict[str, ResultView] = {}
 
 
 def publication_of(
@@ -68,7 +71,13 @@ def publication_of(
         name: result.rows for name, result in built_in_results.items() if result.rows and not result.for_publication
     }
     similar_rows = list(_similar_rows_notes(rows, min_count))
-    return Publication(analyses=public, statistics=statistics, similar_rows=similar_rows, notes=notes)
+    return Publication(
+        analyses=public,
+        statistics=statistics,
+        similar_rows=similar_rows,
+        notes=notes,
+        analysis_views=views_of(public.root),
+    )
 
 
 def _withholds_numbers(result: AnalysisResult) -> bool:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from metisfl.analyses.presenting import Rows
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.page import publication_page
 from metisfl.publication import Publication
-from metisfl.result_files.tables import Rows, csv_text, files_of, marked_as_rounded
+from metisfl.result_files.tables import csv_text, files_of, marked_as_rounded
 
 PAGE = "index.html"
 

@@ -10,24 +10,18 @@ import io
 import json
 import re
 import unicodedata
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
-from pydantic import BaseModel
-
+from metisfl.analyses.presenting import Rows, fields_of
+from metisfl.analyses.types import view_for
 from metisfl.api.analyses import (
     AnalysisResult,
-    Characteristic,
-    ColumnLabel,
-    RegressionResult,
-    SurvivalResult,
-    TableResult,
+    CustomResult,
     TreesResult,
 )
 from metisfl.host.files import write_text
-
-Rows: TypeAlias = list[dict[str, Any]]
 
 ROUNDED_MARK = "roundedForPublication"
 
@@ -41,7 +35,7 @@ def tables_of(results: Mapping[str, AnalysisResult]) -> dict[str, Rows]:
     for name, result in results.items():
         is_rounded = getattr(result, "for_publication", False)
         for part, rows in (
-            *_parts(result),
+            *view_for(result).files(result),
             *_weighting_tables(result),
             ("summary", _summary(result)),
             ("excluded", _excluded(result)),
@@ -57,98 +51,18 @@ def marked_as_rounded(rows: Rows) -> Rows:
     return [{**row, ROUNDED_MARK: True} for row in rows]
 
 
-def _parts(result: AnalysisResult) -> Iterator[tuple[str, Rows]]:
-    """Yield the tables of one result, each with the suffix of its name. The main table has an empty suffix."""
-    match result:
-        case RegressionResult():
-            yield "", [{**_fields(term), **_label_fields(result, term.column)} for term in result.terms]
-            yield "heterogeneity", list(map(_fields, result.heterogeneity))
-            yield "tests", [{"test": "proportionalHazards", **_fields(test)} for test in result.proportional_hazards]
-        case TableResult():
-            yield "", list(_cells(result))
-            yield "total", list(_totals(result))
-            yield "weighted", list(_weighted_cells(result))
-        case SurvivalResult():
-            yield "", [row for curve in result.curves for row in _point_rows(curve.name, curve.points)]
-            yield "rounded", [row for curve in result.curves for row in _point_rows(curve.name, curve.rounded_points)]
-            yield "groups", list(_groups(result))
-            yield "times", [row for curve in result.curves for row in _point_rows(curve.name, curve.at_times)]
-            tests = {"logRank": result.log_rank, "stratifiedLogRank": result.stratified_log_rank}
-            yield "tests", [{"test": name, **_fields(test)} for name, test in tests.items() if test]
-        case TreesResult():
-            yield "", [{"feature": name, "importance": share} for name, share in result.importance.items()]
-            yield "metrics", [{"metric": name, "value": value} for name, value in result.metrics.items()]
-        case _:
-            yield "", [{"name": name, "value": value} for name, value in result.values.items()]
-
-
-def _point_rows(group: str, points: Iterable[BaseModel]) -> Rows:
-    return [{"group": group, **_fields(point)} for point in points]
-
-
-def _cells(result: TableResult) -> Iterable[dict[str, Any]]:
-    """Yield a row for each line and group of a baseline table."""
-    for line in result.characteristics:
-        for group, cell in zip(result.groups, line.cells, strict=True):
-            group_fields = {"group": group.name, "rows": group.rows, **_fields(cell)}
-            yield {**_line_identity(line), **group_fields, **_label_fields(result, line.column)}
-
-
-def _weighted_cells(result: TableResult) -> Iterable[dict[str, Any]]:
-    """Yield a row for each line and group of a baseline table that has weights."""
-    for line in result.characteristics:
-        for group, cell in zip(result.groups, line.weighted_cells, strict=False):
-            moments = cell.model_dump(include={"percent", "mean", "deviation"})
-            group_fields = {"group": group.name, **_fields(group, "name"), **moments}
-            yield {
-                **_line_identity(line),
-                **group_fields,
-                "standardisedDifference": line.weighted_difference,
-                **_label_fields(result, line.column),
-            }
-
-
 def _weighting_tables(result: AnalysisResult) -> Iterator[tuple[str, Rows]]:
-    if isinstance(result, RegressionResult | TableResult | SurvivalResult) and result.weighting is not None:
-        yield "weights", [_fields(result.weighting, "balance")]
-        yield "balance", list(map(_fields, result.weighting.balance))
-
-
-def _totals(result: TableResult) -> Iterable[dict[str, Any]]:
-    """Yield a row for each line of a baseline table that has a total over all groups."""
-    for line in result.characteristics:
-        if line.total is not None:
-            total = {"rows": result.rows, **_fields(line.total), "standardisedDifference": line.standardised_difference}
-            bounds = line.model_dump(by_alias=True, include={"difference_least", "difference_most"})
-            yield {**_line_identity(line), **total, **_label_fields(result, line.column), **bounds}
-
-
-def _line_identity(line: Characteristic) -> dict[str, Any]:
-    return {"column": line.column, "kind": line.kind, "value": line.value}
-
-
-def _groups(result: SurvivalResult) -> Iterable[dict[str, Any]]:
-    """Yield a row for each survival curve, with its counts and its median but without its points."""
-    for curve in result.curves:
-        time_fields = {"medianStep": result.median_step, **_label_fields(result, result.time)}
-        yield {
-            "group": curve.name,
-            **_fields(curve, "name", "points", "at_times", "rounded_points", "rounded_at_times"),
-            **time_fields,
-        }
-
-
-def _label_fields(result: RegressionResult | TableResult | SurvivalResult, column: str | None) -> dict[str, Any]:
-    """Return the label and the unit of a column, which are None if it declares none."""
-    return _fields(result.labels.get(column or "", ColumnLabel()), "value_labels")
+    if not isinstance(result, CustomResult) and result.weighting is not None:
+        yield "weights", [fields_of(result.weighting, "balance")]
+        yield "balance", list(map(fields_of, result.weighting.balance))
 
 
 def _summary(result: AnalysisResult) -> Rows:
     """Return one row with a result's single values, such as its rows and sites. A custom result has no such row."""
-    if not isinstance(result, RegressionResult | TableResult | SurvivalResult | TreesResult):
+    if isinstance(result, CustomResult):
         return []
     nested_fields = {"log_rank", "stratified_log_rank", "model", "weighting"}
-    fields = _fields(result, *nested_fields)
+    fields = fields_of(result, *nested_fields)
     return [{name: value for name, value in fields.items() if not isinstance(value, list | dict)}]
 
 
@@ -158,11 +72,6 @@ def _excluded(result: AnalysisResult) -> Rows:
 
 def _problems(result: AnalysisResult) -> Rows:
     return [{"reason": problem.reason.value, "message": problem.message} for problem in result.problems]
-
-
-def _fields(document: BaseModel, *without: str) -> dict[str, Any]:
-    """Return a document's fields under their names in JSON, except those named in `without`."""
-    return document.model_dump(by_alias=True, exclude=set(without))
 
 
 def write_files(results: Mapping[str, AnalysisResult], folder: Path) -> list[Path]:

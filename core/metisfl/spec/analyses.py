@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
 from decimal import Decimal
 from enum import StrEnum
 from fractions import Fraction
@@ -307,7 +308,7 @@ def _misfits(entry: AnalysisSpec, table: TableSpec) -> Iterator[str]:
     yield from _median_misfits(entry, variables)
     yield from _time_misfits(entry, columns)
     yield from _model_misfits(entry, table, columns)
-    yield from _size_misfits(entry, columns, variables)
+    yield from TYPES[entry.type].size_misfits(entry, columns, variables)
 
 
 def _type_misfits(entry: AnalysisSpec, columns: Mapping[str, ColumnSpec]) -> Iterator[str]:
@@ -362,64 +363,130 @@ def _model_misfits(entry: AnalysisSpec, table: TableSpec, columns: Mapping[str, 
         yield "baseline.cuts must be in ascending order"
 
 
-def _size_misfits(entry: AnalysisSpec, columns: Mapping[str, ColumnSpec], variables: list[ColumnSpec]) -> Iterator[str]:
-    """Yield the ways in which an analysis is too large for its answers to fit into one message."""
-    group_values = None if entry.by is None else columns[entry.by].values
-    group_count = len(group_values) if group_values else 1
+def _regression_size_misfits(
+    entry: AnalysisSpec, columns: Mapping[str, ColumnSpec], variables: list[ColumnSpec]
+) -> Iterator[str]:
+    parsed = [model_terms.factors_of(term, columns) for term in entry.terms or ()]
+    terms = sum(model_terms.width_of(factors, columns) for factors in parsed)
+    if not 0 < terms <= MAX_TERMS:
+        yield f"it has {terms} terms with the values of its categories, and 1 to {MAX_TERMS} are allowed"
+
+
+def _curves_size_misfits(
+    entry: AnalysisSpec, columns: Mapping[str, ColumnSpec], variables: list[ColumnSpec]
+) -> Iterator[str]:
+    assert entry.time is not None, "the type requires it"
+    limit = _MAX_WEIGHTED_TIME_CELLS if entry.weights else MAX_TIME_CELLS
+    if columns[entry.time].max is None:
+        yield f"the column '{entry.time}' needs a max, up to which sites count events"
+    elif (cells := _group_count(entry, columns) * time_cells(columns[entry.time], entry.step_of_time)) > limit:
+        yield f"its groups have {cells} steps of time, and {limit} are allowed; raise timeStep"
+
+
+def _trees_size_misfits(
+    entry: AnalysisSpec, columns: Mapping[str, ColumnSpec], variables: list[ColumnSpec]
+) -> Iterator[str]:
+    nodes_in_last_level = 1 << (entry.depth - 1)
+    words_per_feature = _COUNTS_PER_BIN * _FEWEST_BINS * nodes_in_last_level
+    limit = min(MAX_WORDS // words_per_feature, MAX_COLUMNS)
+    features = sum(len(column.values) if column.values else 1 for column in variables)
+    if not 0 < features <= limit:
+        yield (
+            f"it has {features} features with the values of its categories, and 1 to {limit} are "
+            f"allowed with maxDepth {entry.depth}"
+        )
+
+
+def _table_size_misfits(
+    entry: AnalysisSpec, columns: Mapping[str, ColumnSpec], variables: list[ColumnSpec]
+) -> Iterator[str]:
+    group_count = _group_count(entry, columns)
     number_count = sum(column.is_number for column in variables)
     value_count = sum(len(column.values or ()) for column in variables)
-    match entry.type:
-        case AnalysisType.GLM | AnalysisType.COX:
-            parsed = [model_terms.factors_of(term, columns) for term in entry.terms or ()]
-            terms = sum(model_terms.width_of(factors, columns) for factors in parsed)
-            if not 0 < terms <= MAX_TERMS:
-                yield f"it has {terms} terms with the values of its categories, and 1 to {MAX_TERMS} are allowed"
-        case AnalysisType.KAPLAN_MEIER if entry.time is not None:
-            limit = _MAX_WEIGHTED_TIME_CELLS if entry.weights else MAX_TIME_CELLS
-            if columns[entry.time].max is None:
-                yield f"the column '{entry.time}' needs a max, up to which sites count events"
-            elif (cells := group_count * time_cells(columns[entry.time], entry.step_of_time)) > limit:
-                yield f"its groups have {cells} steps of time, and {limit} are allowed; raise timeStep"
-        case AnalysisType.BOOSTED_TREES:
-            nodes_in_last_level = 1 << (entry.depth - 1)
-            words_per_feature = _COUNTS_PER_BIN * _FEWEST_BINS * nodes_in_last_level
-            limit = min(MAX_WORDS // words_per_feature, MAX_COLUMNS)
-            features = number_count + value_count
-            if not 0 < features <= limit:
-                yield (
-                    f"it has {features} features with the values of its categories, and 1 to {limit} are "
-                    f"allowed with maxDepth {entry.depth}"
-                )
-        case AnalysisType.TABLE:
-            # Estimate the length of a site's answer. Numeric columns need far more words than categories.
-            words = group_count * (44 * number_count + value_count + len(variables) + 1)
-            weighted_words = group_count * (320 * number_count + 42 * (value_count + len(variables)))
-            medians = (group_count + 1) * len(entry.medians or ())
-            if words > MAX_WORDS:
-                yield "it has too many cells; name fewer columns, or divide it into several analyses"
-            elif entry.weights and weighted_words > MAX_WORDS:
-                yield "it has too many cells for weights; name fewer columns, or divide it into several analyses"
-            elif medians > MAX_MEDIANS:
-                yield (
-                    f"its groups and their total have more than {MAX_MEDIANS} medians; divide it into several analyses"
-                )
+    # Estimate the length of a site's answer. Numeric columns need far more words than categories.
+    words = group_count * (44 * number_count + value_count + len(variables) + 1)
+    weighted_words = group_count * (320 * number_count + 42 * (value_count + len(variables)))
+    medians = (group_count + 1) * len(entry.medians or ())
+    if words > MAX_WORDS:
+        yield "it has too many cells; name fewer columns, or divide it into several analyses"
+    elif entry.weights and weighted_words > MAX_WORDS:
+        yield "it has too many cells for weights; name fewer columns, or divide it into several analyses"
+    elif medians > MAX_MEDIANS:
+        yield f"its groups and their total have more than {MAX_MEDIANS} medians; divide it into several analyses"
 
 
-_FIELDS: Mapping[AnalysisType, tuple[tuple[str, ...], tuple[str, ...]]] = {
-    AnalysisType.TABLE: ((), ("by", "columns", "medians", "weights")),
-    AnalysisType.GLM: (("family", "outcome", "terms"), ("exposure", "errors", "sites", "heterogeneity", "weights")),
-    AnalysisType.KAPLAN_MEIER: (("time", "event"), ("by", "timeStep", "times", "weights")),
-    AnalysisType.COX: (("time", "event", "terms"), ("errors", "heterogeneity", "weights", "baseline")),
-    AnalysisType.BOOSTED_TREES: (("outcome",), ("family", "terms", "trees", "maxDepth", "learningRate")),
-    AnalysisType.CUSTOM: (("entrypoint",), ("columns", "parameters")),
+def _group_count(entry: AnalysisSpec, columns: Mapping[str, ColumnSpec]) -> int:
+    values = None if entry.by is None else columns[entry.by].values
+    return len(values) if values else 1
+
+
+@dataclass(frozen=True)
+class TypeFacts:
+    """What the spec, the controller and a site's steward must know about a type of analysis.
+
+    `metisfl.analyses.types` names its code.
+    """
+
+    required: tuple[str, ...]
+    optional: tuple[str, ...]
+    """With `required`, the fields that an analysis of this type may have besides name, type and where."""
+
+    sums: str
+    """What a site sends, in the words that its steward reads."""
+
+    size_misfits: Callable[[AnalysisSpec, Mapping[str, ColumnSpec], list[ColumnSpec]], Iterable[str]] = lambda *_: ()
+    """Yields the ways in which an analysis is too large for its answers to fit into one message. It gets the declared
+    columns by name, and the analysis's `variables`."""
+
+    capability: str = "Analyses"
+    """The name of the capability without which a learner is refused."""
+
+
+TYPES: Mapping[AnalysisType, TypeFacts] = {
+    AnalysisType.TABLE: TypeFacts(
+        required=(),
+        optional=("by", "columns", "medians", "weights"),
+        sums="counts in each group, also of single rows; sums, sums of squares and some histograms",
+        size_misfits=_table_size_misfits,
+    ),
+    AnalysisType.GLM: TypeFacts(
+        required=("family", "outcome", "terms"),
+        optional=("exposure", "errors", "sites", "heterogeneity", "weights"),
+        sums="counts and moments, and in each step the likelihood, its gradient and the information matrix",
+        size_misfits=_regression_size_misfits,
+    ),
+    AnalysisType.KAPLAN_MEIER: TypeFacts(
+        required=("time", "event"),
+        optional=("by", "timeStep", "times", "weights"),
+        sums="events and censored rows in each step of time, also single ones",
+        size_misfits=_curves_size_misfits,
+    ),
+    AnalysisType.COX: TypeFacts(
+        required=("time", "event", "terms"),
+        optional=("errors", "heterogeneity", "weights", "baseline"),
+        sums="counts and moments, and in each step the likelihood and its derivatives, in the end also weighted by a "
+        "survival curve; no times",
+        size_misfits=_regression_size_misfits,
+    ),
+    AnalysisType.BOOSTED_TREES: TypeFacts(
+        required=("outcome",),
+        optional=("family", "terms", "trees", "maxDepth", "learningRate"),
+        sums="for each level of each tree, histograms of rows and gradients, also of single rows",
+        size_misfits=_trees_size_misfits,
+    ),
+    AnalysisType.CUSTOM: TypeFacts(
+        required=("entrypoint",),
+        optional=("columns", "parameters"),
+        sums="whatever its code computes from the rows",
+    ),
 }
-"""The required and the optional fields of each type."""
 
 
 def _fields_fit(kind: AnalysisType) -> Constraint:
     """Return the constraint that analyses of this type have their required fields, and none of another type."""
-    required, optional = _FIELDS[kind]
-    all_fields = {field for needed, allowed in _FIELDS.values() for field in (*needed, *allowed)}
+    required = TYPES[kind].required
+    optional = TYPES[kind].optional
+    all_fields = {field for facts in TYPES.values() for field in (*facts.required, *facts.optional)}
     forbidden = sorted(all_fields - {*required, *optional})
 
     def holds(spec: Json) -> bool:

@@ -21,6 +21,17 @@ from metisfl_learner.privacy.rules import PolicyError, check_expressions, check_
 from metisfl_learner.privacy.similar_rows import SimilarRows
 from metisfl_learner.terms import Terms
 
+_CHECKED_TYPES = (
+    AnalysisType.TABLE,
+    AnalysisType.GLM,
+    AnalysisType.KAPLAN_MEIER,
+    AnalysisType.COX,
+    AnalysisType.BOOSTED_TREES,
+    AnalysisType.CUSTOM,
+)
+"""The types whose sums this module has been written to judge. A site refuses any other type, so that a new one cannot
+get around a rule such as minTimeStep."""
+
 
 def check_analyses(terms: Terms, policy: PolicySpec | None, *, is_external: bool) -> None:
     """Check the analyses in the terms of a Join, before any of their code is imported.
@@ -40,6 +51,10 @@ def check_analyses(terms: Terms, policy: PolicySpec | None, *, is_external: bool
         raise FatalError(ExitCode.REFUSED, problem)
 
     for entry in analyses:
+        if entry.type not in _CHECKED_TYPES:
+            raise FatalError(
+                ExitCode.REFUSED, f"analysis {entry.name} has type {entry.type}, for which sites have no rules"
+            )
         if policy is not None:
             _check_entry(entry, policy, analyses, recipe_of(table))
         elif is_external and entry.entrypoint is not None:

@@ -9,6 +9,7 @@ import pytest
 from lifelines import KaplanMeierFitter
 from pydantic import BaseModel
 
+from metisfl.analyses.digits import PublishedDigits
 from metisfl.api.analyses import AnalysesDocument, Problem, Term
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.publication import digits, publication_of
@@ -16,7 +17,6 @@ from metisfl.publication.fields import kind_of, with_rounded_numbers
 from metisfl.result_files.publication import publication_files
 from metisfl.spec.table import TableSpec
 from metisfl_driver.display.analyses import analyses_lines
-from metisfl_driver.display.estimates import PublishedDigits
 from metisfl_driver.local.results.report import render
 from tests.support import analyses_in_memory
 from tests.support.analyses_in_memory import patients, run

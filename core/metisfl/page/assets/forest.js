@@ -1,8 +1,7 @@
-// The forest plot of a regression.
+// Forest plots.
 
 import { svgElement } from "./elements.js";
-import { columnTitle, intervalText, marked, noEstimateText, pText, termTitle, valueTitle } from "./estimates.js";
-import { number } from "./format.js";
+import { number, withDashes } from "./format.js";
 import { bottomAxis, LINE_HEIGHT, plotLine, plotLines, plotSeries, plotText, textWidth, wrapped } from "./plot.js";
 import { ticks } from "./series.js";
 
@@ -12,24 +11,21 @@ const P_WIDTH = 58;
 /** An interval that reaches further ends in an arrow, so that it does not squeeze the others. */
 const MAX_RATIO = 1000;
 
-/** The terms that a forest plot shows: all but the intercept and splines. */
-export const effectsOf = ({ terms }) => terms.filter(({ column, entry, isSpline }) => (column ?? entry) !== undefined && !isSpline);
-
 /** On a narrow screen, an interval is drawn below its text, and otherwise between its label and its numbers. */
-export function drawForest(result, width) {
-  const rows = forestRows(result), title = `${result.ratioName ?? "Coefficient"} (95 % CI)`, isWide = width >= MIN_WIDE_FOREST;
-  const countsTitle = rows.some(({ counts }) => counts) ? (hasEvents(result) ? "Events/rows" : "Rows") : "";
-  const countsWidth = isWide && countsTitle ? 12 + Math.max(textWidth(countsTitle, true), ...rows.map(({ counts }) => textWidth(counts ?? ""))) : 0;
+export function drawForest({ effect, isRatio, countsTitle, rows: given }, width) {
+  const rows = given.map((row) => ({ ...row, counts: withDashes(row.counts), text: withDashes(row.text), indent: row.indented ? LEVEL_INDENT : 0 }));
+  const title = `${effect} (95 % CI)`, isWide = width >= MIN_WIDE_FOREST, hasP = rows.some(({ p }) => p);
+  const countsWidth = isWide && countsTitle ? 12 + Math.max(textWidth(countsTitle, true), ...rows.map(({ counts }) => textWidth(counts))) : 0;
   if (!isWide) for (const row of rows) row.label += row.counts ? ` (${countsTitle.toLowerCase()} ${row.counts})` : "";
-  const textRight = width - P_WIDTH, textLeft = textRight - Math.max(textWidth(title, true), ...rows.map(({ text }) => textWidth(text)));
+  const textRight = hasP ? width - P_WIDTH : width, textLeft = textRight - Math.max(textWidth(title, true), ...rows.map(({ text }) => textWidth(text)));
   const widest = Math.max(...rows.map(({ label, indent }) => indent + textWidth(label, !indent))) + 1;
   const labelWidth = Math.max(60, Math.min(widest, isWide ? 0.45 * (textLeft - countsWidth) : textLeft - 8));
   const [left, right] = isWide ? [labelWidth + countsWidth + 24, textLeft - 24] : [16, width - 16];
-  const { x, marks, neutral } = forestScale(rows, Boolean(result.ratioName), left, right);
+  const { x, marks, neutral } = forestScale(rows, isRatio, left, right);
   const parts = [
     plotText(title, textRight, 13, { anchor: "end", bold: true }),
     ...(countsWidth ? [plotText(countsTitle, labelWidth + countsWidth, 13, { anchor: "end", bold: true })] : []),
-    plotText("p", width, 13, { anchor: "end", bold: true }),
+    plotText(hasP ? "p" : "", width, 13, { anchor: "end", bold: true }),
     plotLine(`M0 21H${width}`),
   ];
   let top = 26;
@@ -40,36 +36,15 @@ export function drawForest(result, width) {
       ...plotLines(lines, row.indent, top + 16, { bold: !row.indent }),
       countsWidth && row.counts ? plotText(row.counts, labelWidth + countsWidth, top + 16, { anchor: "end" }) : undefined,
       plotText(row.text, textRight, top + 16, { anchor: "end" }),
-      plotText(pText(result, row.p), width, top + 16, { anchor: "end" }),
+      plotText(row.p, width, top + 16, { anchor: "end" }),
       row.value === undefined ? undefined : forestMark(row, x, ownLine ? below + 5 : top + 11.5, left, right),
       ownLine ? plotLine(`M${x(neutral)} ${below - 3}v16`, { class: "neutral", opacity: 0.6 }) : undefined));
     top = below + (ownLine ? 16 : 0);
   }
   if (isWide) parts.push(plotLine(`M${x(neutral)} 21V${top + 4}`, { class: "neutral", "stroke-dasharray": "4 3", opacity: 0.6 }));
   parts.push(...bottomAxis(left, right, top + 4, marks.map((mark) => [x(mark), number(mark)])),
-    plotText(result.ratioName ? `${result.ratioName} (log scale)` : "Coefficient", (left + right) / 2, top + 42, { anchor: "middle" }));
+    plotText(isRatio ? `${effect} (log scale)` : effect, (left + right) / 2, top + 42, { anchor: "middle" }));
   return { height: top + 48, parts };
-}
-
-const hasEvents = ({ events, terms }) => events !== undefined || terms.some((term) => (term.events ?? term.referenceEvents) !== undefined);
-
-/** A category has a heading, its reference level, and its other levels. */
-function forestRows(result) {
-  const hasCounts = result.terms.some(({ rows, referenceRows }) => (rows ?? referenceRows) !== undefined);
-  const counts = ({ countsRounded }, rows, events) => {
-    const text = [...(hasEvents(result) ? [events] : []), rows].map((each) => (each === undefined ? "–" : marked(result, countsRounded, each))).join("/");
-    return hasCounts ? text : undefined;
-  };
-  return effectsOf(result).flatMap((term, index, all) => {
-    const [value, lower, upper] = result.ratioName ? [term.ratio, term.ratioLower, term.ratioUpper] : [term.estimate, term.lower, term.upper];
-    const own = { value, lower, upper, p: term.p, text: value === undefined ? noEstimateText(result, term) : intervalText(result, value, lower, upper) };
-    if (term.value === undefined) return [{ ...own, label: termTitle(result, term), indent: 0 }];
-    const heading = [
-      { label: columnTitle(result, term.column), indent: 0, text: "" },
-      { label: valueTitle(result, term.column, term.reference), indent: LEVEL_INDENT, text: "reference", value: result.ratioName ? 1 : 0, isReference: true, counts: counts(term, term.referenceRows, term.referenceEvents) },
-    ];
-    return [...(all[index - 1]?.column === term.column ? [] : heading), { ...own, label: valueTitle(result, term.column, term.value), indent: LEVEL_INDENT, counts: counts(term, term.rows, term.events) }];
-  });
 }
 
 function forestScale(rows, isRatio, left, right) {
@@ -91,11 +66,15 @@ function ratioTicks(low, high, room) {
   return inRange.find((marks) => marks.length <= room) ?? inRange.at(-1);
 }
 
-function forestMark({ value, lower, upper, isReference }, x, y, left, right) {
+function forestMark({ value, lower, upper, mark }, x, y, left, right) {
+  const isReference = mark === "Reference";
   const within = (at) => Math.max(left, Math.min(right, at));
   const square = svgElement("rect", { x: x(value) - 4, y: y - 4, width: 8, height: 8, stroke: "currentColor", fill: isReference ? "none" : "currentColor" });
   if (isReference) return square;
   const [from, to] = [lower === undefined ? -Infinity : x(lower), upper === undefined ? Infinity : x(upper)];
+  if (mark === "Diamond" && from >= left && to <= right) {
+    return plotSeries(0, plotLine(`M${from} ${y}L${x(value)} ${y - 6}L${to} ${y}L${x(value)} ${y + 6}Z`, { fill: "currentColor" }));
+  }
   const end = (at) => (at === within(at) ? `M${at} ${y - 3}v6` : `M${within(at) + (at < left ? 6 : -6)} ${y - 4}L${within(at)} ${y}l${at < left ? 6 : -6} 4`);
   return plotSeries(0, plotLine(`M${within(from)} ${y}H${within(to)}${end(from)}${end(to)}`, { "stroke-width": 1.5 }),
     x(value) === within(x(value)) ? square : undefined);

@@ -59,3 +59,6 @@ export function sentence(text) {
 export function seconds(time) {
   return Date.parse(time) / 1000;
 }
+
+/** A terminal marks a hidden value with a hyphen, and the page with a dash. */
+export const withDashes = (text) => text.replace(/(?<=^|[ (/])-(?=$|[ )/])/g, "–");

@@ -2,9 +2,11 @@
 
 import { AnalysesSection } from "./analyses.js";
 import { element, find } from "./elements.js";
-import { knownText } from "./estimates.js";
 import { number } from "./format.js";
 import { StatisticsSection } from "./statistics.js";
+
+/** A value that was rounded before, with the digits that it has. */
+const knownText = (value) => String(Number(value.toPrecision(12)));
 
 const publication = JSON.parse(find("#data").textContent);
 const similar = publication.similarRows.map((text) => element("li", {}, element("strong", {}, text)));

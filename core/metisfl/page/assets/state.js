@@ -5,7 +5,7 @@ import { seconds } from "./format.js";
 const MAX_ROWS = 200;
 const MAX_SPANS = 500;
 const MAX_SPANS_IN_AGGREGATE = 50;
-const FIELDS = ["actions", "absent", "settings", "federation", "endsBy", "models", "evaluations", "statistics", "analyses", "run"];
+const FIELDS = ["actions", "absent", "settings", "federation", "endsBy", "models", "evaluations", "statistics", "analysisViews", "run"];
 
 export class State {
   constructor() {
@@ -20,7 +20,7 @@ export class State {
     /** Each learner's own metrics of one version. */
     this.evaluations = [];
     this.statistics = null;
-    this.analyses = null;
+    this.analysisViews = null;
     this.run = null;
     this.learners = new Map();
     this.evaluators = new Map();

@@ -18,19 +18,12 @@ const MAX_NAMES = 3;
 const MAX_LEARNER_METRICS = 4;
 const MAX_EVALUATOR_METRICS = 2;
 
-/** As `has_estimates` in `metisfl.api.analyses`. */
-function hasEstimates({ terms, curves, groups, trees }) {
-  if (terms) return terms.some(({ estimate }) => estimate !== undefined);
-  if (curves) return curves.some(({ points, roundedPoints }) => points.length || roundedPoints?.length);
-  return groups ? groups.some(({ rows }) => rows) : trees !== 0;
-}
-
 /** A text for the run's state, and its colour. */
-function stateLabel({ federation, absent, run, final, actions, analyses }) {
+function stateLabel({ federation, absent, run, final, actions, analysisViews }) {
   if (run && !final) return ["Unfinished", "warn"];
   if (absent) return absentLabel(absent);
   if (actions.includes("resume") && !final) return [federation?.round ? "Pausing" : "Paused", "warn"];
-  if (federation?.state === "Complete" && !Object.values(analyses ?? {}).every(hasEstimates)) return ["Results missing", "warn"];
+  if (federation?.state === "Complete" && !Object.values(analysisViews ?? {}).every(({ hasEstimates }) => hasEstimates)) return ["Results missing", "warn"];
   return STATES[federation?.state] ?? ["Connecting", "warn"];
 }
 
@@ -49,7 +42,7 @@ export function showSummary(state) {
   setText(find("#state"), label);
   find("#state").className = `state ${colour}`;
   setText(find("#status"), absent.replace(CONDITION, "") || run?.ending || (federation ? statusText(state) : ""));
-  show(find("#audience"), Boolean(state.statistics) || Object.keys(state.analyses ?? {}).length > 0);
+  show(find("#audience"), Boolean(state.statistics) || Object.keys(state.analysisViews ?? {}).length > 0);
   show(find("#progress"), Boolean(federation));
   if (!federation) return;
   const { name, committedRounds, maxRounds } = federation;

@@ -11,6 +11,7 @@ from metisfl.host.urls import redacted
 from metisfl.page import report_page
 from metisfl.page.content import settings_document
 from metisfl.publication.corrections import for_web_page
+from metisfl.publication.views import views_of
 from metisfl_driver.local.results.baseline import trivial_baseline
 from metisfl_driver.local.results.record import RunRecord
 
@@ -36,6 +37,7 @@ def render(record: RunRecord) -> str:
             evaluations=list(record.evaluations),
             statistics=record.statistics,
             analyses=record.analyses and for_web_page(record.analyses),
+            analysis_views=views_of(record.analyses.root) if record.analyses else None,
             activities=list(record.activities),
             run=RunDocument(
                 ending=record.ending,

@@ -11,7 +11,7 @@ from typing import assert_never
 from metisfl.schemes import Scheme
 from metisfl.sites.messages import Message
 from metisfl.sites.study_terms import StudyTerms
-from metisfl.spec.analyses import AnalysisType
+from metisfl.spec.analyses import TYPES
 from metisfl.spec.noise import noise_of
 from metisfl.text import plural
 from metisfl_site.offers.settings import Dataset
@@ -22,17 +22,6 @@ _PROTECTION = {
     Scheme.MASKS: "masked: the coordinator reads only sums of at least {} updates",
     Scheme.CKKS: "encrypted: the coordinator cannot read them; sites read means of at least {} updates",
     Scheme.SWARM: "encrypted: the coordinator cannot read them; the sites that merge them read each one",
-}
-_SUMS = {
-    AnalysisType.TABLE: "counts in each group, also of single rows; sums, sums of squares and some histograms",
-    AnalysisType.GLM: "counts and moments, and in each step the likelihood, its gradient and the information matrix",
-    AnalysisType.KAPLAN_MEIER: "events and censored rows in each step of time, also single ones",
-    AnalysisType.COX: (
-        "counts and moments, and in each step the likelihood and its derivatives, in the end also weighted by a "
-        "survival curve; no times"
-    ),
-    AnalysisType.BOOSTED_TREES: "for each level of each tree, histograms of rows and gradients, also of single rows",
-    AnalysisType.CUSTOM: "whatever its code computes from the rows",
 }
 _LIMITS = (
     "two results whose rows or groups differ by one person can show that person",
@@ -122,7 +111,7 @@ def _sums(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
     masking = f"masked among {terms.min_contributors} or more sites" if terms.scheme.facts.masked else "not masked"
     yield row("sums", f"exact, {masking}; table.minCount is {terms.table.min_count}")
     yield row("", "the number of rows, and which columns have values")
-    yield from (row("", f"{entry.name}: {_SUMS[entry.type]}") for entry in terms.analyses)
+    yield from (row("", f"{entry.name}: {TYPES[entry.type].sums}") for entry in terms.analyses)
     if any(entry.weights for entry in terms.analyses):
         yield row("", "with weights: the sums of a Table by treatment, and sums of weights, also of single rows")
     if any(entry.heterogeneity for entry in terms.analyses):

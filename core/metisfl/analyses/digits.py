@@ -1,12 +1,11 @@
-"""Estimates as papers print them. The web page prints the same (`page/assets/estimates.js`). Pure."""
+"""Estimates as papers print them. Pure."""
 
 from __future__ import annotations
 
 import math
 from decimal import ROUND_HALF_UP, Context, Decimal, localcontext
 
-from metisfl.api.analyses import RegressionResult, SurvivalResult, TableResult, TreesResult
-from metisfl.display.formatting import number
+from metisfl.api.analyses import BuiltInResult
 
 HIDDEN = "-"
 _MAX_DECIMALS = 8
@@ -48,7 +47,7 @@ class Digits:
         return f"{self.estimate(mean)} ({self.estimate(deviation)})"
 
     def coefficient(self, value: float) -> str:
-        return number(value)
+        return f"{value:.4g}"
 
     def statistic(self, value: float) -> str:
         return fixed(value, 2)
@@ -60,6 +59,11 @@ class Digits:
         if p < 0.001:
             return "<0.001"
         return fixed(p, 3 if p < 0.1 else 2)
+
+    def p_clause(self, p: float) -> str:
+        """Format a p-value for a sentence, as in "p = 0.040" or "p < 0.001"."""
+        text = self.p(p)
+        return f"p < {text.removeprefix('<')}" if text.startswith("<") else f"p = {text}"
 
     def marked(self, text: str, is_rounded: bool | None) -> str:
         """Put ≈ in front of `text` if it is a rounded number among exact ones."""
@@ -112,7 +116,7 @@ class PublishedDigits(Digits):
         return text
 
 
-def digits_of(result: RegressionResult | TableResult | SurvivalResult | TreesResult) -> Digits:
+def digits_of(result: BuiltInResult) -> Digits:
     """Return the formatter for a result's numbers, which depends on whether they were rounded for publication."""
     return PublishedDigits() if result.for_publication else Digits()
 

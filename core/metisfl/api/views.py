@@ -1,0 +1,124 @@
+"""The results of analyses as people read them: headings, tables, notes and figures, with all numbers as text.
+
+Each type of analysis builds these from its result. The terminal and the web page render them, and know no type.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal, TypeAlias
+
+from pydantic import Field
+
+from metisfl.api.documents import _Document
+
+
+class _Text(_Document):
+    replaces_figure: bool = Field(default=False, description="It is only shown where figures cannot be drawn")
+
+
+class Note(_Text):
+    """A remark below a table, in lower case and without a full stop."""
+
+    kind: Literal["Note"] = "Note"
+    text: str
+
+
+class TextRow(_Document):
+    cells: list[str]
+    indented: bool = Field(default=False, description="The row belongs to the heading above it")
+
+
+class TextTable(_Text):
+    """A table whose first column has labels, and whose other columns have numbers."""
+
+    kind: Literal["Table"] = "Table"
+    titles: list[str]
+    rows: list[TextRow]
+
+
+class _Figure(_Document):
+    part: str = Field(default="", description="Follows the analysis's name in the name of the figure's file")
+    caption: str = ""
+    table: TextTable | None = Field(default=None, description="The figure's numbers, which a reader can unfold")
+
+
+class ForestRow(_Document):
+    """An estimate with its interval. A row without a value is a heading, or says why there is no estimate."""
+
+    label: str
+    indented: bool = False
+    counts: str = ""
+    text: str = ""
+    p: str = ""
+    value: float | None = None
+    lower: float | None = None
+    upper: float | None = None
+    mark: Literal["Square", "Reference", "Diamond"] = "Square"
+
+
+class ForestPlot(_Figure):
+    kind: Literal["Forest"] = "Forest"
+    effect: str = Field(description="What the axis shows, such as Odds ratio")
+    is_ratio: bool
+    counts_title: str = ""
+    rows: list[ForestRow]
+
+
+class Step(_Document):
+    time: float
+    survival: float
+    lower: float | None = None
+    upper: float | None = None
+
+
+class DrawnCurve(_Document):
+    name: str
+    legend: str
+    steps: list[Step]
+    at_risk: list[str] = Field(description="At time 0, and at each of the plot's times")
+
+
+class SurvivalPlot(_Figure):
+    kind: Literal["Survival"] = "Survival"
+    time_title: str
+    times: list[float]
+    at_risk_title: str
+    has_bands: bool
+    curves: list[DrawnCurve]
+    tests: list[str]
+
+
+class Bar(_Document):
+    label: str
+    value: float
+    text: str
+
+
+class BarChart(_Figure):
+    kind: Literal["Bars"] = "Bars"
+    bars: list[Bar]
+
+
+class Listing(_Figure):
+    """Text whose lines and spaces are kept."""
+
+    kind: Literal["Listing"] = "Listing"
+    text: str
+
+
+Block: TypeAlias = Note | TextTable | ForestPlot | SurvivalPlot | BarChart | Listing
+
+
+class Caution(_Document):
+    reason: str
+    message: str
+
+
+class ResultView(_Document):
+    """All that is shown of one analysis."""
+
+    heading: str
+    blocks: list[Annotated[Block, Field(discriminator="kind")]]
+    excluded: list[str] = []
+    warnings: list[Caution] = []
+    has_estimates: bool = True
