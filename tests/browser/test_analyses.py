@@ -202,7 +202,7 @@ def test_a_publication_prints_true_digits_and_a_journals_words(browser, tmp_path
     assert browser.text("#review li").startswith("Nearly the same number of rows: curves on one side, and table")
     curves, forest = browser.run("return [...document.querySelectorAll('svg.plot')].map((svg) => svg.textContent)")
     assert ("Time (days)" in curves, f"arm = {MARKUP}" in curves, "median" in curves) == (True, True, False)
-    assert "&amp;20.0 (2.35 to 170)" in forest
+    assert "&amp;20.00 (2.35 to 170.30)" in forest
     assert "1.030 (1.018 to 1.042)" in forest
     total = publication.analyses.root["table"].characteristics[0].total
     for text in (

@@ -3,6 +3,7 @@
 The true values come from pandas, statsmodels and lifelines on the pooled rows.
 """
 
+import re
 from itertools import combinations
 
 import numpy as np
@@ -16,7 +17,7 @@ from scipy.special import expit
 from metisfl.api.analyses import AnalysesDocument
 from metisfl.publication import publication_of
 from tests.support.analyses_in_memory import patients, run
-from tests.support.true_numbers import is_rounding, nearest_five
+from tests.support.true_numbers import is_rounding
 
 SEEDS = range(24)
 
@@ -48,12 +49,17 @@ def check(part, name, true, bounds=None, **precision):
     return value is not None or least is not None
 
 
+def is_count(shown, true, is_rounded):
+    """Whether a count is absent, true, or marked as rounded and the nearest multiple of 5."""
+    return shown in (None, max(5 * round(true / 5), 5 * bool(true)) if is_rounded else true)
+
+
 def check_cell(cell, values, kind):
     if kind == "Number":
-        assert cell.count in (None, nearest_five(len(values)))
+        assert is_count(cell.count, len(values), cell.rounded)
         check(cell, "deviation", values.std(), digits=3)
         return check(cell, "mean", values.mean(), digits=3)
-    assert cell.count in (None, nearest_five(values.sum()))
+    assert is_count(cell.count, values.sum(), cell.rounded)
     assert cell.count is None or not 0 < values.sum() < 11
     return check(cell, "percent", 100 * values.mean(), decimals=1)
 
@@ -63,8 +69,8 @@ def test_a_baseline_table_has_true_numbers(seed):
     frame, by = study(seed), "stage" if seed % 2 else "arm"
     columns = ["age", "dose", "year", "ill", "grade", "some_age", "some_dose", "some_ill"]
     table = published(frame, type="Table", by=by, columns=columns)
-    assert table.rows == nearest_five(len(frame))
-    assert [group.rows for group in table.groups] == list(map(nearest_five, frame[by].value_counts(sort=False)))
+    assert table.rows == len(frame)
+    assert [group.rows for group in table.groups] == list(frame[by].value_counts(sort=False))
     for line in table.characteristics:
         values = frame[line.column]
         if line.kind != "Number":
@@ -83,20 +89,21 @@ def test_a_table_of_survival_has_true_numbers(seed):
     frame = study(seed)
     times = ["2", "30", "33", "180", "365", "600", "730"]
     result = published(frame, type="KaplanMeier", time="time", event="died", by="arm", times=times)
-    assert result.rows == nearest_five(len(frame))
+    assert result.rows == len(frame)
     for curve in result.curves:
         rows = frame[frame.arm == curve.name]
         fit = KaplanMeierFitter().fit(rows.time, rows.died)
         expected = fit.survival_function_.join(fit.confidence_interval_)
-        assert (curve.rows, curve.events) == (nearest_five(len(rows)), nearest_five(rows.died.sum()))
+        assert curve.rows == len(rows)
+        assert is_count(curve.events or curve.rounded_events, rows.died.sum(), curve.events is None)
         for at in (*curve.points, *curve.at_times):
             true = zip(("survival", "lower", "upper"), expected.loc[: at.time].iloc[-1], strict=True)
             shown = [check(at, name, value, decimals=2) for name, value in true]
             assert shown[0] or (rows.time >= at.time).sum() < 11
             assert at.survival != 1 or not rows.died[rows.time <= at.time].any()
         for at in curve.at_times:
-            assert at.at_risk_before in (None, nearest_five((rows.time >= at.time).sum()))
-            assert at.at_risk in (None, nearest_five((rows.time > at.time).sum()))
+            assert is_count(at.at_risk_before, (rows.time >= at.time).sum(), at.at_risk_rounded)
+            assert at.at_risk in (None, (rows.time > at.time).sum())
         assert curve.median is None or 0 <= curve.median - fit.median_survival_time_ <= result.median_step
     test = multivariate_logrank_test(frame.time, frame.arm, frame.died)
     assert is_rounding(result.log_rank.chi_square, test.test_statistic, digits=3)
@@ -120,7 +127,7 @@ def test_a_model_has_true_numbers(seed):
     terms = ["arm", "age", "dose", "year"]
     result = published(frame, type="Glm", family=family, outcome=outcome, exposure=exposure, terms=terms)
     fit = reference_model(family, frame, sm.add_constant(frame[terms].assign(arm=frame.arm.cat.codes)))
-    assert result.rows == nearest_five(len(frame))
+    assert result.rows == len(frame)
     expected = zip(result.terms, fit.params, fit.bse, fit.conf_int().to_numpy(), fit.pvalues, strict=True)
     for term, estimate, error, (lower, upper), p in expected:
         for name, true in {"estimate": estimate, "standard_error": error, "lower": lower, "upper": upper}.items():
@@ -158,3 +165,27 @@ def test_two_models_that_differ_by_one_patient_are_listed_first():
     (listed,) = publication_of(AnalysesDocument(team)).similar_rows
     assert "crude on one side, and adjusted on the other" in listed
     assert "set table.analysedRows to Complete" in listed
+
+
+def remission_tables(counts):
+    """The tables of everyone, of women and of men. `counts` has those with and without remission by arm and sex."""
+    rows = [(*cell, value) for cell, pair in counts.items() for value in np.repeat(["yes", "no"], pair)]
+    frame = pd.DataFrame(rows, columns=["arm", "sex", "remission"]).astype("category")
+    parts = {"everyone": frame, "women": frame[frame.sex == "f"], "men": frame[frame.sex == "m"]}
+    return {name: run(part, type="Table", by="arm", columns=["remission"]) for name, part in parts.items()}
+
+
+def test_two_tables_whose_difference_is_a_hidden_count_are_listed_without_that_count():
+    team = remission_tables({("a", "f"): (13, 44), ("b", "f"): (17, 32), ("a", "m"): (2, 29), ("b", "m"): (6, 30)})
+    assert [cell.count for cell in team["men"].characteristics[1].cells] == [None, None]
+    publication = publication_of(AnalysesDocument(team))
+    (listed,) = publication.similar_rows
+    assert listed.startswith("Compare women with everyone")
+    assert ("'remission'" in listed, re.findall(r"\d+", listed)) == (True, ["11"])
+    assert [warning.reason for warning in publication.analysis_views["women"].warnings] == ["SmallDifference"]
+
+
+def test_tables_whose_differences_are_large_or_count_nobody_are_not_listed():
+    """Women and men differ by 2 in one cell, but neither table has the other's patients."""
+    team = remission_tables({("a", "f"): (20, 84), ("b", "f"): (17, 32), ("a", "m"): (22, 29), ("b", "m"): (46, 30)})
+    assert publication_of(AnalysesDocument(team)).similar_rows == []

@@ -10,7 +10,3 @@ def is_rounding(shown, true, *, digits=None, decimals=None):
     least = -decimals if digits is None else Decimal(float(true)).adjusted() + 1 - digits
     place = min(written.as_tuple().exponent, least)
     return len(written.as_tuple().digits) <= 10 and abs(shown - true) <= 0.5 * 10.0**place + 1e-7 * abs(true) + 1e-12
-
-
-def nearest_five(count):
-    return max(5 * round(count / 5), 5) if count else 0

@@ -18,7 +18,7 @@ class Digits:
         """Format an estimate with two decimals, or with two significant digits if it is small."""
         if value is None:
             return HIDDEN
-        if _needs_exponent(value):
+        if needs_exponent(value):
             return f"{value:.1e}"
         if 0 < abs(value) < 0.1:
             rounded = Context(prec=2, rounding=ROUND_HALF_UP).create_decimal(value)
@@ -26,14 +26,16 @@ class Digits:
         return fixed(value, 2 if abs(value) < 1000 else 0)
 
     def interval(self, value: float | None, lower: float | None, upper: float | None) -> str:
-        """Format an estimate with the limits of its interval, as in 1.25 (1.10 to 1.42)."""
-        if value is None or lower is None or upper is None or not _is_narrow(value, lower, upper):
+        """Format an estimate and the limits of its interval with the same decimals, as in 1.25 (1.10 to 1.42)."""
+        if value is None or lower is None or upper is None or any(map(needs_exponent, (value, lower, upper))):
             return _interval(self.estimate(value), self.estimate(lower), self.estimate(upper))
-        # A narrow interval gets more decimals. Otherwise, a ratio per small unit would read 1.00 (1.00 to 1.00).
-        # The decimals reach to the first significant digit of the half-width.
         half_width = (upper - lower) / 2
-        decimals = min(math.ceil(-math.log10(half_width)), _MAX_DECIMALS)
-        return _interval(fixed(value, decimals), fixed(lower, decimals), fixed(upper, decimals))
+        places = _decimals(self.estimate(max(abs(value), half_width)))
+        # No number that is not 0 may read as 0, and a ratio per small unit must not read 1.00 (1.00 to 1.00).
+        for number in (value, lower, upper, half_width):
+            if number:
+                places = max(places, min(math.ceil(-math.log10(abs(number))), _MAX_DECIMALS))
+        return _interval(fixed(value, places), fixed(lower, places), fixed(upper, places))
 
     def survival(self, value: float | None, lower: float | None, upper: float | None) -> str:
         """Format a survival probability with the limits of its interval."""
@@ -80,24 +82,12 @@ class PublishedDigits(Digits):
         return HIDDEN if value is None else _own_digits(value, 3)
 
     def interval(self, value: float | None, lower: float | None, upper: float | None) -> str:
-        """Format an estimate with its limits, and restore the last zeros that floats lose: 1.030 (1.017 to 1.042).
-
-        The limits of a narrow interval have more than three digits. All three numbers then get that many decimals.
-        """
-        numbers = (value, lower, upper)
-        places = max(_further_decimals(lower), _further_decimals(upper))
-        return _interval(*(self._with_decimals(figure, places) for figure in numbers))
-
-    def _with_decimals(self, value: float | None, places: int) -> str:
-        """Format an estimate with at least `places` decimals, unless it is hidden or needs an exponent."""
-        text = self.estimate(value)
-        decimals = len(text.partition(".")[2])
-        if value is None or _needs_exponent(value) or decimals >= places:
-            return text
-        return fixed(value, places)
+        """Format an estimate with its limits. They were rounded to the same decimals, of which floats lose the last
+        zeros: 1.030 (1.017 to 1.042)."""
+        return _with_same_decimals(self.estimate(value), self.estimate(lower), self.estimate(upper))
 
     def survival(self, value: float | None, lower: float | None, upper: float | None) -> str:
-        return _interval(*map(_probability, (value, lower, upper)))
+        return _with_same_decimals(*map(_probability, (value, lower, upper)))
 
     def moments(self, mean: float, deviation: float | None, *, is_rounded: bool) -> str:
         return super().moments(mean, deviation, is_rounded=False)
@@ -111,6 +101,29 @@ class PublishedDigits(Digits):
     def p(self, p: float | None) -> str:
         return super().p(p) if p is None or p < 0.001 else _own_digits(p, 2)
 
+
+class EarlierPublishedDigits(PublishedDigits):
+    """Formats a publication of release 0.6.0 or earlier, which rounded all counts, and each limit on its own."""
+
+    def interval(self, value: float | None, lower: float | None, upper: float | None) -> str:
+        """Format an estimate with its limits, and restore the last zeros that floats lose: 1.030 (1.017 to 1.042).
+
+        The limits of a narrow interval have more than three digits. All three numbers then get that many decimals.
+        """
+        numbers = (value, lower, upper)
+        places = max(_further_decimals(lower), _further_decimals(upper))
+        return _interval(*(self._with_decimals(figure, places) for figure in numbers))
+
+    def _with_decimals(self, value: float | None, places: int) -> str:
+        """Format an estimate with at least `places` decimals, unless it is hidden or needs an exponent."""
+        text = self.estimate(value)
+        if value is None or needs_exponent(value) or _decimals(text) >= places:
+            return text
+        return fixed(value, places)
+
+    def survival(self, value: float | None, lower: float | None, upper: float | None) -> str:
+        return _interval(*map(_probability, (value, lower, upper)))
+
     def marked(self, text: str, is_rounded: bool | None) -> str:
         """Return the text without a mark, because all published counts are rounded, and a footnote says so."""
         return text
@@ -118,6 +131,8 @@ class PublishedDigits(Digits):
 
 def digits_of(result: BuiltInResult) -> Digits:
     """Return the formatter for a result's numbers, which depends on whether they were rounded for publication."""
+    if result.has_only_rounded_counts:
+        return EarlierPublishedDigits()
     return PublishedDigits() if result.for_publication else Digits()
 
 
@@ -146,14 +161,20 @@ def _interval(value: str, lower: str, upper: str) -> str:
     return value if lower == upper == HIDDEN else f"{value} ({lower} to {upper})"
 
 
-def _is_narrow(value: float, lower: float, upper: float) -> bool:
-    """Whether an interval is too narrow for the two decimals that its estimate would get."""
-    if abs(value) < 0.1:  # Such an estimate gets significant digits instead.
-        return False
-    return 0 < upper - lower < 0.02
+def _with_same_decimals(value: str, lower: str, upper: str) -> str:
+    """Format an interval whose numbers get zeros up to the most decimals, unless one is hidden or has an exponent."""
+    texts = (value, lower, upper)
+    if any(text == HIDDEN or "e" in text for text in texts):
+        return _interval(*texts)
+    places = max(map(_decimals, texts))
+    return _interval(*(f"{Decimal(text):.{places}f}" for text in texts))
 
 
-def _needs_exponent(value: float) -> bool:
+def _decimals(text: str) -> int:
+    return len(text.partition(".")[2])
+
+
+def needs_exponent(value: float) -> bool:
     return abs(value) >= 1e6 or 0 < abs(value) < 1e-4
 
 
@@ -163,7 +184,7 @@ def _own_digits(value: float, least: int) -> str:
         return "0"
     shortest = Decimal(repr(value)).normalize()
     digits = max(least, len(shortest.as_tuple().digits))
-    if _needs_exponent(value):
+    if needs_exponent(value):
         return f"{value:.{digits - 1}e}"
     leading_digit_exponent = shortest.adjusted()
     decimals = max(digits - 1 - leading_digit_exponent, 0)
@@ -179,9 +200,9 @@ def _probability(value: float | None) -> str:
 
 def _further_decimals(limit: float | None) -> int:
     """Return the number of decimals of a published limit that has more than three digits, and otherwise 0."""
-    if limit is None or _needs_exponent(limit):
+    if limit is None or needs_exponent(limit):
         return 0
     fits_three_digits = float(f"{limit:.3g}") == limit
     if fits_three_digits:
         return 0
-    return len(_own_digits(limit, 3).partition(".")[2])
+    return _decimals(_own_digits(limit, 3))

@@ -220,10 +220,7 @@ class Weighted(BuiltIn):
     def _after_balance(self, question: Question, totals: Arrays, table: TableResult) -> Question | Result:
         """Return the first question of the analysis itself, or an empty result if a treatment group is withheld."""
         if any(group.weight is None for group in table.groups):
-            message = (
-                f"there is no result: a group of '{self._treatment}' is at too few sites, or its effective number of "
-                f"rows is below {self.table.min_count}; lower weights.max, or use the estimand Overlap"
-            )
+            message = f"there is no result: {self._why_no_weights(table)}"
             return self._without_result([Problem(reason=ProblemReason.NO_WEIGHTS, message=message)])
         lines = (line for line in table.characteristics if line.kind != "Missing")
         differences = [(line.standardised_difference, line.weighted_difference) for line in lines]
@@ -234,6 +231,19 @@ class Weighted(BuiltIn):
             arms=np.array([(group.rows, group.weight, group.effective_rows) for group in table.groups], np.float64),
             weight_flags=np.append(totals["weight_flags"], is_confounded) > 0,
         )
+
+    def _why_no_weights(self, balance: TableResult) -> str:
+        """Return why the table of the balance lacks a treatment group's weight, and what helps against that cause."""
+        group = f"a group of '{self._treatment}'"
+        min_count = self.table.min_count
+        withheld = {group.name for group in balance.groups if group.rows is None}
+        if any(each.reason is ProblemReason.FEW_SITES and withheld & set(each.terms) for each in balance.problems):
+            return f"{group} is at too few sites; add sites that have it, or ask these sites to set showOwnSums"
+        if withheld:
+            return f"{group} has fewer than {min_count} rows that this analysis can use; add sites, or use more rows"
+        remedies = [] if self._options.estimand is Estimand.OVERLAP else ["lower weights.max"]
+        advice = self._options.advice(*remedies, f"remove terms from analysis '{self._options.from_}'")
+        return f"the weights of {group} are so uneven that it has fewer than {min_count} effective rows; {advice}"
 
     def _weighting(self, question: Question) -> PropensityWeights:
         """Return the result's description of the weights: their effective sizes, and the balance before and after."""
@@ -287,8 +297,8 @@ class Weighted(BuiltIn):
         if names:
             message = (
                 f"after weighting, the groups of '{self._treatment}' may still differ in {listed(names)}: the balance "
-                "is withheld, because a few rows or sites would dominate it; merge rare values, transform extreme "
-                "ones, or use the estimand Overlap"
+                "is withheld, because a few rows or sites would dominate it; "
+                + self._options.advice("merge rare values, transform extreme ones")
             )
             yield Problem(reason=ProblemReason.IMBALANCE, message=message, terms=names)
 

@@ -174,10 +174,20 @@ class _Result(_Document):
     excluded: list[Exclusion] = Field(default=[], description="By spec.where, and then by the analysis's own where")
     rows_left_out: Count | None = Field(default=0, description="For missing values; null if fewer than minCount")
     min_count: Setting = 1
-    for_publication: bool = Field(default=False, description="All counts and estimates are rounded for publication")
+    for_publication: bool = Field(default=False, description="The estimates are rounded for publication")
+    team_counts: bool | None = Field(
+        default=None,
+        description="True in a publication, whose counts are those of the team's results. Up to release 0.6.0, "
+        "publications lack this field, and all their counts are rounded to multiples of 5",
+    )
     labels: dict[str, ColumnLabel] = Field(default={}, description="Of the columns that have labels or a unit")
     weighting: PropensityWeights | None = None
     problems: list[Problem] = []
+
+    @property
+    def has_only_rounded_counts(self) -> bool:
+        """Whether this is from a publication of release 0.6.0 or earlier."""
+        return self.for_publication and not self.team_counts
 
 
 class _ResultOfEvents(_Result):

@@ -16,7 +16,7 @@ class QuantityKind(Enum):
     """The team's result has rounded it already, as with a quartile or the ends of a range. It stays as it is."""
 
     COUNT = auto()
-    """It is rounded to a multiple of 5."""
+    """It stays as the team's result has it, which hides small counts. A sum of weights becomes a whole number."""
 
     ESTIMATE = auto()
     """It keeps at least three significant digits."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import combinations
 
+from metisfl.analyses.descriptive.differences import small_differences
 from metisfl.api.analyses import AnalysesDocument, AnalysisResult, CustomResult, ProblemReason, TreesResult
 from metisfl.api.documents import _Document
 from metisfl.api.statistics import StatisticsDocument
@@ -40,7 +41,7 @@ class Publication(_Document):
 def publication_of(
     analyses: AnalysesDocument | None, statistics: StatisticsDocument | None = None, expected: Sequence[str] = ()
 ) -> Publication:
-    """Return the results for publication, with all counts and estimates rounded unless `minCount` is 1.
+    """Return the results for publication, with all estimates rounded unless `minCount` is 1.
 
     `expected`: the names of all analyses of the study.
 
@@ -71,6 +72,8 @@ def publication_of(
         name: result.rows for name, result in built_in_results.items() if result.rows and not result.for_publication
     }
     similar_rows = list(_similar_rows_notes(rows, min_count))
+    for difference in small_differences(team_results):
+        similar_rows.append(f"Compare {difference.later} with {difference.earlier}: {difference.message}.")
     return Publication(
         analyses=public,
         statistics=statistics,
@@ -92,7 +95,7 @@ def _published(result: AnalysisResult) -> AnalysisResult:
         result = result.model_copy(update={"model": None, "importance": {}})
     if result.min_count == 1:
         return corrected(result)
-    return with_rounded_numbers(corrected(result)).model_copy(update={"for_publication": True})
+    return with_rounded_numbers(corrected(result)).model_copy(update={"for_publication": True, "team_counts": True})
 
 
 def _rounding_notes(min_count: int) -> list[str]:
@@ -101,8 +104,8 @@ def _rounding_notes(min_count: int) -> list[str]:
     if min_count == 1:
         return ["Nothing is rounded, and small counts are shown, because the study has minCount: 1."]
     return [
-        f"Counts are rounded to multiples of {ROUNDING}, and those of fewer than {min_count} rows are withheld. "
-        "Each count is rounded on its own, so parts need not add up to their total.",
+        f"Counts are those of the team's results, which withhold those of fewer than {min_count} rows. A count with ≈ "
+        f"is rounded to a multiple of {ROUNDING}, so that no small count follows from it.",
         "Estimates, means and percentages are true values at ordinary precision. A range contains the true value. "
         "Only the figures of survival curves are drawn from rounded counts.",
     ]

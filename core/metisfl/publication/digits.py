@@ -5,6 +5,8 @@ from __future__ import annotations
 import math
 from decimal import ROUND_HALF_UP, Context, Decimal
 
+from metisfl.analyses.digits import needs_exponent
+
 _LEVEL = 0.05
 _MOST_DIGITS = 12
 _LONG = 1e6
@@ -16,11 +18,38 @@ def estimate(value: float, unit: float = 0) -> float:
 
     If `unit` is given, the value keeps so many digits that its last place is not above `unit`.
     """
+    return _significant(value, _digits(value, unit))
+
+
+def _digits(value: float, unit: float) -> int:
+    """Return the number of significant digits that `estimate` keeps."""
     magnitude = Decimal(value).adjusted()
     digits = max(3, magnitude + 1) if abs(value) < _LONG else 3
     if 0 < unit < math.inf:
         digits = max(digits, magnitude + 1 - math.floor(math.log10(unit)))
-    return _significant(value, min(digits, _MOST_DIGITS))
+    return min(digits, _MOST_DIGITS)
+
+
+def interval(value: float, lower: float, upper: float, unit: float = 0) -> tuple[float, float, float]:
+    """Round an estimate and its limits to the same decimals: the most that `estimate` would give to any of them.
+
+    A narrow interval keeps more, as it would be 1.00 (1.00 to 1.00). `unit` is that of `estimate`, for `value`.
+    """
+    width_unit = (upper - lower) / 4
+    value_unit = min(unit, width_unit) if unit else width_unit
+    exact = (value, lower, upper)
+    units = (value_unit, width_unit, width_unit)
+    if any(needs_exponent(estimate(number)) for number in exact):
+        return estimate(value, value_unit), estimate(lower, width_unit), estimate(upper, width_unit)
+    places = max(
+        _digits(number, its_unit) - 1 - Decimal(number).adjusted()
+        for number, its_unit in zip(exact, units, strict=True)
+    )
+    return decimals(value, places), decimals(lower, places), decimals(upper, places)
+
+
+def whole(count: float) -> int:
+    return int(decimals(count, 0))
 
 
 def p_value(p: float) -> float:
@@ -33,10 +62,15 @@ def p_value(p: float) -> float:
 
 def probability(value: float) -> float:
     """Round to two decimals. A value that would become 0 or 1 keeps the decimals that tell it from these."""
+    return decimals(value, probability_places(value))
+
+
+def probability_places(value: float) -> int:
+    """Return the number of decimals that `probability` keeps."""
     places = 2
-    while decimals(value, places) in (0, 1) and places < _MOST_DIGITS:
+    while value not in (0, 1) and decimals(value, places) in (0, 1) and places < _MOST_DIGITS:
         places += 1
-    return decimals(value, places)
+    return places
 
 
 def decimals(value: float, places: int) -> float:

@@ -9,14 +9,13 @@ from typing import Any, TypeVar, get_args
 from pydantic import BaseModel
 
 from metisfl.api.kinds import QuantityKind
-from metisfl.disclosure.counts import rounded_count
 from metisfl.publication import digits
 from metisfl.publication.special import special_fields
 
 _Part = TypeVar("_Part", bound=BaseModel)
 
 _ROUNDINGS: Mapping[QuantityKind, Callable[[float], float]] = {
-    QuantityKind.COUNT: rounded_count,
+    QuantityKind.COUNT: digits.whole,
     QuantityKind.ESTIMATE: digits.estimate,
     QuantityKind.P_VALUE: digits.p_value,
     QuantityKind.PERCENT: partial(digits.decimals, places=1),

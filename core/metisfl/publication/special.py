@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import math
-import re
 from typing import Any
 
 from pydantic import BaseModel
 
 from metisfl.analyses.built_in import outwards
-from metisfl.api.analyses import Cell, Curve, CurvePoint, Heterogeneity, Problem, RegressionResult, SurvivalAt, Term
+from metisfl.api.analyses import Cell, Curve, CurvePoint, Heterogeneity, RegressionResult, SurvivalAt, Term
 from metisfl.api.statistics import ColumnStatistics
-from metisfl.disclosure.counts import rounded_count
 from metisfl.publication import digits
 
 _PREDICTION_ERROR = 1e-3
@@ -23,19 +21,18 @@ def special_fields(exact: BaseModel, public: Any) -> dict[str, Any]:
     match exact:
         case RegressionResult():
             return {"terms": _rounded_terms(exact, public)}
-        case Term():
-            has_counts = bool(exact.rows or exact.reference_rows)
-            return _interval_fields(exact) | {"counts_rounded": has_counts or None}
-        case Heterogeneity():
+        case Term() | Heterogeneity():
             return _interval_fields(exact)
-        case Cell() | ColumnStatistics():
+        case Cell():
+            return _moment_fields(exact)
+        case ColumnStatistics():
             return _moment_fields(exact) | {"rounded": True}
         case Curve():
-            return _curve_fields(exact, public)
+            return {"rounded_points": list(map(_rounded_point, exact.rounded_points))}
+        case CurvePoint():
+            return _survival_fields(exact)
         case SurvivalAt():
-            return _survival_range(exact) | {"at_risk_rounded": exact.at_risk_before is not None}
-        case Problem():
-            return {"message": _rounded_message(exact.message)}
+            return _survival_fields(exact) | _survival_range(exact)
     return {}
 
 
@@ -54,19 +51,26 @@ def _rounded_terms(exact: RegressionResult, public: RegressionResult) -> list[Te
     terms = list(public.terms)
     for index, term in enumerate(exact.terms):
         if term.estimate is not None and term.standard_error:
-            estimate = digits.estimate(term.estimate, term.standard_error * min(tolerance, 1))
-            terms[index] = terms[index].model_copy(update={"estimate": estimate})
+            unit = term.standard_error * min(tolerance, 1)
+            terms[index] = terms[index].model_copy(update=_interval_fields(term, unit))
     return terms
 
 
-def _interval_fields(exact: Term | Heterogeneity) -> dict[str, Any]:
-    """Round an estimate and its interval. A narrow one keeps more digits, as it would be 1.00 (1.00 to 1.00)."""
+def _interval_fields(exact: Term | Heterogeneity, unit: float = 0) -> dict[str, Any]:
+    """Round an estimate and its ratio, each with its interval. The estimate's last place is not above `unit`."""
     fields: dict[str, Any] = {}
-    for names in (("estimate", "lower", "upper"), ("ratio", "ratio_lower", "ratio_upper")):
+    for names, its_unit in ((("estimate", "lower", "upper"), unit), (("ratio", "ratio_lower", "ratio_upper"), 0)):
         value, lower, upper = (getattr(exact, name) for name in names)
         if None not in (value, lower, upper):
-            fields |= {name: digits.estimate(getattr(exact, name), (upper - lower) / 4) for name in names}
+            fields |= zip(names, digits.interval(value, lower, upper, its_unit), strict=True)
     return fields
+
+
+def _survival_fields(exact: CurvePoint | SurvivalAt) -> dict[str, Any]:
+    """Round a survival and its limits to the same decimals."""
+    fields = exact.model_dump(include={"survival", "lower", "upper"}, exclude_none=True)
+    places = max(map(digits.probability_places, fields.values()), default=0)
+    return {name: digits.decimals(value, places) for name, value in fields.items()}
 
 
 def _moment_fields(exact: Cell | ColumnStatistics) -> dict[str, Any]:
@@ -78,12 +82,6 @@ def _moment_fields(exact: Cell | ColumnStatistics) -> dict[str, Any]:
     if exact.mean is None or exact.deviation is None:
         return {}
     return {"mean": digits.estimate(exact.mean, exact.deviation / 10)}
-
-
-def _curve_fields(exact: Curve, public: Curve) -> dict[str, Any]:
-    """Return a curve's number of events, from rounded counts if the exact one is withheld, and its rounded points."""
-    events = exact.rounded_events if public.events is None else public.events
-    return {"events": events, "rounded_points": list(map(_rounded_point, exact.rounded_points))}
 
 
 def _rounded_point(point: CurvePoint) -> CurvePoint:
@@ -101,12 +99,3 @@ def _survival_range(exact: SurvivalAt) -> dict[str, Any]:
         return {}
     least, most = outwards(exact.survival_least, exact.survival_most, 2)
     return {"survival_least": least, "survival_most": most}
-
-
-def _rounded_message(message: str) -> str:
-    """Round the count of rows in the one message that has one. The others count only sites and terms."""
-    match = re.fullmatch(r"left out ([\d,]+)( .*)", message, re.DOTALL)
-    if match is None:
-        return message
-    count = int(match[1].replace(",", ""))
-    return f"left out about {rounded_count(count):,}{match[2]}"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from metisfl.analyses.descriptive import differences
 from metisfl.analyses.presenting import excluded_lines, weighting_blocks
 from metisfl.analyses.types import view_for
 from metisfl.api.analyses import AnalysisResult, CustomResult
@@ -14,7 +15,10 @@ from metisfl.text import plural
 
 def views_of(results: Mapping[str, AnalysisResult]) -> dict[str, ResultView]:
     """Return the view of each result, for the team or for publication, by the name of its analysis."""
-    return {name: _view(corrected(result)) for name, result in results.items()}
+    views = {name: _view(corrected(result)) for name, result in results.items()}
+    for difference in differences.small_differences(results):
+        views[difference.later].warnings.append(Caution(reason=differences.REASON, message=difference.message))
+    return views
 
 
 def _view(result: AnalysisResult) -> ResultView:
@@ -25,7 +29,7 @@ def _view(result: AnalysisResult) -> ResultView:
     blocks = list(view.blocks(result))
     if not isinstance(result, CustomResult):
         blocks += weighting_blocks(result)
-        if result.for_publication:
+        if result.has_only_rounded_counts:
             blocks.append(Note(text="counts are rounded to multiples of 5, and need not add up"))
     return ResultView(
         heading=heading,

@@ -47,7 +47,7 @@ def tables_of(results: Mapping[str, AnalysisResult]) -> dict[str, Rows]:
 
 
 def marked_as_rounded(rows: Rows) -> Rows:
-    """Add a last column that marks the rows as rounded. A CSV file has no caption, and a rounded count looks exact."""
+    """Add a last column that marks the rows as rounded. A CSV file has no caption, and a rounded number looks exact."""
     return [{**row, ROUNDED_MARK: True} for row in rows]
 
 
@@ -61,8 +61,8 @@ def _summary(result: AnalysisResult) -> Rows:
     """Return one row with a result's single values, such as its rows and sites. A custom result has no such row."""
     if isinstance(result, CustomResult):
         return []
-    nested_fields = {"log_rank", "stratified_log_rank", "model", "weighting"}
-    fields = fields_of(result, *nested_fields)
+    optional_parts = {"log_rank", "stratified_log_rank", "model", "weighting"}
+    fields = fields_of(result, *optional_parts, "team_counts")
     return [{name: value for name, value in fields.items() if not isinstance(value, list | dict)}]
 
 

@@ -98,6 +98,12 @@ class WeightsSpec(SpecModel):
     def largest(self) -> int:
         return self.max or 100
 
+    def advice(self, *remedies: str) -> str:
+        """Join the remedies for extreme weights, and add the estimand Overlap unless these weights already have it."""
+        if self.estimand is not Estimand.OVERLAP:
+            remedies = (*remedies, "use the estimand Overlap")
+        return ", or ".join(remedies)
+
 
 class BaselineSpec(SpecModel):
     """A baseline hazard that all sites share, and that is constant between two cuts."""

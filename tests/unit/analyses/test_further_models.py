@@ -12,7 +12,7 @@ from metisfl.result_files.tables import tables_of
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.studies import problems
 from metisfl_driver.display.analyses import analyses_lines
-from tests.support.analyses_in_memory import patients, reasons, run, table_of
+from tests.support.analyses_in_memory import analysis_of, patients, reasons, run, table_of
 from tests.unit.analyses.cohorts import GLM, PROPENSITY, assert_terms, cohort, glm, weights_of
 
 pytestmark = pytest.mark.extended
@@ -481,3 +481,18 @@ def test_a_result_says_that_its_balance_is_unknown():
 def test_mistakes_are_named(entry, message):
     study = [AnalysisSpec(name="propensity", **PROPENSITY), AnalysisSpec(name="it", **COX | {"terms": ["age"]} | entry)]
     assert message in "; ".join(problems(study, table_of(cohort(50))))
+
+
+def test_a_refusal_of_weights_gives_advice_against_its_cause():
+    frame = cohort().assign(site=lambda each: each.site.where(each.drug == 0, 0))
+    table = {"type": "Table", "by": "arm", "columns": ["age"]}
+    weights = {"weights": {"from": "propensity", "estimand": "Overlap"}, "propensity": PROPENSITY}
+    analysis = analysis_of(frame, **table, **weights)
+    messages = {}
+    for cause, rows in (("sites", frame), ("rows", frame[(frame.drug == 0) | (frame.drug.cumsum() < 5)])):
+        balance = run(rows, min_sites=3, type="Table", by="arm", columns=["age"])
+        messages[cause] = analysis._why_no_weights(balance)
+    messages["weights"] = analysis._why_no_weights(run(frame, **table))
+    assert "too few sites; add sites that have it, or ask these sites to set showOwnSums" in messages["sites"]
+    assert "has fewer than 11 rows" in messages["rows"]
+    assert messages["weights"].endswith("effective rows; remove terms from analysis 'propensity'")

@@ -9,7 +9,7 @@ import pytest
 from lifelines import KaplanMeierFitter
 from pydantic import BaseModel
 
-from metisfl.analyses.digits import PublishedDigits
+from metisfl.analyses.digits import Digits, EarlierPublishedDigits, PublishedDigits
 from metisfl.api.analyses import AnalysesDocument, Problem, Term
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.publication import digits, publication_of
@@ -83,16 +83,20 @@ def test_a_number_without_a_kind_does_not_pass():
 
 
 @pytest.mark.parametrize("weights", [{}, WEIGHTS], ids=["plain", "weighted"])
-def test_no_exact_count_and_no_long_number_is_left(weights):
+def test_counts_are_the_teams_and_no_long_number_is_left(weights):
     frame = patients(903)
     frame.loc[:22, "arm"] = np.nan
     team = {entry["type"]: run(frame, **entry, **weights) for entry in (CURVES, TABLE, COX, LINEAR)}
     public = published(**team)
     for name, value in numbers(AnalysesDocument(public).model_dump()):
         assert float(f"{value:.6g}") == value, name
-        if name != "min_count" and any(word in name for word in ("rows", "events", "count", "at_risk")):
-            assert value % 5 == 0, name
-    assert all("left out about 25 of the rows" in str(each.problems) for each in public.values())
+    assert [each.rows for each in public.values()] == [880] * 4
+    assert [group.rows for group in public["Table"].groups] == list(frame.arm.value_counts(sort=False))
+    assert public["Cox"].events == frame.died[frame.arm.notna()].sum()
+    assert {(point.at_risk, point.events) for curve in public["KaplanMeier"].curves for point in curve.points} == {
+        (None, None)
+    }
+    assert all("left out 23 of the rows" in str(each.problems) for each in public.values())
     assert published(**public) == public
     for exact, curve in zip(team["KaplanMeier"].curves, public["KaplanMeier"].curves, strict=True):
         assert is_rounding(curve.at_times[0].survival, exact.at_times[0].survival, decimals=2)
@@ -108,7 +112,8 @@ def test_a_drawn_curve_stays_within_its_stated_error(rows):
         for point in curve.rounded_points:
             assert abs(point.survival - fit.predict(point.time)) <= curve.rounding_error < 30 / rows
             assert point.lower <= fit.predict(point.time) <= point.upper
-        assert curve.at_times[0].at_risk_before == 5 * round((own.time >= 30).sum() / 5)
+        first, at_risk = curve.at_times[0], (own.time >= 30).sum()
+        assert first.at_risk_before == (5 * round(at_risk / 5) if first.at_risk_rounded else at_risk)
 
 
 @pytest.mark.parametrize(
@@ -165,8 +170,31 @@ def test_a_result_has_the_declared_labels_of_values(monkeypatch):
         ((20.0, 0.235, 1703.0), "20.0 (0.235 to 1703)"),
     ],
 )
-def test_only_zeros_that_are_known_digits_are_added_to_an_interval(interval, text):
-    assert PublishedDigits().interval(*interval) == text
+def test_only_zeros_that_are_known_digits_are_added_to_an_interval_of_an_earlier_publication(interval, text):
+    assert EarlierPublishedDigits().interval(*interval) == text
+
+
+@pytest.mark.parametrize(
+    ("interval", "for_team", "public"),
+    [
+        ((0.64461, 0.41234, 1.00972), "0.64 (0.41 to 1.01)", "0.645 (0.412 to 1.010)"),
+        ((0.12345, 0.04512, 0.31049), "0.12 (0.05 to 0.31)", "0.1235 (0.0451 to 0.3105)"),
+        ((20.004, 2.3512, 170.312), "20.00 (2.35 to 170.31)", "20.00 (2.35 to 170.31)"),
+        ((-0.5212, -1.04512, 0.00272), "-0.521 (-1.045 to 0.003)", "-0.52120 (-1.04512 to 0.00272)"),
+        ((1.00329, 1.00136, 1.00523), "1.003 (1.001 to 1.005)", "1.0033 (1.0014 to 1.0052)"),
+        ((1500.2, 900.4, 2500.7), "1500 (900 to 2501)", "1500 (900 to 2501)"),
+    ],
+)
+def test_an_estimate_and_its_limits_have_the_same_decimals(interval, for_team, public):
+    assert Digits().interval(*interval) == for_team
+    assert PublishedDigits().interval(*digits.interval(*interval)) == public
+
+
+def test_an_earlier_publication_still_says_that_all_its_counts_are_rounded():
+    today = published(it=run(patients(203), **TABLE))["it"]
+    earlier = today.model_copy(update={"team_counts": None})
+    assert "need not add up" not in "".join(analyses_lines({"it": today}))
+    assert "need not add up" in "".join(analyses_lines(published(it=earlier)))
 
 
 def test_a_table_names_the_step_of_quartiles_whose_zeros_are_no_digits():
@@ -181,7 +209,7 @@ def test_a_table_names_the_step_of_quartiles_whose_zeros_are_no_digits():
 
 def test_the_quality_of_trees_is_published_but_not_the_trees():
     trees = results().root["risk"].model_copy(update={"metrics": {"auc": 0.88449}, "held_out_rows": 182})
-    for min_count, auc, rows in ((11, 0.884, 180), (1, 0.88449, 182)):
+    for min_count, auc, rows in ((11, 0.884, 182), (1, 0.88449, 182)):
         public = published(it=trees.model_copy(update={"min_count": min_count}))["it"]
         assert (public.metrics, public.held_out_rows, public.model, public.importance) == ({"auc": auc}, rows, None, {})
 
@@ -214,7 +242,7 @@ def test_what_release_0_5_0_computed_from_rounded_counts_becomes_a_range():
         }
     )
     text = " ".join(" ".join(analyses_lines(published(**stored.root))).split())
-    assert "50 (48.0 to 52.0) 30 (31.0) 80 (39.0 to 41.0) 0.35 to 0.44" in text
+    assert "≈50 (48.0 to 52.0) 31 (31.0) ≈80 (39.0 to 41.0) 0.35 to 0.44" in text
     assert "a 30 between 0.97 and 1.00" in text
     for_team = " ".join(" ".join(analyses_lines(stored.root)).split())
     assert "≈50 (48.0 to 52.0) 31 (31.0) ≈80 (39.0 to 41.0) 0.35 to 0.44" in for_team
@@ -240,18 +268,18 @@ def test_the_notes_name_what_is_left_out_and_what_has_similar_rows():
     team = results().root | {"all": run(frame, **LINEAR), "most": run(frame[1:], **LINEAR)}
     publication = publication_of(AnalysesDocument(team), expected=["failed"])
     assert team.keys() - publication.analyses.root.keys() == {"mine"}
-    for text in ("rounded: mine.", "no estimates: empty, failed.", "need not add up"):
+    for text in ("rounded: mine.", "no estimates: empty, failed.", "those of the team's results"):
         assert text in " ".join(publication.notes)
     assert "all on one side, and most on the other" in publication.similar_rows[0]
     earlier = publication.analyses.root["curves"].curves[0]
-    assert (earlier.events, earlier.points[0].survival) == (35, 0.8)
+    assert (earlier.events, earlier.points[0].survival) == (33, 0.8)
 
 
-def test_statistics_are_rounded():
+def test_statistics_are_rounded_except_for_their_counts():
     values = np.random.default_rng(0).normal(60, 10, 403)
     (column,) = publication_of(None, statistics(NUMBER, *np.array_split(values, 3))).statistics.columns
-    assert (column.count, column.mean, column.deviation) == (405, round(values.mean(), 1), round(values.std(), 2))
-    assert {each.count % 5 for each in column.histogram} == {0}
+    assert (column.count, column.mean, column.deviation) == (403, round(values.mean(), 1), round(values.std(), 2))
+    assert sum(each.count for each in column.histogram) == 403
     assert column.quantiles["50"] == round(column.quantiles["50"], 1) == pytest.approx(np.median(values), abs=0.5)
 
 

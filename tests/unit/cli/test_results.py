@@ -185,7 +185,7 @@ def test_the_publication_of_an_earlier_run_is_written_beside_the_results_of_the_
         shown = command(run, "--publication", "--json")
         assert json.loads(shown.stdout) == json.loads((run / "publication/results.json").read_text(encoding="utf-8"))
     assert "cannot be rounded: mine" in shown.stderr
-    assert list(pd.read_csv(run / "publication/curves_groups.csv").events) == [35, 10, 0]
+    assert list(pd.read_csv(run / "publication/curves_groups.csv").events) == [33, 11, 0]
     assert "0.259" not in (run / "publication/index.html").read_text(encoding="utf-8")
 
 
@@ -219,4 +219,4 @@ def test_a_run_with_only_statistics_has_a_publication(tmp_path):
     (tmp_path / "summary.json").write_text(made.model_dump_json(by_alias=True), encoding="utf-8")
     assert command(tmp_path, "--publication").exit_code == 0
     (column,) = pd.read_csv(tmp_path / "publication/statistics.csv").to_dict("records")
-    assert (column["count"], column["mean"], column["deviation"]) == (205, 101, 58.6)
+    assert (column["count"], column["mean"], column["deviation"]) == (203, 101, 58.6)

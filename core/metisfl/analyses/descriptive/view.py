@@ -30,7 +30,7 @@ from metisfl.api.views import (
 
 def heading(result: TableResult) -> str:
     grouping = f" by {column_title(result, result.by)}" if result.by else ""
-    return heading_of_groups(f"Baseline characteristics{grouping}", result)
+    return heading_of_groups(f"Descriptive statistics{grouping}", result)
 
 
 def blocks(result: TableResult) -> Iterator[Block]:

@@ -15,7 +15,7 @@ from metisfl.analyses.interface import Arrays, Question, Rows, refuse_small
 from metisfl.api.analyses import Cell, Characteristic, Group, Problem, ProblemReason, TableResult
 from metisfl.disclosure import values as rules
 from metisfl.disclosure.counts import hidden_parts
-from metisfl.spec.analyses import Errors
+from metisfl.spec.analyses import Errors, Estimand
 
 
 class WeightedTable(Table):
@@ -97,8 +97,11 @@ class WeightedTable(Table):
         if names := list(dict.fromkeys(columns_with_hidden_cells)):
             message = (
                 f"some weighted cells of {listed(names)} are hidden: fewer than {self.table.min_count} rows would "
-                "dominate them; lower weights.max, or use the estimand Overlap"
+                "dominate them"
             )
+            # Overlap weights are below 1, so weights.max cannot lower them.
+            if self.spec.weights and self.spec.weights.estimand is not Estimand.OVERLAP:
+                message += f"; {self.spec.weights.advice('lower weights.max')}"
             problems.append(Problem(reason=ProblemReason.FEW_ROWS_DOMINATE, message=message, terms=names))
         return result.model_copy(update={"groups": groups, "characteristics": lines, "problems": problems})
 

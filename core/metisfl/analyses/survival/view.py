@@ -166,7 +166,8 @@ def _caption(result: SurvivalResult, *, hides_at_risk: bool) -> Iterator[str]:
         yield "Bands are 95 % intervals."
     if _is_drawn_rounded(result):
         yield "For privacy, curves and bands are drawn from rounded counts, and end where few rows remain."
-        yield "Quote the estimates in the tables. Counts with ≈ are rounded to multiples of 5."
+        yield "Quote the estimates in the tables."
+        yield f"Counts {'' if result.has_only_rounded_counts else 'with ≈ '}are rounded to multiples of 5."
     elif result.min_count > 1:
         yield f"For privacy, at least {result.min_count} events are merged into one step,"
         yield "so a curve is too high just before each step."
