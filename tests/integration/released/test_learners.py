@@ -11,6 +11,7 @@ from typing import Any
 import numpy as np
 import pytest
 import yaml
+from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 from safetensors.numpy import load_file
@@ -27,25 +28,29 @@ from tests.support.waiting import eventually
 
 EXAMPLE = ROOT / "examples" / "breast-cancer" / "federation.yaml"
 ROUNDS = 3
+WITH_KEYS = ("0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0")
+"""The releases that have tables, model keys and identity keys. A site of each takes part in the same federation."""
 
 
-def run_with_sites_of(release: Release, spec: dict[str, Any], tmp_path: Path, *shared: str) -> Path:
-    """Run a federation with TLS, two learners of `release` and one of today. Returns its folder. `shared`: options of
-    both `run` and `join`."""
+def run_with_sites_of(releases: list[Release], spec: dict[str, Any], tmp_path: Path, *shared: str) -> Path:
+    """Run a federation with TLS, one learner of each of `releases` and one of today. Returns its folder. The sites
+    keep their state in `site-0`, `site-1`, … `shared`: options of both `run` and `join`."""
     document = yaml.safe_load(EXAMPLE.read_text())
     document["spec"] |= spec
     document["spec"]["learner"]["parameters"] = {}
-    document["spec"]["learnerGroups"] = [{"name": "now"}, {"name": "before", "external": True, "maxLearners": 2}]
-    document["spec"]["selection"] = {"minLearners": 3}
+    document["spec"]["learnerGroups"] = [
+        {"name": "now"},
+        {"name": "before", "external": True, "maxLearners": len(releases)},
+    ]
+    document["spec"]["selection"] = {"minLearners": 1 + len(releases)}
     document["spec"]["termination"] = {"maxRounds": ROUNDS}
     (tmp_path / "federation.yaml").write_text(yaml.safe_dump(document))
-    earlier, join = Machine(tmp_path, release.environment), ("join", "out/bundles/before.yaml", *shared)
-    with (
-        Machine(tmp_path).coordinating("federation.yaml", "out", "before", *shared) as run,
-        earlier.running(*join, "--state-dir", "site-0") as first,
-        earlier.running(*join, "--state-dir", "site-1") as second,
-    ):
-        assert [process.wait(100) for process in (first, second, run)] == [0, 0, 0]
+    with ExitStack() as stack:
+        processes = [stack.enter_context(Machine(tmp_path).coordinating("federation.yaml", "out", "before", *shared))]
+        for number, release in enumerate(releases):
+            join = ("join", "out/bundles/before.yaml", f"--state-dir=site-{number}", *shared)
+            processes.append(stack.enter_context(Machine(tmp_path, release.environment).running(*join)))
+        assert [process.wait(100) for process in processes] == [0] * len(processes)
     return tmp_path / "out"
 
 
@@ -58,19 +63,18 @@ def run_with_sites_of(release: Release, spec: dict[str, Any], tmp_path: Path, *s
     ],
     ids=["defaults", "Scaffold", "Asynchronous"],
 )
-@pytest.mark.parametrize("version", ["0.1.0", "0.5.0", "0.6.0"])
-def test_a_federation_of_both_releases(version: str, release_of, spec: dict[str, Any], tmp_path: Path) -> None:
-    output = run_with_sites_of(release_of(version), spec, tmp_path)
+def test_a_federation_of_several_releases(release_of, spec: dict[str, Any], tmp_path: Path) -> None:
+    output = run_with_sites_of([*map(release_of, ("0.1.0", "0.5.0", "0.6.0"))], spec, tmp_path)
     federation = json.loads((output / "summary.json").read_text())["document"]
     assert federation["committedRounds"] == ROUNDS
     contributions = {learner["id"]: learner["contributions"] for learner in federation["learners"]}
-    assert contributions.keys() == {"now-0", "before-0", "before-1"}
+    assert contributions.keys() == {"now-0", "before-0", "before-1", "before-2"}
     if "protocol" not in spec:
         assert set(contributions.values()) == {ROUNDS}
     (accuracy,) = [metric["value"] for metric in federation["metrics"] if metric["name"] == "accuracy"]
     assert accuracy > 0.9
     warned = {each["learner"] for each in federation["warnings"] if each["reason"] == "CorrectionInGradients"}
-    assert warned == ({"before-0", "before-1"} if "aggregation" in spec and version == "0.1.0" else set())
+    assert warned == ({learner_of(tmp_path / "site-0")} if "aggregation" in spec else set())
 
 
 @pytest.mark.parametrize("spec", [MASKS, {}], ids=["masks", "no masks"])
@@ -79,15 +83,14 @@ def test_learners_of_release_0_2_0_dev_contribute_to_the_right_mean(
 ) -> None:
     shutil.copy(LEARNER, tmp_path)
     spec = spec | {"learner": {"entrypoint": "step_learner:StepLearner"}}
-    check_steps(run_with_sites_of(release_of("0.2.0.dev"), spec, tmp_path))
+    check_steps(run_with_sites_of([release_of("0.2.0.dev")] * 2, spec, tmp_path), 2)
 
 
-@pytest.mark.parametrize("version", ["0.2.0", "0.3.0", "0.4.0", "0.5.0"])
-def test_released_learners_add_up_masked_statistics_and_updates(version: str, release_of, tmp_path: Path) -> None:
-    learners = ["now-0", "before-0", "before-1"]
+def test_released_learners_add_up_masked_statistics_and_updates(release_of, tmp_path: Path) -> None:
+    learners = ["now-0", *(f"before-{number}" for number in range(len(WITH_KEYS)))]
     copy_learners(tmp_path)
     write_tables(tmp_path, learners)
-    check_steps(run_with_sites_of(release_of(version), TABLE | MASKS, tmp_path))
+    check_steps(run_with_sites_of([*map(release_of, WITH_KEYS)], TABLE | MASKS, tmp_path), len(WITH_KEYS))
     ages, inputs = [], []
     for learner in learners:
         x, rows = json.loads((tmp_path / f"{learner}.json").read_text())["train"]
@@ -96,17 +99,17 @@ def test_released_learners_add_up_masked_statistics_and_updates(version: str, re
     np.testing.assert_allclose(inputs, (ages - np.mean(ages)) / np.std(ages), atol=1e-5)
 
 
-@pytest.mark.parametrize("spec", [CKKS, {"topology": {"type": "Swarm"}}], ids=["Ckks", "Swarm"])
-@pytest.mark.parametrize("version", ["0.2.0", "0.3.0", "0.4.0", "0.5.0"])
+@pytest.mark.parametrize(
+    ("spec", "key_release"), [(CKKS, "0.2.0"), ({"topology": {"type": "Swarm"}}, "0.5.0")], ids=["Ckks", "Swarm"]
+)
 def test_released_learners_share_a_model_key_with_those_of_today(
-    version: str, spec: dict[str, Any], release_of, tmp_path: Path
+    spec: dict[str, Any], key_release: str, release_of, tmp_path: Path
 ) -> None:
-    release = release_of(version)
     copy_learners(tmp_path)
     key = str(tmp_path / "model.key")
-    release.metisfl(tmp_path, "key", "new", "--output", key)
+    release_of(key_release).metisfl(tmp_path, "key", "new", "--output", key)
     spec = spec | {"learner": {"entrypoint": "step_learner:StepLearner"}}
-    check_steps(run_with_sites_of(release, spec, tmp_path, "--key", key))
+    check_steps(run_with_sites_of([*map(release_of, WITH_KEYS)], spec, tmp_path, "--key", key), len(WITH_KEYS))
 
 
 @pytest.mark.parametrize("spec", [MASKS, {"privacy": {}}], ids=["masks", "no masks"])
@@ -137,10 +140,20 @@ def test_a_site_of_release_0_3_0_never_ignores_a_criterion(release_of, spec: dic
 
 
 @pytest.mark.timeout(400)
-@pytest.mark.parametrize("earlier", ["site", "controller"])
-@pytest.mark.parametrize("version", ["0.2.0", "0.3.0", "0.4.0", "0.5.0"])
-def test_identity_keys_work_with_earlier_releases(version: str, earlier: str, release_of, tmp_path: Path) -> None:
-    release = release_of(version)
+@pytest.mark.parametrize(
+    ("controller", "sites", "warnings"),
+    [
+        (None, ["0.2.0", "0.3.0", None], {"PeersNotAttesting"}),
+        (None, ["0.4.0", "0.5.0", None], set()),
+        ("0.2.0", [None] * 3, {"AttestationsNotPassed"}),
+        ("0.3.0", [None] * 3, {"AttestationsNotPassed"}),
+        ("0.4.0", [None] * 3, set()),
+        ("0.5.0", [None] * 3, set()),
+    ],
+    ids=["sites before 0.4.0", "later sites", "0.2.0", "0.3.0", "0.4.0", "0.5.0"],
+)
+def test_identity_keys_work_with_earlier_releases(controller, sites, warnings, release_of, tmp_path: Path) -> None:
+    """None is today's release."""
     shutil.copy(LEARNER, tmp_path)
     keys = [Ed25519PrivateKey.generate() for _ in range(3)]
     public = (key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH) for key in keys)
@@ -152,15 +165,14 @@ def test_identity_keys_work_with_earlier_releases(version: str, earlier: str, re
         "termination": {"maxRounds": ROUNDS},
     }
     (tmp_path / "federation.yaml").write_text(yaml.safe_dump(yaml.safe_load(EXAMPLE.read_text()) | {"spec": spec}))
-    today, before = Machine(tmp_path), Machine(tmp_path, release.environment)
-    coordinator, first_site = (before, today) if earlier == "controller" else (today, before)
+    coordinator, *machines = (Machine(tmp_path, each and release_of(each).environment) for each in (controller, *sites))
     bundle = tmp_path / "out" / "bundles" / "sites.yaml"
     with ExitStack() as stack:
         processes = [
             stack.enter_context(coordinator.running("run", "federation.yaml", "--output", "out", "--no-progress"))
         ]
         eventually(bundle.exists, "the run has started", 100)
-        for number, (key, site) in enumerate(zip(keys, (first_site, today, today), strict=True)):
+        for number, (key, site) in enumerate(zip(keys, machines, strict=True)):
             (tmp_path / f"key-{number}").write_bytes(
                 key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption())
             )
@@ -169,18 +181,21 @@ def test_identity_keys_work_with_earlier_releases(version: str, earlier: str, re
         assert [process.wait(280) for process in processes] == [0] * 4
     weights = load_file(tmp_path / "out" / "model.safetensors")["w"]
     np.testing.assert_allclose(weights, ROUNDS * np.mean([1, 2, 3]) * STEP, atol=1e-4)
-    reasons = {each["reason"] for each in json.loads((tmp_path / "out" / "summary.json").read_text())["warnings"]}
-    if version in ("0.4.0", "0.5.0"):
-        assert not reasons & {"PeersNotAttesting", "AttestationsNotPassed"}
-    else:
-        assert ("PeersNotAttesting" if earlier == "site" else "AttestationsNotPassed") in reasons
+    found = json.loads((tmp_path / "out" / "summary.json").read_text())["warnings"]
+    assert {each["reason"] for each in found} & {"PeersNotAttesting", "AttestationsNotPassed"} == warnings
 
 
-def check_steps(output: Path) -> None:
+def learner_of(state_dir: Path) -> str:
+    """The name in the certificate that a site got."""
+    certificate = x509.load_pem_x509_certificate((state_dir / "tls" / "learner.pem").read_bytes())
+    return certificate.subject.rfc4514_string().removeprefix("CN=")
+
+
+def check_steps(output: Path, sites: int) -> None:
     model = load_file(output / "model.safetensors")
     np.testing.assert_array_equal(model["step"], STEP)
-    # The factors of now-0, before-0 and before-1.
-    np.testing.assert_allclose(model["w"], ROUNDS * np.mean([1, 1, 2]) * STEP, atol=1e-4)
+    # The factors of now-0, and of before-0, before-1, …
+    np.testing.assert_allclose(model["w"], ROUNDS * np.mean([1, *range(1, sites + 1)]) * STEP, atol=1e-4)
 
 
 def test_a_learner_of_release_0_2_0_is_told_that_it_cannot_answer_analyses(release_of, tmp_path: Path) -> None:
