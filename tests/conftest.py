@@ -19,6 +19,7 @@ from hypothesis import HealthCheck, settings
 
 from tests.support.clocks import stopped_clock, without_pauses  # noqa: F401 - fixtures
 from tests.support.ordering import long_first
+from tests.support.sharing import Shared
 
 settings.register_profile("local", deadline=None, suppress_health_check=[HealthCheck.too_slow], print_blob=True)
 settings.register_profile("ci", settings.get_profile("local"), derandomize=True)
@@ -50,6 +51,12 @@ def pytest_collection():
 def pytest_collection_modifyitems(config, items):
     if workers := getattr(config, "workerinput", {}).get("workercount"):
         items[:] = long_first(items, lambda item: item.nodeid, workers)
+
+
+@pytest.fixture(scope="session")
+def shared(pytestconfig, tmp_path_factory):
+    own = tmp_path_factory.getbasetemp()
+    return Shared(own.parent if hasattr(pytestconfig, "workerinput") else own)
 
 
 @pytest.fixture(scope="session")

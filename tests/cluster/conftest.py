@@ -24,7 +24,7 @@ from typing import NoReturn
 
 import pytest
 
-from tests.cluster.sharing import Shared
+from tests.support.sharing import Shared
 
 ROOT = Path(__file__).resolve().parents[2]
 ROLES = ("controller", "learner", "operator")
@@ -69,12 +69,6 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.cluster)
             if item.get_closest_marker("timeout") is None:
                 item.add_marker(pytest.mark.timeout(TEST_SECONDS, func_only=True))
-
-
-@pytest.fixture(scope="session")
-def shared(worker_id: str, tmp_path_factory: pytest.TempPathFactory) -> Shared:
-    own = tmp_path_factory.getbasetemp()
-    return Shared(own if worker_id == "master" else own.parent)
 
 
 @pytest.fixture(scope="session")

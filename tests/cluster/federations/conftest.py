@@ -26,7 +26,7 @@ from kubernetes import config
 from metisfl.api import FederationDocument, RoundDocument
 from metisfl.api.access import TOKEN_FILE, token_headers
 from metisfl_driver.cluster.access import Cluster
-from tests.cluster.sharing import Shared
+from tests.support.sharing import Shared
 from tests.support.waiting import eventually
 
 ROOT = Path(__file__).resolve().parents[3]

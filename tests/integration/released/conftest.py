@@ -7,25 +7,26 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
-from functools import cache
+from pathlib import Path
 
 import pytest
 
 from tests.integration.controller.conftest import served, settings_of  # noqa: F401 - fixtures
 from tests.integration.released.release import HistoryMissingError, Release, release_in
+from tests.support.sharing import Shared
 
 
 @pytest.fixture(scope="session")
-def release_of(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Release]:
-    """Returns the code of a version, such as `release_of("0.4.0")`."""
+def release_of(shared: Shared, tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Release]:
+    """Returns the code of a version, such as `release_of("0.4.0")`. All workers use one copy, so that its bytecode and
+    its kernels are compiled once."""
 
-    @cache
-    def unpack(version: str) -> Release:
+    def unpack(version: str) -> str:
         try:
-            return release_in(tmp_path_factory.mktemp("release"), version)
+            return str(release_in(tmp_path_factory.mktemp("release"), version).folder)
         except HistoryMissingError as error:
             if os.environ.get("METISFL_REQUIRE_HISTORY") == "1":
                 pytest.fail(str(error), pytrace=False)
             pytest.skip(str(error))
 
-    return unpack
+    return lambda version: Release(Path(shared.once(f"release-{version}", lambda: unpack(version))))

@@ -4,7 +4,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from threading import Event
 
-from tests.cluster.sharing import Shared
+from tests.support.sharing import Shared
 
 
 def test_the_first_user_keeps_a_resource_until_the_last_is_done(tmp_path):
