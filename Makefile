@@ -10,8 +10,10 @@ TENSORFLOW := $(VENV)/.tensorflow
 FLOWER := $(VENV)/flower
 # MLflow's server and TensorBoard, for tests only.
 TRACKING := $(VENV)/tracking
+# Runs and tests import few of the installed modules, and compiling all of them takes longer than installing them.
+INSTALL := $(BIN)/python -m pip install --quiet --no-compile
 PYTEST := $(BIN)/python -m pytest
-# Tests often wait for processes or pods, so three run at a time. tests/support/ordering.py starts the long ones first.
+# Tests often wait for processes, so three run at a time. tests/support/ordering.py starts the long ones first.
 SIDE_BY_SIDE := --numprocesses 3 --dist worksteal
 # Unit tests keep a processor busy, and each further worker would import all of them again.
 TWO_WORKERS := --numprocesses 2 --dist worksteal
@@ -45,24 +47,23 @@ $(READY): pyproject.toml constraints.txt
 	$(PYTHON) -m venv $(VENV)
 	$(BIN)/python -m pip install --quiet --upgrade pip
 	@echo "installing the pinned packages, a minute or two …"
-	$(BIN)/python -m pip install --quiet $(TORCH)
-	$(BIN)/python -m pip install --quiet -c constraints.txt -e '.[dev]'
+	$(INSTALL) $(TORCH)
+	$(INSTALL) -c constraints.txt -e '.[dev]'
 	@touch $(READY)
 
-# A run imports few of the installed modules, and compiling all of them takes longer than installing them.
 $(RUNNABLE): pyproject.toml constraints.txt
 	@$(PYTHON) hack/check-python
 	$(PYTHON) -m venv $(VENV)
 	@echo "installing what the example needs, about a minute …"
-	$(BIN)/python -m pip install --quiet --no-compile --no-deps $(TORCH)
-	$(BIN)/python -m pip install --quiet --no-compile -c constraints.txt -e '.[local,sklearn,torch]'
+	$(INSTALL) --no-deps $(TORCH)
+	$(INSTALL) -c constraints.txt -e '.[local,sklearn,torch]'
 	@touch $(RUNNABLE)
 
 $(ADAPTERS): $(READY) constraints-flower.txt Makefile
 	@echo "installing JAX, Keras, Lightning, Transformers and Flower, a minute or two …"
-	$(BIN)/python -m pip install --quiet -c constraints.txt flax jax keras lightning optax peft transformers
+	$(INSTALL) -c constraints.txt flax jax keras lightning optax peft transformers
 	$(PYTHON) -m venv $(FLOWER)
-	$(FLOWER)/bin/python -m pip install --quiet -c constraints-flower.txt -e '.[local,flower,sklearn]' hypothesis pytest pytest-asyncio pytest-timeout
+	$(FLOWER)/bin/python -m pip install --quiet --no-compile -c constraints-flower.txt -e '.[local,flower,sklearn]' hypothesis pytest pytest-asyncio pytest-timeout
 	@touch $(ADAPTERS)
 
 $(TENSORFLOW): $(ADAPTERS)
@@ -87,7 +88,8 @@ kernels: $(READY) ## Compile the aggregation kernels, which the first test would
 	$(BIN)/python -c "from tests.support.kernels import compile_once; compile_once()"
 
 # EXTENDED=1 adds the tests of `make extended`, so that CI collects the unit tests only once.
-test: $(READY) lint apiserver kernels ## Lint, types, unit and chart tests, and one real run of each kind (under ten minutes)
+test: $(READY) ## Lint, types, unit and chart tests, and one real run of each kind (under ten minutes)
+	$(MAKE) --no-print-directory --jobs 2 kernels lint apiserver
 	$(PYTEST) $(TWO_WORKERS) -m "$(if $(EXTENDED),,not extended and )not slow" $(UNIT_TESTS)
 	$(PYTEST) $(TWO_WORKERS) -m "quick and not slow" $(WITH_QUICK_TESTS)
 
@@ -194,8 +196,9 @@ charts: $(READY) ## The Helm chart and the plain manifests
 browser: $(READY) ## The report in a real browser
 	$(BIN)/python -m pytest -m "not slow" tests/browser
 
+# These tests spend most of their time waiting for pods.
 e2e: $(READY) ## Real pods: METISFL_TEST_KUBECONFIG's cluster, or hack/cluster
-	$(PYTEST) $(SIDE_BY_SIDE) -m "not slow and not alone" tests/cluster
+	$(PYTEST) --numprocesses 4 --dist worksteal -m "not slow and not alone" tests/cluster
 	$(PYTEST) -m "not slow and alone" tests/cluster
 
 kind: $(READY) ## The same on a kind cluster of two nodes, with Docker or Podman: KUBERNETES=1.34
