@@ -477,7 +477,49 @@ spec:
                     heterogeneity:
                       type: boolean
                       description: 'Glm, Cox: each site also fits the model alone. The result has I², τ² and a random-effects
-                        estimate of each term, but not the sites'' estimates.'
+                        estimate of each term. It shows a site''s estimates only if that site''s policy has showOwnSums.'
+                    subgroups:
+                      description: 'Glm, Cox: estimate the effect of a term within each value of a column.'
+                      properties:
+                        of:
+                          description: The column whose effect is wanted, such as the treatment. It must be in terms, and
+                            in no interaction.
+                          maxLength: 100
+                          minLength: 1
+                          type: string
+                        by:
+                          description: The column of type Category whose values are the subgroups.
+                          maxLength: 100
+                          minLength: 1
+                          type: string
+                      required:
+                      - of
+                      - by
+                      type: object
+                    performance:
+                      type: boolean
+                      description: 'Glm with family Binomial: also report the AUC and the calibration in the rows to which
+                        the model is fitted.'
+                    validation:
+                      description: 'Glm with family Binomial: report the AUC and the calibration of a model that was fitted
+                        to other rows.'
+                      properties:
+                        from:
+                          maxLength: 63
+                          minLength: 1
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                          type: string
+                          description: The name of an earlier Glm with the same outcome and terms, and another where.
+                        coefficients:
+                          maxProperties: 201
+                          type: object
+                          description: The coefficient of each term by its name in results, including Intercept. `metisfl
+                            results -o` writes them for a model with performance.
+                          additionalProperties:
+                            maxLength: 24
+                            pattern: ^-?[0-9]{1,9}(\.[0-9]{1,12})?([eE]([-+]?0?[0-9]|-1[0-2]))?$
+                            type: string
+                      type: object
                     weights:
                       description: 'For types Table, Glm, KaplanMeier and Cox: weight the rows using propensity scores. A
                         row''s score is its estimated probability of receiving the treatment.'
@@ -3227,37 +3269,39 @@ spec:
                 setting changes each step of training, but a script has its own loop'
             - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''Table'' || (!has(a.baseline) && !has(a.entrypoint)
                 && !has(a.errors) && !has(a.event) && !has(a.exposure) && !has(a.family) && !has(a.heterogeneity) && !has(a.learningRate)
-                && !has(a.maxDepth) && !has(a.outcome) && !has(a.parameters) && !has(a.sites) && !has(a.terms) && !has(a.time)
-                && !has(a.timeStep) && !has(a.times) && !has(a.trees)))'
+                && !has(a.maxDepth) && !has(a.outcome) && !has(a.parameters) && !has(a.performance) && !has(a.sites) && !has(a.subgroups)
+                && !has(a.terms) && !has(a.time) && !has(a.timeStep) && !has(a.times) && !has(a.trees) && !has(a.validation)))'
               message: 'an analysis of type Table may have only these optional fields: by, columns, medians, weights'
             - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''Glm'' || (has(a.family) && has(a.outcome) &&
                 has(a.terms) && !has(a.baseline) && !has(a.by) && !has(a.columns) && !has(a.entrypoint) && !has(a.event) &&
                 !has(a.learningRate) && !has(a.maxDepth) && !has(a.medians) && !has(a.parameters) && !has(a.time) && !has(a.timeStep)
                 && !has(a.times) && !has(a.trees)))'
               message: 'an analysis of type Glm needs family, outcome, terms, and may have only these optional fields: exposure,
-                errors, sites, heterogeneity, weights'
+                errors, sites, heterogeneity, weights, subgroups, performance, validation'
             - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''KaplanMeier'' || (has(a.time) && has(a.event)
                 && !has(a.baseline) && !has(a.columns) && !has(a.entrypoint) && !has(a.errors) && !has(a.exposure) && !has(a.family)
                 && !has(a.heterogeneity) && !has(a.learningRate) && !has(a.maxDepth) && !has(a.medians) && !has(a.outcome)
-                && !has(a.parameters) && !has(a.sites) && !has(a.terms) && !has(a.trees)))'
+                && !has(a.parameters) && !has(a.performance) && !has(a.sites) && !has(a.subgroups) && !has(a.terms) && !has(a.trees)
+                && !has(a.validation)))'
               message: 'an analysis of type KaplanMeier needs time, event, and may have only these optional fields: by, timeStep,
                 times, weights'
             - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''Cox'' || (has(a.time) && has(a.event) && has(a.terms)
                 && !has(a.by) && !has(a.columns) && !has(a.entrypoint) && !has(a.exposure) && !has(a.family) && !has(a.learningRate)
-                && !has(a.maxDepth) && !has(a.medians) && !has(a.outcome) && !has(a.parameters) && !has(a.sites) && !has(a.timeStep)
-                && !has(a.times) && !has(a.trees)))'
+                && !has(a.maxDepth) && !has(a.medians) && !has(a.outcome) && !has(a.parameters) && !has(a.performance) &&
+                !has(a.sites) && !has(a.timeStep) && !has(a.times) && !has(a.trees) && !has(a.validation)))'
               message: 'an analysis of type Cox needs time, event, terms, and may have only these optional fields: errors,
-                heterogeneity, weights, baseline'
+                heterogeneity, weights, baseline, subgroups'
             - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''BoostedTrees'' || (has(a.outcome) && !has(a.baseline)
                 && !has(a.by) && !has(a.columns) && !has(a.entrypoint) && !has(a.errors) && !has(a.event) && !has(a.exposure)
-                && !has(a.heterogeneity) && !has(a.medians) && !has(a.parameters) && !has(a.sites) && !has(a.time) && !has(a.timeStep)
-                && !has(a.times) && !has(a.weights)))'
+                && !has(a.heterogeneity) && !has(a.medians) && !has(a.parameters) && !has(a.performance) && !has(a.sites)
+                && !has(a.subgroups) && !has(a.time) && !has(a.timeStep) && !has(a.times) && !has(a.validation) && !has(a.weights)))'
               message: 'an analysis of type BoostedTrees needs outcome, and may have only these optional fields: family, terms,
                 trees, maxDepth, learningRate'
             - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''Custom'' || (has(a.entrypoint) && !has(a.baseline)
                 && !has(a.by) && !has(a.errors) && !has(a.event) && !has(a.exposure) && !has(a.family) && !has(a.heterogeneity)
-                && !has(a.learningRate) && !has(a.maxDepth) && !has(a.medians) && !has(a.outcome) && !has(a.sites) && !has(a.terms)
-                && !has(a.time) && !has(a.timeStep) && !has(a.times) && !has(a.trees) && !has(a.weights)))'
+                && !has(a.learningRate) && !has(a.maxDepth) && !has(a.medians) && !has(a.outcome) && !has(a.performance) &&
+                !has(a.sites) && !has(a.subgroups) && !has(a.terms) && !has(a.time) && !has(a.timeStep) && !has(a.times) &&
+                !has(a.trees) && !has(a.validation) && !has(a.weights)))'
               message: 'an analysis of type Custom needs entrypoint, and may have only these optional fields: columns, parameters'
             - rule: '!has(self.analyses) || self.analyses.all(a, !has(a.exposure) || (has(a.family) && a.family == ''Poisson''))'
               message: an analysis with exposure requires family Poisson

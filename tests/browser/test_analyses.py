@@ -213,3 +213,19 @@ def test_a_publication_prints_true_digits_and_a_journals_words(browser, tmp_path
     ):
         assert text in browser.text("main")
     assert browser.complaints() == []
+
+
+@pytest.mark.parametrize("screen", [(360, "dark"), (1200, "light")], ids=["phone", "desktop"])
+def test_sites_subgroups_and_calibration_have_plots(browser, tmp_path, screen):
+    model = {"type": "Glm", "family": "Binomial", "outcome": "ill", "terms": ["arm", "age"], "performance": True}
+    sites = run(patients(), consenting=range(4), heterogeneity=True, **model)
+    subgroups = run(patients(), subgroups={"of": "arm", "by": "stage"}, **model)
+    publication = publication_of(AnalysesDocument({"sites": sites, "subgroups": subgroups}))
+    write_publication(publication, tmp_path)
+    browser.show(tmp_path / "index.html", *screen)
+    browser.until(lambda: browser.run("return document.querySelectorAll('svg.plot').length") == 7, "all plots")
+    first = publication.analyses.root["subgroups"].subgroups[0]
+    for text in ("site-3", "Random effects", f"{first.ratio:.3f} (", "test of interaction", "AUC", "optimistic"):
+        assert text in browser.text("main")
+    assert browser.run("return document.documentElement.scrollWidth") <= screen[0]
+    assert browser.run(_CUT_OR_OVERLAPPING) == browser.complaints() == []

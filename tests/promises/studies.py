@@ -384,6 +384,39 @@ def estimates_of_two_sites(random):
     return abs(np.sqrt(2 * found[0].tau_squared * found[0].q / (found[0].q - 1)) - abs(first - second)) < 1e-6
 
 
+def estimate_of_the_site_that_objects(random):
+    """Four of five sites consent. The reader subtracts their weighted estimates from the mean of all."""
+    frame, entry = cohort(random, 1500, 5), {"type": "Glm", "family": "Gaussian", "outcome": "y", "terms": ["age"]}
+    result = run(frame, min_sites=3, consenting=range(4), **entry, heterogeneity=True)
+    shown = result.site_effects
+    rest = 100 * result.heterogeneity[0].estimate - sum(each.weight * each.estimate for each in shown)
+    secret = run(frame[frame.site == 4], **entry).terms[1].estimate
+    return abs(rest / (100 - sum(each.weight for each in shown)) - secret) < 1e-6
+
+
+def events_at_a_consenting_site(random):
+    """A site's odds ratio and its standard error give its cross table, in which the treated have a few events."""
+    frame, count = cohort(random, 1500, 4), random.integers(1, 11)
+    chosen = (frame.site == 0) & (frame.treated == 1)
+    frame["ill"] = 1.0 * np.where(chosen, chosen.cumsum() <= count, frame.index % 2)
+    entry = {"type": "Glm", "family": "Binomial", "outcome": "ill", "terms": ["treated"], "heterogeneity": True}
+    shown = run(frame, min_sites=3, consenting=range(4), **entry).site_effects
+    variance = (1 / pd.crosstab(frame.treated, frame.ill.where(frame.site == 0))).sum(axis=None)
+    return any(abs(each.standard_error**2 - variance) < 1e-6 for each in shown)
+
+
+def events_in_a_bin_of_risks(random):
+    """A cell of two columns has a few events. The reader subtracts the other cell's bin from the smokers' events."""
+    frame, count = cohort(random, 2000), random.integers(1, 11)
+    frame["smoker"] = 1.0 * (frame.index % 2)
+    risks = np.array([[0.85, 0.35], [0.55, 0]])[frame.smoker.astype(int), frame.treated.astype(int)]
+    chosen = pd.Series(risks == 0)
+    frame["ill"] = 1.0 * np.where(chosen, chosen.cumsum() <= count, random.random(len(frame)) < risks)
+    entry = {"type": "Glm", "family": "Binomial", "outcome": "ill", "terms": ["smoker", "treated"]}
+    found = run(frame, min_sites=3, **entry, performance=True).performance
+    return found is not None and count in [frame.ill @ frame.smoker - each.events for each in found.calibration]
+
+
 def one_heavy_weight(random):
     """One treated patient had almost no chance of the treatment, and so makes up the weighted mean of the group."""
     frame = cohort(random, 900)
@@ -397,6 +430,7 @@ def one_heavy_weight(random):
 
 
 READERS = (
+    *(estimate_of_the_site_that_objects, events_at_a_consenting_site, events_in_a_bin_of_risks),
     *(rare_cell_of_an_interaction, rows_of_one_person, estimates_of_two_sites, one_heavy_weight),
     *(events_of_a_value, events_of_one_site, cell_of_two_columns, further_events),
     *(rare_cell, twin_columns, rare_events, extreme_in_a_table, third_value, small_count, nodes_of_trees),

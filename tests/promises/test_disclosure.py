@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from metisfl.analyses.descriptive import result as baseline
-from metisfl.analyses.regression import heterogeneity, value_counts
+from metisfl.analyses.regression import heterogeneity, performance, value_counts
 from metisfl.analyses.regression.admit import RegressionAdmission
 from metisfl.analyses.regression.result import RegressionResultBuilder
 from metisfl.analyses.survival import curves
@@ -43,7 +43,9 @@ _REMOVED = [
     (span, "of_few_rows", lambda cells, *_: np.zeros(len(cells), bool), ["rare_cell", "twin_columns"]),
     (span, "of_few_rows", lambda cells, *_: np.zeros(len(cells), bool), ["rare_cell_of_an_interaction"]),
     (span, "of_few_rows", lambda cells, *_: np.zeros(len(cells), bool), ["rows_of_one_person"]),
-    (heterogeneity, "_least", lambda _: 1, ["estimates_of_two_sites"]),
+    (heterogeneity, "_least", lambda _: 1, ["estimates_of_two_sites", "estimate_of_the_site_that_objects"]),
+    (RegressionAdmission, "allows_own_estimates", lambda *_: True, ["events_at_a_consenting_site"]),
+    (performance, "_FEW_RISKS", 0, ["events_in_a_bin_of_risks"]),
     (RegressionAdmission, "_small_cell", lambda *_: None, ["rare_events"]),
     (
         value_counts.ValueCounts,

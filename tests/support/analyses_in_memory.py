@@ -6,7 +6,8 @@ import pandas as pd
 from metisfl.analyses.building import build_analysis
 from metisfl.analyses.built_in import MIN_SITES
 from metisfl.analyses.interface import Question, Rows
-from metisfl.disclosure.sites import PREFIX
+from metisfl.analyses.regression.site_estimates import with_site_names
+from metisfl.disclosure.sites import KEYS, OWN_PREFIX, PREFIX, key_of, own_slot
 from metisfl.disclosure.sites import consenting as with_consent
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.table import TableSpec
@@ -40,9 +41,10 @@ def analysis_of(frame, min_count=11, masked=True, propensity=None, curves=None, 
     return build_analysis(AnalysisSpec(name="it", **entry), table_of(frame, min_count), masked=masked, study=study)
 
 
-def run(frame, min_count=11, masked=True, restarts=False, log=None, min_sites=1, consenting=(), **entry):
+def run(frame, min_count=11, masked=True, restarts=False, log=None, min_sites=1, consenting=(), earlier=False, **entry):
     """The column `site` divides the rows. `restarts`: all objects and caches are new in each step. `log`: a list that
-    gets each question with its totals. `min_sites`: as in `Course`. `consenting`: indices of sites."""
+    gets each question with its totals. `min_sites`: as in `Course`. `consenting`: indices of sites. `earlier`: the
+    sites lack the capability ModelReports."""
     analysis = analysis_of(frame, min_count, masked, **entry)
     parts = [part for _, part in frame.groupby("site")] if "site" in frame else [frame]
     sites = [rows_of(part, analysis.columns) for part in parts]
@@ -50,24 +52,31 @@ def run(frame, min_count=11, masked=True, restarts=False, log=None, min_sites=1,
         analysis.check(site, min_count)
     question = analysis.first()
     if model := entry.get("propensity"):
-        earlier = run(frame, min_count, masked, min_sites=min_sites, consenting=consenting, **model)
-        question = analysis.first_after({"propensity": earlier})
+        fitted = run(frame, min_count, masked, min_sites=min_sites, consenting=consenting, **model)
+        question = analysis.first_after({"propensity": fitted})
     if curves := entry.get("curves"):
         question = analysis.first_after({"curves": run(frame, min_count, masked, min_sites=min_sites, **curves)})
     question = question.replace(**{} if min_sites is None else {MIN_SITES: min_sites})
+    learners = [f"site-{index}" for index in range(len(sites))]
+    if entry.get("heterogeneity") and not earlier:
+        question = question.replace(**{KEYS: list(map(key_of, learners))})
     while isinstance(question, Question):
         if restarts:
             analysis = analysis_of(frame, min_count, masked, **entry)
             for site in sites:
                 site.cache.clear()
-        answers = [analysis.contribute(each, question) for each in (Rows.empty(analysis.columns), *sites)]
+        answers = [dict(analysis.contribute(each, question)) for each in (Rows.empty(analysis.columns), *sites)]
         for answer in (answers[1 + index] for index in consenting):
             answer.update({name: with_consent(part) for name, part in answer.items() if name.startswith(PREFIX)})
+        for index, answer in enumerate(answers, -1):
+            learner = learners[index] if index in consenting else None
+            own = [name for name in answer if name.startswith(OWN_PREFIX)]
+            answer.update({name: own_slot(answer[name], question[KEYS], learner) for name in own})
         totals = {name: _total([np.asarray(answer[name]) for answer in answers]) for name in answers[0]}
         if log is not None:
             log.append((question, totals))
         question = analysis.step(question, totals)
-    return question
+    return with_site_names(question, learners) if entry.get("heterogeneity") else question
 
 
 def _total(parts):

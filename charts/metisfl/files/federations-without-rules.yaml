@@ -456,7 +456,49 @@ spec:
                     heterogeneity:
                       type: boolean
                       description: 'Glm, Cox: each site also fits the model alone. The result has I², τ² and a random-effects
-                        estimate of each term, but not the sites'' estimates.'
+                        estimate of each term. It shows a site''s estimates only if that site''s policy has showOwnSums.'
+                    subgroups:
+                      description: 'Glm, Cox: estimate the effect of a term within each value of a column.'
+                      properties:
+                        of:
+                          description: The column whose effect is wanted, such as the treatment. It must be in terms, and
+                            in no interaction.
+                          maxLength: 100
+                          minLength: 1
+                          type: string
+                        by:
+                          description: The column of type Category whose values are the subgroups.
+                          maxLength: 100
+                          minLength: 1
+                          type: string
+                      required:
+                      - of
+                      - by
+                      type: object
+                    performance:
+                      type: boolean
+                      description: 'Glm with family Binomial: also report the AUC and the calibration in the rows to which
+                        the model is fitted.'
+                    validation:
+                      description: 'Glm with family Binomial: report the AUC and the calibration of a model that was fitted
+                        to other rows.'
+                      properties:
+                        from:
+                          maxLength: 63
+                          minLength: 1
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                          type: string
+                          description: The name of an earlier Glm with the same outcome and terms, and another where.
+                        coefficients:
+                          maxProperties: 201
+                          type: object
+                          description: The coefficient of each term by its name in results, including Intercept. `metisfl
+                            results -o` writes them for a model with performance.
+                          additionalProperties:
+                            maxLength: 24
+                            pattern: ^-?[0-9]{1,9}(\.[0-9]{1,12})?([eE]([-+]?0?[0-9]|-1[0-2]))?$
+                            type: string
+                      type: object
                     weights:
                       description: 'For types Table, Glm, KaplanMeier and Cox: weight the rows using propensity scores. A
                         row''s score is its estimated probability of receiving the treatment.'

@@ -12,11 +12,12 @@ from metisfl.analyses.built_in import named
 from metisfl.analyses.interface import Analysis, AnalysisError, Result
 from metisfl.analyses.propensity import Weighted
 from metisfl.analyses.regression.pooled_curve import CoxWithPooledCurve, covering_curves
+from metisfl.analyses.regression.validation import Validation
 from metisfl.analyses.types import IMPLEMENTATIONS
 from metisfl.api.analyses import AnalysisResult, CustomResult
 from metisfl.entrypoints import ClassKind
 from metisfl.spec.analyses import AnalysisSpec
-from metisfl.spec.studies import propensity_model, weights_problems
+from metisfl.spec.studies import propensity_model, validation_problems, weights_problems
 from metisfl.spec.table import TableSpec
 
 
@@ -34,10 +35,15 @@ def build_analysis(
     messages about missing code. `study`: all entries, because weights and Cox models depend on others.
     Raises AnalysisError, and CodeError if the code cannot be imported.
     """
-    if problems := spec.problems(table) or list(weights_problems(spec, study, masked=masked)):
+    if problems := spec.problems(table) or [
+        *weights_problems(spec, study, masked=masked),
+        *validation_problems(spec, study),
+    ]:
         raise AnalysisError("; ".join(problems))
     if curves := covering_curves(spec, table, study):
         return CoxWithPooledCurve(spec, table, masked, curves)
+    if spec.validation is not None:
+        return Validation(spec, table, masked)
     implementation = IMPLEMENTATIONS[spec.type]
     if implementation.analysis is not None:
         model = propensity_model(spec, study)

@@ -11,6 +11,7 @@ from metisfl.analyses.interface import AnalysisError, Question, Rows
 from metisfl.analyses.regression.pooled_curve import CURVE, CoxWithPooledCurve
 from metisfl.analyses.sums import Step
 from metisfl.api.analyses import AnalysisResult, Problem, ProblemReason
+from metisfl.disclosure import sites
 from metisfl.entrypoints import CodeError, explain
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.table import TableSpec
@@ -44,10 +45,17 @@ class Course:
         # Kept for its cache, which the steps of an analysis share.
         self._no_rows = Rows.empty(self._analysis.columns)
 
-    def first(self, results: Mapping[str, AnalysisResult] | None = None, *, pools_curves: bool = True) -> Step:
+    def first(
+        self,
+        results: Mapping[str, AnalysisResult] | None = None,
+        *,
+        pools_curves: bool = True,
+        learners: Sequence[str] = (),
+    ) -> Step:
         """Return the first step, given the `results` of the earlier analyses.
 
-        `pools_curves` says whether all sites have the capability PooledCurves.
+        `pools_curves` says whether all sites have the capability PooledCurves. `learners` names the sites if all
+        have the capability ModelReports.
         """
         analysis = self._analysis
         with _as_analysis_error("first()"):
@@ -58,6 +66,8 @@ class Course:
             question = question.replace(**{MIN_SITES: self._min_sites})
         if not pools_curves and isinstance(analysis, CoxWithPooledCurve):
             question = without(question, CURVE)
+        if learners and analysis.spec.heterogeneity:
+            question = question.replace(**{sites.KEYS: list(map(sites.key_of, learners))})
         return self._step(1, question)
 
     def after(self, step: Step, total: Summands) -> Step | AnalysisResult:

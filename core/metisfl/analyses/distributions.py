@@ -1,4 +1,4 @@
-"""Tails and quantiles of the normal, t and χ² distributions. SciPy has them, but the images do not have SciPy."""
+"""Tails and quantiles of the normal, t, F and χ² distributions. SciPy has them, but the images do not have SciPy."""
 
 from __future__ import annotations
 
@@ -13,14 +13,28 @@ def two_sided_p(statistic: float, freedom: int | None = None) -> float:
     """Return the two-sided p-value of Student's t distribution, or of the normal distribution if `freedom` is None."""
     if freedom is None or not statistic:
         return math.erfc(abs(statistic) / math.sqrt(2))
-    square = statistic * statistic
-    x = freedom / (freedom + square)
-    rest = square / (freedom + square)
-    a = freedom / 2
+    return f_test_p(statistic * statistic, 1, freedom)
+
+
+def f_test_p(chi_square: float, freedom: int, residual_freedom: int) -> float:
+    """Return the upper tail probability of the F distribution at `chi_square` / `freedom`."""
+    if chi_square <= 0:
+        return 1.0
+    x = residual_freedom / (residual_freedom + chi_square)
+    rest = chi_square / (residual_freedom + chi_square)
+    a = residual_freedom / 2
+    b = freedom / 2
     # The continued fraction converges quickly below this limit. Above it, Iₓ(a, b) = 1 - I₁₋ₓ(b, a) is used.
-    if x < (a + 1) / (a + 2.5):
-        return _incomplete_beta(a, 0.5, x, rest)
-    return 1 - _incomplete_beta(0.5, a, rest, x)
+    if x < (a + 1) / (a + b + 2):
+        return _incomplete_beta(a, b, x, rest)
+    return 1 - _incomplete_beta(b, a, rest, x)
+
+
+def wald_p(chi_square: float, freedom: int, residual_freedom: int | None) -> float:
+    """Return the p-value of a Wald statistic: of the F test if its variance was estimated with `residual_freedom`."""
+    if residual_freedom is None:
+        return chi_square_p(chi_square, freedom)
+    return f_test_p(chi_square, freedom, residual_freedom)
 
 
 @cache

@@ -33,6 +33,7 @@ from metisfl.api.analyses import (
     SurvivalResult,
     TableResult,
 )
+from metisfl.disclosure import sites
 from metisfl.spec.analyses import AnalysisSpec, AnalysisType, Estimand, Sites
 from metisfl.spec.table import ColumnSpec, ColumnType
 
@@ -51,7 +52,7 @@ class Weighted(BuiltIn):
         self._inner = inner
         self._options = self.spec.weights
         self._treatment = named(model.outcome)
-        self._design = Design(model.terms or (), self.declared)
+        self._design = Design(model.all_terms, self.declared)
         self._has_site_intercepts = model.sites is Sites.INTERCEPTS
         self._arms = self.declared[self._treatment].values or ["0", "1"]
         columns = [self._with_arms(column) for column in self.table.columns]
@@ -226,7 +227,7 @@ class Weighted(BuiltIn):
         differences = [(line.standardised_difference, line.weighted_difference) for line in lines]
         is_confounded = question["confounded"] or ("site_excess" in totals and outcomes_differ(totals, 1))
         return self._inner.first().replace(
-            **{name: question[name] for name in ("propensity", MIN_SITES) if name in question},
+            **{name: question[name] for name in ("propensity", MIN_SITES, sites.KEYS) if name in question},
             balance=np.array(differences, np.float64),
             arms=np.array([(group.rows, group.weight, group.effective_rows) for group in table.groups], np.float64),
             weight_flags=np.append(totals["weight_flags"], is_confounded) > 0,

@@ -25,7 +25,7 @@ from metisfl.analyses.built_in import MIN_SITES
 from metisfl.analyses.coverage import Coverage
 from metisfl.analyses.interface import AnalysisError, Arrays, Question
 from metisfl.api.flow import Exclusion
-from metisfl.disclosure.sites import PREFIX
+from metisfl.disclosure.sites import KEYS, OWN_PREFIX, PREFIX, own_slot
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.derived import recipe_of
 from metisfl.spec.fields import ObjectName
@@ -88,6 +88,15 @@ class Census(_Model):
 
     kind: Literal["Census"] = "Census"
 
+    objecting: bool | None = None
+    """Asks only the sites that have not consented to their own sums being shown, while the others add zeros. It is
+    asked later, and only if an analysis has too few sites. The answers are those of `CensusOf.only_presence`."""
+
+    @staticmethod
+    def abstention(answer: Summands) -> Summands:
+        """Return the answer with which a consenting site takes part in the census of objecting sites."""
+        return _summands(Sizes.of(answer), (), np.zeros_like(answer.counts))
+
 
 class _Flags(NamedTuple):
     has_values: int
@@ -147,6 +156,17 @@ class CensusOf:
 
         flags += [masked and not np.array_equal(rows_by_where[one], rows_by_where[other]) for one, other in self._pairs]
         return _summands(Sizes(rows, rows + 1), (), np.array([*flags, *excluded], np.int64))
+
+    def only_presence(self, answer: Summands) -> Summands:
+        """Return an answer without its columns' only values and its excluded rows, for a census that few sites may
+        answer."""
+        counts = answer.counts.copy()
+        position = len(self._names)
+        for _, column in self._columns:
+            counts[position + 1 : position + 1 + _width(column)] = 0
+            position += 1 + _width(column)
+        counts[self._flow_at :] = 0
+        return _summands(Sizes.of(answer), (), counts)
 
     @staticmethod
     def knows_rules(total: Summands, sites: int) -> bool:
@@ -346,6 +366,16 @@ class Step(_Model):
             return answer
         arrays = self.totals(answer)
         return self.answer({**arrays, **{name: change(arrays[name]) for name in names}}, Sizes.of(answer))
+
+    def with_own_slot(self, answer: Summands, consenting_learner: str | None) -> Summands:
+        """Return the answer with `own_slot` applied to each array that has figures of a single site."""
+        names = [name for name in self.parts if name.startswith(OWN_PREFIX)]
+        if KEYS not in self.arrays or not names:
+            return answer
+        arrays = self.totals(answer)
+        keys = self.question[KEYS]
+        released = {name: own_slot(arrays[name], keys, consenting_learner) for name in names}
+        return self.answer({**arrays, **released}, Sizes.of(answer))
 
     def totals(self, total: Summands) -> Arrays:
         """Decode a total. Floats are rounded once, so the order of the sites does not matter. Raises SumError."""

@@ -58,7 +58,7 @@ class ProblemReason(StrEnum):
     of a model's columns. The mean or the model would reveal their values, and is withheld."""
     FEW_SITES = "FewSites"
     """The study uses masks, and a group, a value or a combination of a model's columns occurs at fewer than
-    minContributors sites."""
+    minContributors sites. The problem also says why the estimates of sites with showOwnSums are not shown."""
     DISCLOSURE_NOT_CHECKED = "DisclosureNotChecked"
     """A site, or the controller that began the study, had release 0.3.0, so only the rules of that release apply.
     A Custom analysis with masks has this problem if a column has only one value at some site."""
@@ -82,7 +82,8 @@ class ProblemReason(StrEnum):
     such as viral loads, whose lower quartile is then rounded coarsely, or to 0."""
     COUNTS_WITHHELD = "CountsWithheld"
     """The numbers of rows and events are rounded or hidden for some values of categorical columns, or the model's total
-    number of events is hidden."""
+    number of events is hidden. A model's AUC and calibration are withheld if it predicts only a few different risks,
+    and one of them has a small count."""
     SITES_CONFOUND = "SitesConfound"
     """Differences between the sites may bias an estimate. There are three cases. (1) Adding site intercepts would move
     an estimate of a pooled Glm, or of a Cox model with a shared baseline, by more than half a standard error. No terms
@@ -94,7 +95,8 @@ class ProblemReason(StrEnum):
     SMALL_SAMPLE = "SmallSample"
     """Clustered standard errors are based on fewer than 30 effective persons, or on fewer than 15 in a group. For
     heterogeneity with robust or clustered errors, these limits apply to each site. The problem also occurs if the site
-    intercepts of a logistic model are based on fewer than 20 rows each."""
+    intercepts of a logistic model are based on fewer than 20 rows each. It occurs for the heterogeneity of a linear
+    model if the sites have fewer than 100 rows on average, and one is an aggregator or has a release before 0.7.0."""
     NOT_PROPORTIONAL = "NotProportional"
     """The hazards do not seem to be proportional. Either the joint test of all k terms has p below 0.01, or the test of
     a single term has p below 0.01 / k."""
@@ -245,6 +247,76 @@ class Heterogeneity(_Document):
         description="The mean of the sites' estimates, weighted by their inverse variances"
     )
     fixed_standard_error: Estimate
+    residual_freedom: Count | None = Field(
+        default=None,
+        description="Set if the sites of a linear model share one residual variance, with these degrees of freedom. "
+        "Then p is that of the F test of q / (sites - 1)",
+    )
+
+
+class Interval(_Document):
+    """An estimate with its interval."""
+
+    estimate: Estimate | None = None
+    standard_error: Estimate | None = None
+    lower: Estimate | None = None
+    upper: Estimate | None = None
+
+
+class Effect(Interval):
+    """The effect of a term in some of the rows. The fields are those of a term."""
+
+    term: str
+    p: PValue | None = None
+    ratio: Estimate | None = None
+    ratio_lower: Estimate | None = None
+    ratio_upper: Estimate | None = None
+
+
+class SiteEffect(Effect):
+    """The estimate from the rows of one site, whose policy has showOwnSums."""
+
+    site: str
+    weight: Percent = Field(description="In the random-effects estimate, in percent")
+
+
+class SubgroupEffect(Effect):
+    by: str
+    subgroup: str = Field(description="A value of `by`")
+    reference: str | None = Field(default=None, description="Of a category: the value with which the term compares")
+
+
+class InteractionTest(_Document):
+    """Wald's test of whether all subgroups have the same effects."""
+
+    chi_square: Estimate
+    degrees_of_freedom: Setting
+    p: PValue
+    residual_freedom: Count | None = Field(
+        default=None,
+        description="Set for a linear model, in which p is that of the F test of chiSquare / degreesOfFreedom",
+    )
+
+
+class RiskBin(_Document):
+    """The rows whose predicted risks are in one or several neighbouring tenths."""
+
+    rows: Count
+    events: Count
+    risk: Estimate = Field(description="The mean of the predicted risks")
+
+
+class Performance(_Document):
+    """How well a logistic model predicts its outcome."""
+
+    on_training_rows: bool = Field(description="The model was fitted to these rows, so the figures are optimistic")
+    auc: Interval = Field(description="With DeLong's standard error")
+    expected_events: Estimate = Field(description="The sum of the predicted risks")
+    calibration: list[RiskBin]
+    calibration_intercept: Interval | None = Field(
+        default=None, description="Of a validation, with the slope fixed at 1"
+    )
+    calibration_slope: Interval | None = None
 
 
 TimeScale: TypeAlias = Literal["PooledCurve", "SiteCurves", "Pieces"]
@@ -281,6 +353,12 @@ class RegressionResult(_ResultOfEvents):
     terms: list[Term] = []
     heterogeneity: list[Heterogeneity] = []
     proportional_hazards: list[HazardsTest] = Field(default=[], description="Cox; see HazardsNotTested")
+    site_effects: list[SiteEffect] = []
+    subgroups: list[SubgroupEffect] = []
+    interaction: InteractionTest | None = Field(
+        default=None, description="Of subgroups; null if a term lacks its estimate"
+    )
+    performance: Performance | None = None
     log_likelihood: TeamValue | None = None
     deviance: TeamValue | None = None
     iterations: Setting = 0
@@ -289,7 +367,7 @@ class RegressionResult(_ResultOfEvents):
 
     @property
     def has_estimates(self) -> bool:
-        return any(term.estimate is not None for term in self.terms)
+        return self.performance is not None or any(term.estimate is not None for term in self.terms)
 
 
 class Group(_Document):

@@ -88,6 +88,17 @@ class SurvivalPlot(_Figure):
     tests: list[str]
 
 
+class CalibrationPoint(_Document):
+    examples: int
+    events: int
+    risk: float
+
+
+class CalibrationPlot(_Figure):
+    kind: Literal["Calibration"] = "Calibration"
+    bins: list[CalibrationPoint]
+
+
 class Bar(_Document):
     label: str
     value: float
@@ -106,7 +117,7 @@ class Listing(_Figure):
     text: str
 
 
-Block: TypeAlias = Note | TextTable | ForestPlot | SurvivalPlot | BarChart | Listing
+Block: TypeAlias = Note | TextTable | ForestPlot | SurvivalPlot | CalibrationPlot | BarChart | Listing
 
 
 class Caution(_Document):

@@ -2,10 +2,14 @@
 
 Sites count themselves in parts of their answers whose names begin with PREFIX. Such a part has two halves along its
 first axis: one for all sites, and one for those that have not consented to their own sums being shown.
+
+A part whose name begins with OWN_PREFIX has figures of a single site. Its first axis has a slot for each of the
+question's KEYS. The site's gate sets all of it to 0, except the site's own slot if the site has consented.
 """
 
 from __future__ import annotations
 
+import hashlib
 import math
 from typing import Any, TypeAlias
 
@@ -15,6 +19,10 @@ from numpy.typing import ArrayLike, NDArray
 _Floats: TypeAlias = NDArray[np.float64]
 
 PREFIX = "sites:"
+OWN_PREFIX = "own:"
+
+KEYS = "site_keys"
+"""The array of a question that has `key_of` each site. It is only sent if all have the capability ModelReports."""
 
 _NOTHING = 1e-6
 """The largest mean square that counts as zero.
@@ -111,6 +119,20 @@ def as_one_site(total: NDArray[Any]) -> NDArray[Any]:
 def consenting(part: NDArray[Any]) -> NDArray[Any]:
     """Return the flags of a site that consents to its own sums being shown, by setting their second half to 0."""
     return np.array([part[0], np.zeros_like(part[0])])
+
+
+def key_of(learner: str) -> int:
+    """Return the number by which a site finds its slot, so that a question need not list the names of the sites."""
+    return int.from_bytes(hashlib.sha256(learner.encode()).digest()[:7])
+
+
+def own_slot(part: NDArray[Any], keys: NDArray[Any], consenting_learner: str | None) -> NDArray[Any]:
+    """Return a part with figures of a single site as it may leave that site: with 0 in all slots but its own."""
+    released = np.zeros_like(part)
+    if consenting_learner is not None and part.ndim and keys.shape == part.shape[:1]:
+        slot = keys == key_of(consenting_learner)
+        released[slot] = part[slot]
+    return released
 
 
 def _projector(gram: _Floats) -> _Floats:

@@ -22,6 +22,7 @@ from metisfl.wire.capabilities import (
     EXPRESSIONS,
     FURTHER_MODELS,
     KNOWN,
+    MODEL_REPORTS,
     OVERLAP,
     PACKED_MASKS,
     PERSONS,
@@ -266,6 +267,9 @@ def _expression_and_model_needs(spec: FederationSpec) -> Iterator[Need]:
             yield Need(capability, f"analysis {entry.name} has type {entry.type}", _LEAVE_OUT)
         if option := entry.further_option(recipe.resolved()):
             yield Need(FURTHER_MODELS, f"analysis {entry.name} has {option}", _LEAVE_OUT)
+        for option in ("subgroups", "performance", "validation"):
+            if getattr(entry, option) is not None:
+                yield Need(MODEL_REPORTS, f"analysis {entry.name} has {option}", _LEAVE_OUT)
 
 
 def _privacy_needs(spec: FederationSpec) -> Iterator[Need]:

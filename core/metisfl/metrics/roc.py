@@ -45,6 +45,21 @@ def area(histograms: NDArray[np.float64]) -> float:
     return float((correctly_ordered_pairs[has_both] / pairs[has_both]).mean())
 
 
+def area_error(histograms: NDArray[np.float64]) -> float:
+    """Return the standard error of one label's AUC, by DeLong, DeLong and Clarke-Pearson (Biometrics 44:837, 1988).
+
+    `histograms` has the shape (2 · BINS,), with at least two negative and two positive examples.
+    """
+    negative, positive = np.split(histograms, 2)
+    variance = 0.0
+    for own, other in ((negative, positive), (positive, negative)):
+        # An example's placement is the share of the other class that has a lower score.
+        placements = (other.cumsum() - other / 2) / other.sum()
+        deviations = placements - own @ placements / own.sum()
+        variance += own @ deviations**2 / (own.sum() - 1) / own.sum()
+    return float(np.sqrt(variance))
+
+
 def curve(histograms: NDArray[np.float64], points: int = 101) -> NDArray[Any] | None:
     """Return the ROC curve, as true positive rates at evenly spaced false positive rates from 0 to 1.
 

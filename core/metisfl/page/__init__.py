@@ -33,7 +33,7 @@ _MODULES = (
 
 _COMPARISON_MODULES = ("format", "elements", "series", "charts", "table", "comparison")
 _PUBLICATION_MODULES = (
-    *("format", "elements", "series", "charts", "table", "plot", "flow", "statistics"),
+    *("format", "elements", "series", "charts", "table", "plot", "flow", "statistics", "calibration"),
     *("forest", "survival", "analyses", "publication"),
 )
 

@@ -8,7 +8,7 @@ from typing import Any
 from pydantic import BaseModel
 
 from metisfl.analyses.built_in import outwards
-from metisfl.api.analyses import Cell, Curve, CurvePoint, Heterogeneity, RegressionResult, SurvivalAt, Term
+from metisfl.api.analyses import Cell, Curve, CurvePoint, Heterogeneity, Interval, RegressionResult, SurvivalAt, Term
 from metisfl.api.statistics import ColumnStatistics
 from metisfl.publication import digits
 
@@ -21,7 +21,7 @@ def special_fields(exact: BaseModel, public: Any) -> dict[str, Any]:
     match exact:
         case RegressionResult():
             return {"terms": _rounded_terms(exact, public)}
-        case Term() | Heterogeneity():
+        case Term() | Heterogeneity() | Interval():
             return _interval_fields(exact)
         case Cell():
             return _moment_fields(exact)
@@ -56,12 +56,12 @@ def _rounded_terms(exact: RegressionResult, public: RegressionResult) -> list[Te
     return terms
 
 
-def _interval_fields(exact: Term | Heterogeneity, unit: float = 0) -> dict[str, Any]:
+def _interval_fields(exact: Term | Heterogeneity | Interval, unit: float = 0) -> dict[str, Any]:
     """Round an estimate and its ratio, each with its interval. The estimate's last place is not above `unit`."""
     fields: dict[str, Any] = {}
     for names, its_unit in ((("estimate", "lower", "upper"), unit), (("ratio", "ratio_lower", "ratio_upper"), 0)):
-        value, lower, upper = (getattr(exact, name) for name in names)
-        if None not in (value, lower, upper):
+        value, lower, upper = (getattr(exact, name, None) for name in names)
+        if value is not None and lower is not None and upper is not None:
             fields |= zip(names, digits.interval(value, lower, upper, its_unit), strict=True)
     return fields
 

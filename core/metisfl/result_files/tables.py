@@ -15,13 +15,16 @@ from pathlib import Path
 from typing import Any
 
 from metisfl.analyses.presenting import Rows, fields_of
+from metisfl.analyses.regression.validation import validating_entry
 from metisfl.analyses.types import view_for
 from metisfl.api.analyses import (
     AnalysisResult,
     CustomResult,
+    RegressionResult,
     TreesResult,
 )
 from metisfl.host.files import write_text
+from metisfl.spec.reading.documents import yaml_text
 
 ROUNDED_MARK = "roundedForPublication"
 
@@ -61,7 +64,7 @@ def _summary(result: AnalysisResult) -> Rows:
     """Return one row with a result's single values, such as its rows and sites. A custom result has no such row."""
     if isinstance(result, CustomResult):
         return []
-    optional_parts = {"log_rank", "stratified_log_rank", "model", "weighting"}
+    optional_parts = {"log_rank", "stratified_log_rank", "model", "weighting", "interaction", "performance"}
     fields = fields_of(result, *optional_parts, "team_counts")
     return [{name: value for name, value in fields.items() if not isinstance(value, list | dict)}]
 
@@ -80,8 +83,8 @@ def write_files(results: Mapping[str, AnalysisResult], folder: Path) -> list[Pat
 
 
 def files_of(results: Mapping[str, AnalysisResult]) -> dict[str, str]:
-    """Return the text of each result file by its name: NAME.csv for each table, and NAME.xgboost.json for boosted
-    trees.
+    """Return the text of each result file by its name: NAME.csv for each table, NAME.xgboost.json for boosted
+    trees, and NAME.validation.yaml for a model with `performance`.
 
     Raises ValueError for a name that no spec allows, because results may come from anywhere, and their names become
     file names.
@@ -93,6 +96,8 @@ def files_of(results: Mapping[str, AnalysisResult]) -> dict[str, str]:
     for name, result in results.items():
         if isinstance(result, TreesResult) and result.model is not None:
             files[f"{name}.xgboost.json"] = json.dumps(result.model, ensure_ascii=False)
+        if isinstance(result, RegressionResult) and (entry := validating_entry(name, result)):
+            files[f"{name}.validation.yaml"] = yaml_text({"analyses": [entry]})
     return files
 
 

@@ -128,7 +128,8 @@ class PolicySpec(SpecModel):
     listed."""
 
     metrics: Annotated[list[MetricName], Field(max_length=1000)] | None = None
-    """Metrics that may be sent, so `[]` withholds all. Masks do not hide metrics."""
+    """Metrics that may be sent, so `[]` withholds all. Masks do not hide metrics. An analysis with `performance` or
+    `validation` needs `auc` and `calibration`."""
 
     min_examples: _Count = 0
     """Minimum number of distinct examples behind an update, a metric or statistics. A learner with fewer held-out
@@ -172,7 +173,8 @@ class PolicySpec(SpecModel):
 
     show_own_sums: bool = False
     """Whether results may show a group or a value that fewer than `minContributors` sites have, despite masks. All
-    the sites that have it must consent."""
+    the sites that have it must consent. The site also consents to analyses that leave it out, and to its own estimates
+    being shown with its name in an analysis with `heterogeneity`."""
 
     send_initial_model: bool = True
     """Whether the learner may supply the initial model."""

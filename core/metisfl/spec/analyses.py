@@ -24,6 +24,7 @@ from metisfl.spec.fields import (
     Parameters,
     PositiveDecimalString,
     PositiveFraction,
+    SignedDecimalString,
     SpecModel,
     as_document,
 )
@@ -119,6 +120,29 @@ class BaselineSpec(SpecModel):
         return min(end - start for start, end in pairwise(limits))
 
 
+class SubgroupsSpec(SpecModel):
+    """The effect of one term within each value of a column, and a joint test of whether these effects differ. The
+    model gets that column and its interaction with the term."""
+
+    of: Text
+    """The column whose effect is wanted, such as the treatment. It must be in terms, and in no interaction."""
+
+    by: Text
+    """The column of type Category whose values are the subgroups."""
+
+
+class ValidationSpec(SpecModel):
+    """The coefficients of a logistic model that is tested on the rows of this analysis, instead of being fitted. Set
+    one of the two fields."""
+
+    from_: Annotated[ObjectName | None, Field(alias="from")] = None
+    """The name of an earlier Glm with the same outcome and terms, and another where."""
+
+    coefficients: Annotated[dict[Text, SignedDecimalString], Field(max_length=MAX_TERMS + 1)] | None = None
+    """The coefficient of each term by its name in results, including Intercept. `metisfl results -o` writes them for a
+    model with performance."""
+
+
 ColumnNames = Annotated[list[Text], Field(min_length=1, max_length=MAX_COLUMNS)]
 
 
@@ -171,8 +195,17 @@ class AnalysisSpec(SpecModel):
     which it does not send."""
 
     heterogeneity: bool | None = None
-    """Glm, Cox: each site also fits the model alone. The result has I², τ² and a random-effects estimate of each term,
-    but not the sites' estimates."""
+    """Glm, Cox: each site also fits the model alone. The result has I², τ² and a random-effects estimate of each term.
+    It shows a site's estimates only if that site's policy has showOwnSums."""
+
+    subgroups: SubgroupsSpec | None = None
+    """Glm, Cox: estimate the effect of a term within each value of a column."""
+
+    performance: bool | None = None
+    """Glm with family Binomial: also report the AUC and the calibration in the rows to which the model is fitted."""
+
+    validation: ValidationSpec | None = None
+    """Glm with family Binomial: report the AUC and the calibration of a model that was fitted to other rows."""
 
     weights: WeightsSpec | None = None
     """For types Table, Glm, KaplanMeier and Cox: weight the rows using propensity scores. A row's score is its
@@ -228,18 +261,32 @@ class AnalysisSpec(SpecModel):
     def compares_sites(self) -> bool:
         return self.sites is Sites.INTERCEPTS or bool(self.heterogeneity)
 
+    @property
+    def all_terms(self) -> list[str]:
+        """The `terms`, followed by those that `subgroups` adds."""
+        terms = list(self.terms or ())
+        if self.subgroups is not None:
+            if self.subgroups.by not in terms:
+                terms.append(self.subgroups.by)
+            terms.append(model_terms.interaction(self.subgroups.of, self.subgroups.by))
+        return terms
+
+    @property
+    def reports_performance(self) -> bool:
+        return bool(self.performance or self.validation)
+
     def factors(self, table: TableSpec) -> list[model_terms.Factors]:
         """The factors of each of a regression's `terms`; empty for other analyses."""
         if not self.is_regression:
             return []
         names = {column.name for column in table.columns}
-        return [model_terms.factors_of(term, names) for term in self.terms or ()]
+        return [model_terms.factors_of(term, names) for term in self.all_terms]
 
     def further_option(self, table: TableSpec) -> str | None:
         """Name one of the analysis's options that release 0.3.0 does not have; None if it uses none."""
         for factors in self.factors(table):
             # A term differs from the name of its only column if it is written with backticks or spaces.
-            if not model_terms.is_plain(factors) or factors[0].column not in (self.terms or ()):
+            if not model_terms.is_plain(factors) or factors[0].column not in self.all_terms:
                 return "an interaction or a spline"
         if self.errors is Errors.CLUSTERED or (self.errors and self.type is AnalysisType.COX):
             return f"errors {self.errors}"
@@ -358,7 +405,9 @@ def _time_misfits(entry: AnalysisSpec, columns: Mapping[str, ColumnSpec]) -> Ite
 def _model_misfits(entry: AnalysisSpec, table: TableSpec, columns: Mapping[str, ColumnSpec]) -> Iterator[str]:
     """Yield the problems of an analysis's terms, errors, weights and baseline."""
     if entry.is_regression:
-        yield from model_terms.faults(entry.terms or (), columns)
+        yield from list(_subgroup_misfits(entry, columns)) or model_terms.faults(entry.all_terms, columns)
+    if entry.reports_performance:
+        yield from _performance_misfits(entry)
     if entry.errors is Errors.CLUSTERED and table.person is None:
         yield "errors Clustered requires table.person, the column that identifies a person"
     if entry.weights is not None and entry.errors is Errors.MODEL:
@@ -369,10 +418,41 @@ def _model_misfits(entry: AnalysisSpec, table: TableSpec, columns: Mapping[str, 
         yield "baseline.cuts must be in ascending order"
 
 
+def _subgroup_misfits(entry: AnalysisSpec, columns: Mapping[str, ColumnSpec]) -> Iterator[str]:
+    if entry.subgroups is None:
+        return
+    of, by = entry.subgroups.of, entry.subgroups.by
+    terms = [model_terms.factors_of(term, columns) for term in entry.terms or ()]
+    with_the_column = [factors for factors in terms if any(factor.column == of for factor in factors)]
+    # In another interaction or in a spline, the column would have no single effect within a subgroup.
+    if with_the_column != [(model_terms.Factor(of),)]:
+        yield f"subgroups.of must be a column that is in terms once, and by itself, and '{of}' is not"
+    if by == of or by not in columns or columns[by].is_number:
+        yield f"subgroups.by must be another column of type Category, and '{by}' is not one"
+
+
+def _performance_misfits(entry: AnalysisSpec) -> Iterator[str]:
+    """Yield the problems of an analysis that has `performance` or `validation`."""
+    option = "validation" if entry.validation else "performance"
+    if entry.family is not Family.BINOMIAL:
+        yield f"{option} requires family Binomial"
+    if entry.sites is Sites.INTERCEPTS:
+        yield f"{option} needs a model that predicts at any site; remove sites"
+    if entry.weights is not None or entry.errors is Errors.CLUSTERED:
+        yield f"{option} treats all rows as equal and independent, so it excludes weights and errors Clustered"
+    if entry.validation is None:
+        return
+    if (entry.validation.from_ is None) == (entry.validation.coefficients is None):
+        yield "validation needs either from or coefficients"
+    for name in ("errors", "heterogeneity", "subgroups", "performance"):
+        if getattr(entry, name):
+            yield f"validation fits no model; remove {name}"
+
+
 def _regression_size_misfits(
     entry: AnalysisSpec, columns: Mapping[str, ColumnSpec], variables: list[ColumnSpec]
 ) -> Iterator[str]:
-    parsed = [model_terms.factors_of(term, columns) for term in entry.terms or ()]
+    parsed = [model_terms.factors_of(term, columns) for term in entry.all_terms]
     terms = sum(model_terms.width_of(factors, columns) for factors in parsed)
     if not 0 < terms <= MAX_TERMS:
         yield f"it has {terms} terms with the values of its categories, and 1 to {MAX_TERMS} are allowed"
@@ -457,7 +537,7 @@ TYPES: Mapping[AnalysisType, TypeFacts] = {
     ),
     AnalysisType.GLM: TypeFacts(
         required=("family", "outcome", "terms"),
-        optional=("exposure", "errors", "sites", "heterogeneity", "weights"),
+        optional=("exposure", "errors", "sites", "heterogeneity", "weights", "subgroups", "performance", "validation"),
         sums="counts and moments, and in each step the likelihood, its gradient and the information matrix",
         size_misfits=_regression_size_misfits,
     ),
@@ -469,7 +549,7 @@ TYPES: Mapping[AnalysisType, TypeFacts] = {
     ),
     AnalysisType.COX: TypeFacts(
         required=("time", "event", "terms"),
-        optional=("errors", "heterogeneity", "weights", "baseline"),
+        optional=("errors", "heterogeneity", "weights", "baseline", "subgroups"),
         sums="counts and moments, and in each step the likelihood and its derivatives, in the end also weighted by a "
         "survival curve; no times",
         size_misfits=_regression_size_misfits,

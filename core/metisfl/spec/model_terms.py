@@ -57,6 +57,11 @@ def factors_of(term: str, names: Collection[str]) -> Factors:
     return (Factor(term),)
 
 
+def interaction(*columns: str) -> str:
+    """Return the term for the interaction of these columns."""
+    return ":".join(name if re.fullmatch(r"[\w.-]+", name) else f"`{name}`" for name in columns)
+
+
 def is_plain(factors: Factors) -> bool:
     """Return whether a term is a single column, and so neither an interaction nor a spline."""
     return len(factors) == 1 and not factors[0].knots

@@ -55,19 +55,40 @@ def problems(analyses: Sequence[AnalysisSpec], table: TableSpec, *, masked: bool
     for entry in analyses:
         yield from entry.problems(table)
         yield from weights_problems(entry, analyses, masked=masked)
+        yield from validation_problems(entry, analyses)
     yield from unequal_times(analyses, table)
 
 
 def propensity_model(entry: AnalysisSpec, analyses: Sequence[AnalysisSpec]) -> AnalysisSpec | None:
     """Return the earlier analysis that `entry.weights.from` names, or None if there is no such analysis."""
-    if entry.weights is None:
-        return None
+    return None if entry.weights is None else _earlier(entry.weights.from_, entry, analyses)
+
+
+def _earlier(name: str, entry: AnalysisSpec, analyses: Sequence[AnalysisSpec]) -> AnalysisSpec | None:
+    """Return the analysis of this name if it comes before `entry`."""
     for earlier in analyses:
         if earlier.name == entry.name:
             break
-        if earlier.name == entry.weights.from_:
+        if earlier.name == name:
             return earlier
     return None
+
+
+def validation_problems(entry: AnalysisSpec, analyses: Sequence[AnalysisSpec]) -> Iterator[str]:
+    """Yield a problem if the analysis that `validation.from` names cannot provide this analysis's coefficients."""
+    if entry.validation is None or entry.validation.from_ is None:
+        return
+    name = entry.validation.from_
+    model = _earlier(name, entry, analyses)
+    subject = f"analysis '{entry.name}': validation.from"
+    if model is None or model.type is not AnalysisType.GLM or model.family is not Family.BINOMIAL or model.validation:
+        yield f"{subject} must name an earlier Glm that fits a model of family Binomial, and '{name}' is not one"
+    elif model.sites is Sites.INTERCEPTS:
+        yield f"{subject} must name a model that predicts at any site, and '{name}' has site intercepts"
+    elif (model.outcome, model.all_terms) != (entry.outcome, entry.all_terms):
+        yield f"{subject} names '{name}', so it needs outcome {model.outcome} and terms {', '.join(model.all_terms)}"
+    elif model.where == entry.where:
+        yield f"{subject} names '{name}', which has the same rows; give each its own where, or set performance there"
 
 
 def weights_problems(entry: AnalysisSpec, analyses: Sequence[AnalysisSpec], *, masked: bool) -> Iterator[str]:
@@ -80,6 +101,8 @@ def weights_problems(entry: AnalysisSpec, analyses: Sequence[AnalysisSpec], *, m
         yield f"{subject} must name an earlier Glm with family Binomial, and '{entry.weights.from_}' is not one"
     elif model.weights is not None:
         yield f"{subject} must name a model without weights, and '{model.name}' has them"
+    elif model.validation is not None:
+        yield f"{subject} must name a model that is fitted, and '{model.name}' has validation"
     elif model.where != entry.where:
         yield f"{subject} names '{model.name}', which has other rows; give both the same where"
     elif masked and entry.type is AnalysisType.KAPLAN_MEIER and model.sites is Sites.INTERCEPTS:

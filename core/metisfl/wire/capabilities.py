@@ -147,6 +147,12 @@ POOLED_CURVES = ProtocolCapability(
     since="0.5.0",
     meaning="test proportional hazards along the survival curve of all sites",
 )
+MODEL_REPORTS = ProtocolCapability(
+    pb.CAPABILITY_MODEL_REPORTS,
+    name="ModelReports",
+    since="0.7.0",
+    meaning="know this option of analyses",
+)
 ANALYSED_ROWS = ProtocolCapability(
     pb.CAPABILITY_ANALYSED_ROWS,
     name="AnalysedRows",
@@ -235,6 +241,7 @@ KNOWN = (
     ANALYSES,
     FURTHER_MODELS,
     POOLED_CURVES,
+    MODEL_REPORTS,
     ANALYSED_ROWS,
     EXPRESSIONS,
     PRIVATE_TRAINING,

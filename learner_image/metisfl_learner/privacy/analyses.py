@@ -6,8 +6,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from decimal import Decimal
 
-from metisfl.analyses.sums import Sizes, Step, read_asked
+from metisfl.analyses.sums import Census, Sizes, Step, read_asked
 from metisfl.disclosure.sites import consenting
+from metisfl.metrics.pooled import AUC, CALIBRATION
 from metisfl.sites.policy import PolicySpec
 from metisfl.sites.row_sets import UsedRows
 from metisfl.spec.analyses import AnalysisSpec, AnalysisType
@@ -33,10 +34,11 @@ _CHECKED_TYPES = (
 get around a rule such as minTimeStep."""
 
 
-def check_analyses(terms: Terms, policy: PolicySpec | None, *, is_external: bool) -> None:
+def check_analyses(terms: Terms, policy: PolicySpec | None, *, is_external: bool, share_sums: bool = True) -> None:
     """Check the analyses in the terms of a Join, before any of their code is imported.
 
     `is_external` says that the site has chosen its code itself, so the controller must not be able to name more code.
+    `share_sums` says whether the site sends the sums of pooled metrics.
     Raises FatalError, which is a PolicyError if the policy refuses.
     """
     try:
@@ -54,6 +56,11 @@ def check_analyses(terms: Terms, policy: PolicySpec | None, *, is_external: bool
         if entry.type not in _CHECKED_TYPES:
             raise FatalError(
                 ExitCode.REFUSED, f"analysis {entry.name} has type {entry.type}, for which sites have no rules"
+            )
+        if entry.reports_performance and not share_sums:
+            raise FatalError(
+                ExitCode.REFUSED,
+                f"analysis {entry.name} needs the sums of the metrics auc and calibration; join without --no-sums",
             )
         if policy is not None:
             _check_entry(entry, policy, analyses, recipe_of(table))
@@ -82,6 +89,8 @@ def _check_entry(entry: AnalysisSpec, policy: PolicySpec, analyses: Sequence[Ana
         check_expressions(policy)
     if entry.weights is not None and AnalysisType.TABLE not in policy.analyses:
         raise PolicyError("analyses", f"the balance of the weights of analysis {entry.name} is a Table; list that too")
+    if entry.reports_performance and policy.metrics is not None and not {AUC, CALIBRATION} <= set(policy.metrics):
+        raise PolicyError("metrics", f"analysis {entry.name} sends the sums of {AUC} and {CALIBRATION}; list both")
     # The site's own parameters do not reach an analysis, so they override nothing here.
     for name, value in sorted((entry.parameters or {}).items()):
         check_parameter(policy, name, value, f"analysis {entry.name}")
@@ -131,6 +140,8 @@ class AnalysesGate:
     used_rows: Callable[[], UsedRows] | None
     """Returns the rows that the analyses use. It is None for an aggregator."""
 
+    learner_id: str
+
     def begin_answer(self, question: str, rows: int) -> None:
         """Check and count a question, and record it in the ledger. Call this before its answer is computed."""
         asked = read_asked(question)
@@ -155,9 +166,12 @@ class AnalysesGate:
 
         asked = read_asked(question)
         self._compare_rows(asked.analysis if isinstance(asked, Step) else None)
-        if self.policy is not None and self.policy.show_own_sums and isinstance(asked, Step):
-            return asked.with_sites(answer, consenting)
-        return answer
+        consents = self.policy is not None and self.policy.show_own_sums
+        if isinstance(asked, Census):
+            return Census.abstention(answer) if consents and asked.objecting else answer
+        if consents:
+            answer = asked.with_sites(answer, consenting)
+        return asked.with_own_slot(answer, self.learner_id if consents else None)
 
     def _compare_rows(self, analysis: str | None) -> None:
         """Compare an analysis's rows with earlier ones. An aggregator repeats its learners' notices instead."""

@@ -145,7 +145,7 @@ class Gate:
             # Imported only here, because other learners start faster without pydantic.
             from metisfl_learner.privacy.analyses import check_analyses
 
-            check_analyses(terms, self._policy, is_external=self._is_external)
+            check_analyses(terms, self._policy, is_external=self._is_external, share_sums=self._share_sums)
 
     def accept_examples(self, examples: int) -> None:
         """Check the number of training examples, before it is sent."""
@@ -229,7 +229,7 @@ class Gate:
         if terms.analyses:
             assert used_rows is not None or rows is None
             similar_rows = SimilarRows(terms, policy, self._row_record, self.ledger, log)
-            return AnalysesGate(policy, self.record, self.ledger, similar_rows, used_rows)
+            return AnalysesGate(policy, self.record, self.ledger, similar_rows, used_rows, terms.learner_id)
 
         if policy is not None and self._questions is None:
             self._questions = Questions(policy, self.record)  # A collection counts once, also after a reconnection.

@@ -200,7 +200,7 @@ class AnalysedRows:
                 self._used_rows = self._find_used_rows()
             if isinstance(asked, Step) and asked.analysis in self._errors_by_analysis:
                 raise self._errors_by_analysis[asked.analysis]
-            return self._answer_census() if isinstance(asked, Census) else self._answer_step(asked)
+            return self._answer_census(asked) if isinstance(asked, Census) else self._answer_step(asked)
 
     def federation_ended(self, reason: str, statistics: str) -> None:
         """Do nothing: the results stay with the controller."""
@@ -222,12 +222,15 @@ class AnalysedRows:
             self._row_digests, self._person_digests, sets, columns, of_columns, self._sources, conditions, criteria
         )
 
-    def _answer_census(self) -> Summands:
-        self._has_answered_census = True
+    def _answer_census(self, census: Census) -> Summands:
         has_rows = [bool(analysis.used(self._rows(name)).any()) for name, analysis in self._analyses.items()]
-        return self._census.answer(
+        answer = self._census.answer(
             self._columns, has_rows, masked=self._masked, selected=self._own.selected, excluded=self._own.excluded
         )
+        if census.objecting:
+            return self._census.only_presence(answer)
+        self._has_answered_census = True
+        return answer
 
     def _answer_step(self, step: Step) -> Summands:
         """Answer one step of an analysis. The first step that is asked of an analysis selects and checks its rows."""

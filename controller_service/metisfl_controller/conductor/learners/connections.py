@@ -13,6 +13,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.capabilities import (
     ATTACHMENTS,
     COLUMN_SUMS,
+    MODEL_REPORTS,
     PARTIAL_MODELS,
     POOLED_CURVES,
     ROWS_OF_PERSONS,
@@ -510,6 +511,7 @@ def _note_capabilities(learner: Learner, request: pb.JoinRequest) -> None:
     learner.rows_of_persons = ROWS_OF_PERSONS.number in request.capabilities
     # An aggregator does not announce the releases of its learners.
     learner.pooled_curves = POOLED_CURVES.number in request.capabilities and request.framework != AGGREGATOR
+    learner.model_reports = MODEL_REPORTS.number in request.capabilities and request.framework != AGGREGATOR
     learner.stable_split = STABLE_SPLIT.number in request.capabilities
 
 

@@ -13,6 +13,7 @@ from metisfl.analyses.course import Course
 from metisfl.analyses.descriptive import differences
 from metisfl.analyses.interface import AnalysisError
 from metisfl.analyses.regression.pooled_curve import covering_curves
+from metisfl.analyses.regression.site_estimates import with_site_names
 from metisfl.analyses.sums import Asked, Census, CensusOf, Sizes, Step
 from metisfl.api.analyses import (
     AnalysesDocument,
@@ -39,6 +40,7 @@ from metisfl_controller.rounds.values.names import by_number
 from metisfl_controller.state.statistics import StoredSum
 
 _CENSUS = Census().to_json()
+_OBJECTING = Census(objecting=True).to_json()
 _OF_ALL_RESULTS = (ProblemReason.ANALYSES_INCOMPLETE, ProblemReason.ROWS_REPEATED, ProblemReason.TABLE_NOT_COMPARED)
 """Warnings of the federation that each result repeats, because results are passed on without the federation."""
 
@@ -192,7 +194,12 @@ class Analyses(SumsHost[Asked]):
         # A restarted controller knows the capabilities of a learner only after it has joined again.
         contributors = await self.rounds.wait_for_contributors(_CENSUS)
         pools_curves = all(self._connections.registry.learners[learner].pooled_curves for learner in contributors)
-        return await asyncio.to_thread(course.first, self.document.root, pools_curves=pools_curves)
+        learners = by_number(contributors) if await self._all_know_model_reports() else []
+        return await asyncio.to_thread(course.first, self.document.root, pools_curves=pools_curves, learners=learners)
+
+    async def _all_know_model_reports(self) -> bool:
+        contributors = await self.rounds.wait_for_contributors(_CENSUS)
+        return all(self._connections.registry.learners[learner].model_reports for learner in contributors)
 
     def _result_json(self, entry: AnalysisSpec, result: AnalysisResult) -> str:
         """Return a result as JSON, for the store.
@@ -219,6 +226,8 @@ class Analyses(SumsHost[Asked]):
         with_own_census = by_number(contributors & self._own_census.keys())
         without_rows = [name for name in with_own_census if not self._census.has_rows(self._own_census[name], entry)]
 
+        if isinstance(result, RegressionResult):
+            result = with_site_names(result, contributors)
         result = result.model_copy(update={"excluded": self._census.excluded(census, entry)})
         coverage = self._census.coverage(census, entry, len(contributors))
         return coverage.added_to(result, without_rows)
@@ -243,7 +252,7 @@ class Analyses(SumsHost[Asked]):
             entry = self._entries[step.analysis]
             # An aggregator's parent counts the whole group as one site.
             is_judged = entry.entrypoint is None and MIN_SITES in step.arrays and not self._plan().on_request
-            least_contributors = self._census.contributors(census, entry, min_contributors, judged=is_judged)
+            least_contributors = await self._least_contributors(census, entry, min_contributors, judged=is_judged)
             step = step.model_copy(update={"contributors": least_contributors or len(contributors)})
 
         question = step.to_json()
@@ -254,6 +263,35 @@ class Analyses(SumsHost[Asked]):
         if Sizes.of(total).rows != Sizes.of(census).rows:
             raise SumError("a site's table has changed since the analyses began; create another federation")
         return total
+
+    async def _least_contributors(
+        self, census: Summands, entry: AnalysisSpec, minimum: int, *, judged: bool
+    ) -> int | None:
+        """Return `CensusOf.contributors`. Raises SumError if there are too few, unless the sites have consented."""
+        try:
+            return self._census.contributors(census, entry, minimum, judged=judged)
+        except SumError as error:
+            if not judged:
+                raise
+            if not await self._hides_objecting_sites(minimum):
+                raise SumError(f"{error}; add sites, or ask all sites to set showOwnSums") from error
+        return self._census.contributors(census, entry, 1, judged=True)
+
+    async def _hides_objecting_sites(self, minimum: int) -> bool:
+        """Return whether masks hide the sites without showOwnSums, even if the sums of all other sites are known.
+
+        This must hold for every analysis, because those that leave out consenting sites can be subtracted from others.
+        """
+        if not await self._all_know_model_reports():
+            return False
+        contributors = self.rounds.sums[_CENSUS].contributors
+        objecting = await self.rounds.total(_OBJECTING, self._census.shape, Quorum(contributors, len(contributors)))
+        try:
+            for entry in self._entries.values():
+                self._census.contributors(objecting, entry, minimum, judged=True)
+        except SumError:
+            return False
+        return True
 
     @property
     def _missing_contributors(self) -> Set[str]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import zlib
 from collections.abc import Iterator, Mapping
 from itertools import compress
+from typing import Any
 
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
@@ -23,9 +24,10 @@ from metisfl.analyses.built_in import (
     listed,
     presence,
     symmetric,
+    triangle,
     without,
 )
-from metisfl.analyses.interface import Arrays, Question, Rows, refuse_small
+from metisfl.analyses.interface import AnalysisError, Arrays, Question, Rows, refuse_small
 from metisfl.analyses.regression import design_review, newton
 from metisfl.analyses.regression.coding import ABSENT, COMMON, RARE, Coding
 from metisfl.analyses.regression.description import Description
@@ -60,11 +62,35 @@ class RegressionAdmission(DisclosureRules):
 
         Raises AnalysisError if its sums would reveal a few rows.
         """
-        if self.analysis.masked or min_count == 1:
-            return
+        if not self.analysis.masked and min_count > 1:
+            self._check_alone(rows, min_count)
 
+    def allows_own_estimates(self, rows: Rows) -> bool:
+        """Return whether the rules on persons allow a model of a site's rows alone. Consent cannot waive them."""
+        if self.min_count == 1:
+            return True
+        try:
+            self._check_alone(rows, self.min_count)
+        except AnalysisError:
+            return False
+        sums = self._own_description(rows)
+        design = self._reviewed_design(rows, self._own_scaling(sums))
+        cells = self._cell_counts(design[: self._width], self.model.outcome(rows), self.model.persons(rows))
+        sums |= {name: np.asarray(counts) for name, counts in cells.items()} | {"gram": triangle(design @ design.T)}
+        coding = Coding(self.model.design, {}, has_intercept=self.model.has_intercept)
+        return not self._shows_small_cell(sums, coding) and self._small_cell(sums, coding) is None
+
+    def _own_description(self, rows: Rows) -> dict[str, NDArray[Any]]:
         sums = self.description.counts(rows) | self.description.describe(rows)
-        site_sums = {name: np.asarray(value) for name, value in sums.items()}
+        return {name: np.asarray(value) for name, value in sums.items()}
+
+    def _own_scaling(self, site_sums: Arrays) -> TermScaling:
+        scales = Question(**self.description.scaling(site_sums), **self.description.outcome_scaling(site_sums))
+        return scaling_of(scales, len(self.model.terms))
+
+    def _check_alone(self, rows: Rows, min_count: int) -> None:
+        """Raise AnalysisError if the sums of these rows alone would reveal a few of them."""
+        site_sums = self._own_description(rows)
         unit_count = site_sums.get("persons", site_sums["rows"])
         needed = ROWS_PER_TERM * len(self.model.terms)
         refuse_small(unit_count, needed, f"usable {self._units} ({ROWS_PER_TERM} for each term)")
@@ -75,8 +101,7 @@ class RegressionAdmission(DisclosureRules):
 
         # Run the design review on these rows alone.
         if site_sums["rows"]:
-            scales = Question(**self.description.scaling(site_sums), **self.description.outcome_scaling(site_sums))
-            scaling = scaling_of(scales, len(self.model.terms))
+            scaling = self._own_scaling(site_sums)
             design = self._reviewed_design(rows, scaling)
             if finding := design_review.of_own_rows(design, min_count, self.model.persons(rows), rows.weights):
                 combination, _ = self._combination(finding, scaling)
@@ -394,14 +419,11 @@ class PiecewiseAdmission(RegressionAdmission):
 
     model: PiecewiseCox
 
-    def check(self, rows: Rows, min_count: int) -> None:
-        super().check(rows, min_count)
-        if not self.analysis.masked:
-            refuse_small(
-                self.model.piece_counts(rows), min_count, "events or persons at risk in a piece of the baseline"
-            )
-            for name, counts in self.model.persons_at_risk(rows).items():
-                refuse_small(counts, min_count, f"persons with a value of '{name}' in a piece of the baseline")
+    def _check_alone(self, rows: Rows, min_count: int) -> None:
+        super()._check_alone(rows, min_count)
+        refuse_small(self.model.piece_counts(rows), min_count, "events or persons at risk in a piece of the baseline")
+        for name, counts in self.model.persons_at_risk(rows).items():
+            refuse_small(counts, min_count, f"persons with a value of '{name}' in a piece of the baseline")
 
     def survey(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
         return super().survey(rows, question) | presence(question, pieces=self.model.piece_counts(rows)[0])

@@ -33,6 +33,7 @@ from metisfl.analyses.regression.stages import (
     ReviewingDesign,
 )
 from metisfl.api.analyses import Problem, RegressionResult
+from metisfl.disclosure import sites
 from metisfl.spec.analyses import AnalysisSpec, AnalysisType
 from metisfl.spec.table import TableSpec
 
@@ -117,9 +118,12 @@ class Regression(BuiltIn):
 
     def _heterogeneity_sums(self, rows: Rows, stage: Fitting) -> dict[str, ArrayLike]:
         """Fit the model to a site's rows alone, and return the site's sums for the test of heterogeneity."""
-        if "own_estimates" not in rows.cache:
-            rows.cache["own_estimates"] = self._fitter.alone(rows, stage.coding)[:, self.model.has_intercept :]
-        sums = heterogeneity.contribute(rows.cache["own_estimates"], stage.question)
+        if "own_fit" not in rows.cache:
+            own = self._fitter.alone(rows, stage.coding)
+            can_be_asked = sites.KEYS in stage.question and bool(np.isfinite(own.values).any())
+            rows.cache["own_fit"] = own, can_be_asked and self._admission.allows_own_estimates(rows)
+        own, may_be_shown = rows.cache["own_fit"]
+        sums = heterogeneity.contribute(own, stage.question, may_be_shown=may_be_shown)
         sums["sites_with_rows"] = self.used(rows).any()
         has_estimates = bool(np.any(sums["estimates"]))
         sums["small_sites"] = has_estimates and diagnostics.is_too_small_for_sandwich(self.model, rows)

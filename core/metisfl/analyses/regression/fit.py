@@ -6,7 +6,7 @@ It applies no disclosure thresholds.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
@@ -30,6 +30,18 @@ _ROWS_PER_OWN_TERM = 3
 
 With fewer, its standard errors are too uncertain to weight its estimates.
 """
+
+
+@dataclass(frozen=True)
+class OwnFit:
+    """A model that is fitted to the rows of one site."""
+
+    values: Floats
+    """The estimates and standard errors without the intercept, with the shape (2, terms) and NaN for none."""
+
+    squares: float = 0.0
+    freedom: int = 0
+    """The sum of the squared residuals and their degrees of freedom, for a linear model with model-based errors."""
 
 
 class Fitter:
@@ -70,18 +82,19 @@ class Fitter:
                 return stage.question.replace(final=1)
         return progress
 
-    def alone(self, rows: Rows, coding: Coding) -> Floats:
-        """Return the estimates and errors of one site's rows, with the shape (2, terms) and NaN where none exists.
+    def alone(self, rows: Rows, coding: Coding) -> OwnFit:
+        """Fit the model to one site's rows.
 
         No threshold on events applies. It would choose the sites by their outcomes, and bias their comparison.
         For the same reason, Firth's estimate replaces an infinite one.
         """
         estimates_and_errors = np.full((2, len(coding.terms)), np.nan)
+        slopes = slice(self.model.has_intercept, None)
         rows = replace(rows, cache={})
         totals = _as_totals(self.description.counts(rows) | self.description.describe(rows))
         size = totals.get("persons", totals["rows"])
         if size < _ROWS_PER_OWN_TERM * (~coding.dropped).sum() or not self.model.can_begin(totals):
-            return estimates_and_errors
+            return OwnFit(estimates_and_errors[:, slopes])
 
         question = first_question = Question(**self.start(totals), **self._own_coding(coding, totals).arrays)
         while True:
@@ -93,7 +106,7 @@ class Fitter:
                 break
             question = progress
         if progress is None:  # The fit has not converged.
-            return estimates_and_errors
+            return OwnFit(estimates_and_errors[:, slopes])
 
         fit = progress
         estimates = self.model.estimates(stage, totals, fit)
@@ -105,10 +118,12 @@ class Fitter:
         if infinite.any() and self.model.is_small_enough_to_diagnose:
             penalised = self._penalised(rows, replace(stage, beta=first_question["beta"]), fit)
             estimates_and_errors[:, infinite] = penalised[:, infinite]
-        return estimates_and_errors
+        if estimates.freedom is None:
+            return OwnFit(estimates_and_errors[:, slopes])
+        return OwnFit(estimates_and_errors[:, slopes], estimates.fields["deviance"], estimates.freedom)
 
     def _penalised(self, rows: Rows, start: Fitting, fit: newton.Fit) -> Floats:
-        """Return a site's own estimates and standard errors by Firth's method, in the same shape as `alone`.
+        """Return a site's own estimates and standard errors by Firth's method, with the shape (2, terms).
 
         The errors are always model-based, because robust errors are 0 in a group without events.
         """

@@ -79,7 +79,7 @@ class RegressionModel(ABC):
     def __init__(self, reader: RowReader) -> None:
         self.reader = reader
         self.spec = reader.spec
-        self.design = Design(self.spec.terms or (), reader.declared)
+        self.design = Design(self.spec.all_terms, reader.declared)
 
     @abstractmethod
     def outcome(self, rows: Rows) -> Floats:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections import Counter
 from functools import cached_property
 from typing import Any
@@ -19,13 +18,13 @@ from metisfl.analyses.built_in import (
     power_sums,
     presence,
 )
-from metisfl.analyses.distributions import critical_value, two_sided_p
 from metisfl.analyses.interface import Arrays, Question, Rows
-from metisfl.analyses.regression import diagnostics, newton
+from metisfl.analyses.regression import diagnostics, newton, performance, subgroups
 from metisfl.analyses.regression.coding import Coding
 from metisfl.analyses.regression.cox import Hazards
 from metisfl.analyses.regression.description import Description
 from metisfl.analyses.regression.fit import parameters
+from metisfl.analyses.regression.intervals import effect_fields
 from metisfl.analyses.regression.model import MOST_DIAGNOSED, Estimates, RegressionModel
 from metisfl.analyses.regression.stages import (
     Fitting,
@@ -51,6 +50,9 @@ class RegressionResultBuilder(DisclosureRules):
         sums = self._counts_by_value(rows, stage)
         if isinstance(self.model, Hazards) and self.model.has_diagnostics(stage):
             sums |= self._review_of_events(rows, stage.scaling)
+        if self.spec.performance and stage.is_final:
+            log_odds = stage.beta @ self.model.scaled_design(rows, stage.scaling)
+            sums |= performance.contribute(self.analysis, self.model.outcome(rows), log_odds)
         return sums
 
     def of_fit(self, stage: Fitting, totals: Arrays, fit: newton.Fit | None) -> RegressionResult:
@@ -81,11 +83,20 @@ class RegressionResultBuilder(DisclosureRules):
         if is_finite and isinstance(self.model, Hazards) and stage.has_new_sums:
             fields["proportional_hazards"], test_problems = self._shown_tests(stage.coding, totals, estimates.tests)
             problems += test_problems
+        if self.spec.subgroups is not None:
+            fields |= subgroups.fields(self.model, stage, estimates, self.spec.subgroups)
+        if self.spec.performance:
+            fields["performance"], performance_problems = performance.shown(
+                totals, self.min_count, on_training_rows=True
+            )
+            problems += performance_problems
 
         result = self.result(totals, [*problems, *estimates.problems], terms=terms, iterations=iterations, **fields)
         if stage.coding.rare_columns and len(self.analysis.variables) == 1:
             # The estimates of such a model give the events of all other values.
-            return result.model_copy(update=dict.fromkeys(("events", "event_sum", "deviance", "log_likelihood")))
+            return result.model_copy(
+                update=dict.fromkeys(("events", "event_sum", "deviance", "log_likelihood", "performance"))
+            )
         return result
 
     def result(self, totals: Arrays, problems: list[Problem], **fields: Any) -> RegressionResult:
@@ -128,13 +139,10 @@ class RegressionResultBuilder(DisclosureRules):
         errors = estimates.errors
         terms = list(coding.terms)
         for index in np.flatnonzero(~(unknown | estimates.fit.unbounded | coding.hidden)):
-            terms[index] = _with_estimate(
-                terms[index],
-                estimate=float(estimates.beta[index]),
-                error=float(errors[index]),
-                freedom=estimates.freedom,
-                has_ratio=self.model.has_events,
+            fields = effect_fields(
+                float(estimates.beta[index]), float(errors[index]), estimates.freedom, has_ratio=self.model.has_events
             )
+            terms[index] = terms[index].model_copy(update=fields)
         terms, count_problems = self._with_counts(terms, stage, totals)
         # Even if the column's counts are withheld, this zero must explain why the term has no estimate.
         for index in np.flatnonzero(coding.dropped):
@@ -338,16 +346,3 @@ def _not_proportional(tests: list[HazardsTest]) -> list[Problem]:
         "analyse a shorter follow-up"
     )
     return [Problem(reason=ProblemReason.NOT_PROPORTIONAL, message=message, terms=names)]
-
-
-def _with_estimate(term: Term, estimate: float, error: float, freedom: int | None, has_ratio: bool) -> Term:
-    """Return the term with its estimate, its 95 % interval and its p-value.
-
-    With `has_ratio`, the exponentials of the estimate and of its limits are added, unless they would overflow.
-    """
-    half_width = critical_value(freedom) * error
-    values = {"estimate": estimate, "lower": estimate - half_width, "upper": estimate + half_width}
-    ratios = zip(("ratio", "ratio_lower", "ratio_upper"), values.values(), strict=True)
-    fields = {name: math.exp(value) for name, value in ratios if has_ratio and value < 709}
-    p = two_sided_p(estimate / error, freedom) if error else None
-    return term.model_copy(update={**values, **fields, "standard_error": error, "p": p})

@@ -19,16 +19,24 @@ from metisfl.analyses.presenting import (
     with_counts,
 )
 from metisfl.api.analyses import (
+    Effect,
+    Heterogeneity,
+    Interval,
+    Performance,
     ProblemReason,
     RegressionResult,
     Term,
 )
 from metisfl.api.views import (
     Block,
+    CalibrationPlot,
+    CalibrationPoint,
     ForestPlot,
     ForestRow,
     Note,
+    TextRow,
 )
+from metisfl.text import plural
 
 # The positions of the counts in the row of a regression's term.
 _ROWS_CELL = -2
@@ -54,20 +62,44 @@ def heading(result: RegressionResult) -> str:
 
 
 def blocks(result: RegressionResult) -> Iterator[Block]:
-    """Yield the terms, the notes on splines and interactions, the heterogeneity, and the tests of hazards."""
+    """Yield the subgroups, the terms with their notes, the heterogeneity, the tests of hazards and the performance."""
+    yield from _subgroup_blocks(result)
     yield from _term_blocks(result)
     if any(term.is_spline for term in result.terms):
         yield Note(text="the coefficients of a spline describe one curve together, and are no effects of their own")
     if any(term.entry and not term.is_spline for term in result.terms):
         yield Note(text=_INTERACTIONS, replaces_figure=True)
     yield from _heterogeneity_blocks(result)
+    yield from _site_blocks(result)
     yield from _hazards_test_blocks(result)
+    if result.performance is not None:
+        yield from _performance_blocks(result, result.performance)
 
 
 def files(result: RegressionResult) -> Iterator[tuple[str, Rows]]:
     yield "", [{**fields_of(term), **label_fields(result, term.column)} for term in result.terms]
     yield "heterogeneity", list(map(fields_of, result.heterogeneity))
     yield "tests", [{"test": "proportionalHazards", **fields_of(test)} for test in result.proportional_hazards]
+    yield "sites", [{"term": effect.term, "site": effect.site} | fields_of(effect) for effect in result.site_effects]
+    yield (
+        "subgroups",
+        [{"term": effect.term, "subgroup": effect.subgroup} | fields_of(effect) for effect in result.subgroups],
+    )
+    if result.interaction is not None:
+        yield "interaction", [fields_of(result.interaction)]
+    if (performance := result.performance) is not None:
+        measures = {
+            "auc": performance.auc,
+            "expectedEvents": Interval(estimate=performance.expected_events),
+            "calibrationIntercept": performance.calibration_intercept,
+            "calibrationSlope": performance.calibration_slope,
+        }
+        rows = {"onTrainingRows": performance.on_training_rows}
+        yield (
+            "performance",
+            [{"measure": name, **fields_of(value), **rows} for name, value in measures.items() if value],
+        )
+        yield "calibration", list(map(fields_of, performance.calibration))
 
 
 def _term_blocks(result: RegressionResult) -> Iterator[Block]:
@@ -131,7 +163,9 @@ def _forest_rows(result: RegressionResult, effects: Sequence[Term]) -> Iterator[
         )
 
 
-def _forest_row(result: RegressionResult, effect: Term, label: str, otherwise: str = "", **fields: Any) -> ForestRow:
+def _forest_row(
+    result: RegressionResult, effect: Term | Effect | Heterogeneity, label: str, otherwise: str = "", **fields: Any
+) -> ForestRow:
     """Return the row of an effect: its ratio if the model has ratios. Without an estimate, it says `otherwise`."""
     value, lower, upper = effect.estimate, effect.lower, effect.upper
     if result.ratio_name:
@@ -180,18 +214,114 @@ def _heterogeneity_blocks(result: RegressionResult) -> Iterator[Block]:
     rows = []
     for effect in result.heterogeneity:
         measures = [f"{fixed(effect.i_squared, 1)} %", digits.coefficient(effect.tau_squared), digits.p(effect.p)]
-        if result.ratio_name:
-            interval = digits.interval(effect.ratio, effect.ratio_lower, effect.ratio_upper)
-        else:
-            interval = digits.interval(effect.estimate, effect.lower, effect.upper)
+        interval = _forest_row(result, effect, "").text
         rows.append([term_title(result, effect.term), str(effect.sites), *measures, interval])
     title = f"random-effects {_effect_name(result)} (95 % CI)"
     yield from table(["heterogeneity", "sites", "I²", "τ²", "p", title], rows)
+    if any(effect.residual_freedom for effect in result.heterogeneity):
+        yield Note(text="some sites are small, so all share one residual variance, and p is that of an F test")
     if rows and result.ratio_name:
         yield Note(
             text="a site at which a group has no events contributes Firth's estimate, "
             "unless a warning says it is left out"
         )
+
+
+def _site_blocks(result: RegressionResult) -> Iterator[Block]:
+    """Yield a forest plot for each term whose estimates some sites have shown, except for splines."""
+    digits = digits_of(result)
+    splines = {term.name for term in result.terms if term.is_spline}
+    for number, pooled in enumerate(result.heterogeneity, 1):
+        effects = [effect for effect in result.site_effects if effect.term == pooled.term]
+        if not effects or pooled.term in splines:
+            continue
+        title = term_title(result, pooled.term)
+        rows = [
+            _forest_row(result, effect, effect.site, indented=True, counts=f"{fixed(effect.weight, 1)} %")
+            for effect in effects
+        ]
+        if others := pooled.sites - len(effects):
+            rows.append(ForestRow(label=plural(others, "other site"), indented=True, text="withheld"))
+        rows.append(_forest_row(result, pooled, "Random effects", counts="100.0 %", mark="Diamond"))
+        text_rows = [[row.label, row.counts, row.text] for row in rows]
+        yield from table(
+            [f"{title} at each site", "weight", f"{_effect_name(result)} (95 % CI)"], text_rows, replaces_figure=True
+        )
+        caption = (
+            f"The effect of {title} at each site, from a model of that site's rows. Heterogeneity: "
+            f"I² = {fixed(pooled.i_squared, 1)} %, τ² = {digits.coefficient(pooled.tau_squared)}, "
+            f"{digits.p_clause(pooled.p)}."
+        )
+        yield _forest_plot(
+            result, [ForestRow(label=title), *rows], part=f"sites_{number}", counts_title="Weight", caption=caption
+        )
+
+
+def _subgroup_blocks(result: RegressionResult) -> Iterator[Block]:
+    """Yield the effects within the subgroups as a table and as a forest plot, and the test of their interaction."""
+    if not result.subgroups:
+        return
+    digits = digits_of(result)
+    columns = {term.name: term.column for term in result.terms}
+    by = column_title(result, result.subgroups[0].by)
+    rows = []
+    previous_term = None
+    for effect in result.subgroups:
+        if effect.term != previous_term:
+            title = term_title(result, effect.term)
+            if effect.reference is not None:
+                title += f" against {value_label(result, columns.get(effect.term), effect.reference)}"
+            rows.append(ForestRow(label=title))
+        previous_term = effect.term
+        label = f"{by}={value_label(result, effect.by, effect.subgroup)}"
+        rows.append(_forest_row(result, effect, label, "not estimable", indented=True))
+
+    verdict = "no test of interaction, because an effect has no estimate"
+    if (test := result.interaction) is not None:
+        statistic = f"chi-square = {digits.statistic(test.chi_square)}, df = {test.degrees_of_freedom}"
+        if test.residual_freedom is not None:
+            statistic = f"F test, df = {test.degrees_of_freedom} and {test.residual_freedom}"
+        verdict = f"test of interaction: {statistic}, {digits.p_clause(test.p)}"
+    text_rows = [TextRow(cells=[row.label, row.text], indented=row.indented) for row in rows]
+    yield from table(["subgroups", f"{_effect_name(result)} (95 % CI)"], text_rows, replaces_figure=True)
+    yield Note(text=verdict, replaces_figure=True)
+    caption = f"The effect within each value of {by}, from one model with their interaction; {verdict}."
+    yield _forest_plot(result, rows, part="subgroups", caption=caption)
+
+
+def _performance_blocks(result: RegressionResult, performance: Performance) -> Iterator[Block]:
+    """Yield the AUC and the calibration of a logistic model, and say on which rows they were measured."""
+    digits = digits_of(result)
+    measures = {
+        "AUC": performance.auc,
+        "calibration intercept (ideally 0)": performance.calibration_intercept,
+        "calibration slope (ideally 1)": performance.calibration_slope,
+    }
+    rows = [
+        [name, digits.interval(value.estimate, value.lower, value.upper)] for name, value in measures.items() if value
+    ]
+    if performance.on_training_rows:
+        note = "these figures are from the rows to which the model was fitted, so they are optimistic"
+    else:
+        note = "these figures are optimistic if the model was fitted to some of these rows"
+        rows.append(["expected events", digits.estimate(performance.expected_events)])
+    yield from table(["performance", "estimate (95 % CI)"], rows)
+    yield Note(text=note)
+
+    bins = performance.calibration
+    bin_rows = [
+        [digits.estimate(each.risk), str(each.rows), str(each.events), fixed(each.events / each.rows, 2)]
+        for each in bins
+    ]
+    tables = table(["predicted risk", "rows", "events", "observed risk"], bin_rows, replaces_figure=True)
+    yield from tables
+    caption = f"Calibration. Each point is a bin of risks, with its 95 % interval. {note.capitalize()}."
+    if result.min_count > 1:
+        merging = "bins with few events or non-events are merged, which can hide poor calibration"
+        yield Note(text=merging, replaces_figure=True)
+        caption += f" {merging.capitalize()}."
+    points = [CalibrationPoint(examples=each.rows, events=each.events, risk=each.risk) for each in bins]
+    yield CalibrationPlot(part="calibration", bins=points, caption=caption, table=tables[0] if tables else None)
 
 
 def _hazards_test_blocks(result: RegressionResult) -> Iterator[Block]:

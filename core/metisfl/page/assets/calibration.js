@@ -33,7 +33,7 @@ function calibrationFigure({ version, source, label, error, bins, merged, bound 
   return plotFigure(name, caption, (width) => drawCalibration(bins, width), caption);
 }
 
-function drawCalibration(bins, width) {
+export function drawCalibration(bins, width) {
   const side = Math.min(width - 64, MAX_CALIBRATION_SIDE), left = (width - side - 64) / 2, top = 8;
   const x = (risk) => 52 + side * risk, y = (share) => top + side * (1 - share);
   const points = bins.map(({ risk, events, examples }) => ({ at: x(risk), share: events / examples, bounds: wilson(events, examples) }));

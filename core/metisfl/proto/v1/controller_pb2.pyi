@@ -69,6 +69,10 @@ class _CapabilityEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Capability
     """Interactions, splines, `sites`, `heterogeneity`, `weights`, `baseline` and further `errors` in JoinResponse.analyses."""
     CAPABILITY_POOLED_CURVES: _Capability.ValueType  # 169
     """The pooled survival curve in the questions of a Cox model (metisfl.analyses.regression.pooled_curve)."""
+    CAPABILITY_MODEL_REPORTS: _Capability.ValueType  # 170
+    """`subgroups`, `performance` and `validation` in JoinResponse.analyses, the sites' keys in the questions of
+    `heterogeneity` (metisfl.disclosure.sites), and the census of objecting sites (metisfl.analyses.sums).
+    """
     CAPABILITY_ANALYSED_ROWS: _Capability.ValueType  # 57
     """`analysedRows` in JoinResponse.table."""
     CAPABILITY_EXPRESSIONS: _Capability.ValueType  # 68
@@ -132,6 +136,10 @@ CAPABILITY_FURTHER_MODELS: Capability.ValueType  # 168
 """Interactions, splines, `sites`, `heterogeneity`, `weights`, `baseline` and further `errors` in JoinResponse.analyses."""
 CAPABILITY_POOLED_CURVES: Capability.ValueType  # 169
 """The pooled survival curve in the questions of a Cox model (metisfl.analyses.regression.pooled_curve)."""
+CAPABILITY_MODEL_REPORTS: Capability.ValueType  # 170
+"""`subgroups`, `performance` and `validation` in JoinResponse.analyses, the sites' keys in the questions of
+`heterogeneity` (metisfl.disclosure.sites), and the census of objecting sites (metisfl.analyses.sums).
+"""
 CAPABILITY_ANALYSED_ROWS: Capability.ValueType  # 57
 """`analysedRows` in JoinResponse.table."""
 CAPABILITY_EXPRESSIONS: Capability.ValueType  # 68

@@ -11,7 +11,7 @@ from typing import assert_never
 from metisfl.schemes import Scheme
 from metisfl.sites.messages import Message
 from metisfl.sites.study_terms import StudyTerms
-from metisfl.spec.analyses import TYPES
+from metisfl.spec.analyses import TYPES, Family
 from metisfl.spec.noise import noise_of
 from metisfl.text import plural
 from metisfl_site.offers.settings import Dataset
@@ -116,6 +116,14 @@ def _sums(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
         yield row("", "with weights: the sums of a Table by treatment, and sums of weights, also of single rows")
     if any(entry.heterogeneity for entry in terms.analyses):
         yield row("", "with heterogeneity: this site's own estimates and their variances")
+        if any(entry.heterogeneity and entry.family is Family.GAUSSIAN for entry in terms.analyses):
+            yield row("", "with heterogeneity of a linear model: also the sum of this site's squared residuals")
+        if dataset.policy.show_own_sums:
+            yield row("", "showOwnSums: these estimates leave unmasked, and results show them with this site's name")
+    if any(entry.subgroups for entry in terms.analyses):
+        yield row("", "with subgroups: the sums of a model with their interaction, and the rows in each of its cells")
+    if any(entry.reports_performance for entry in terms.analyses):
+        yield row("", "with performance or validation: histograms of predicted risks by outcome, also of single rows")
     if any(entry.baseline for entry in terms.analyses):
         yield row("", "with a baseline: the events and the time at risk in each piece")
     yield row("trust", _TRUSTED)

@@ -1,0 +1,112 @@
+"""Consenting sites, subgroups and the validation of models, with real controllers, sessions, masks and gates."""
+
+import asyncio
+
+import numpy as np
+import pandas as pd
+import pytest
+from sklearn.metrics import roc_auc_score
+
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl_learner.exits import FatalError
+from metisfl_learner.privacy.gate import Gate
+from metisfl_learner.privacy.rules import PolicyError
+from tests.integration.tables.analysis_sites import federation_of, get, study
+from tests.integration.tables.statistics_sites import MASKS, short_grace  # noqa: F401
+from tests.support.analyses_in_memory import patients, table_of
+from tests.support.site_policies import policy
+
+ROWS = patients(800).assign(centre=lambda each: pd.Categorical.from_codes(each.site, list("abcd")))
+ROWS = ROWS[["site", "centre", "age", "arm", "stage", "ill", "pressure"]]
+TABLE = table_of(ROWS).model_dump(mode="json", by_alias=True, exclude_unset=True, exclude_none=True)
+LINEAR = {"type": "Glm", "family": "Gaussian", "outcome": "pressure", "terms": ["age"]}
+LOGISTIC = {"type": "Glm", "family": "Binomial", "outcome": "ill", "terms": ["age", "arm"]}
+EARLIER = set(pb.Capability.values()) - {pb.CAPABILITY_MODEL_REPORTS}
+
+
+async def results_of(folder, analyses, consenting, **options_of_last):
+    async with federation_of(folder, 4, study(*analyses, table=TABLE, **MASKS)) as (start, api):
+        sites = []
+        for number, rows in ROWS.groupby("site"):
+            gate = policy(
+                folder / f"gate-{number}", analyses=["Glm"], expressions=True, showOwnSums=number in consenting
+            )
+            sites.append(start(number, rows, gate=gate, **options_of_last if number == 3 else {}))
+        await asyncio.gather(*sites, return_exceptions=True)
+        return await get(api, "analyses")
+
+
+def slope(rows):
+    return np.polyfit(rows.age, rows.pressure, 1)[0]
+
+
+async def test_consenting_sites_are_shown_left_out_and_used_to_validate(tmp_path):
+    analyses = [
+        LINEAR | {"name": "all", "heterogeneity": True},
+        LINEAR | {"name": "without", "where": "centre != 'a'"},
+        LOGISTIC | {"name": "risk", "where": "centre != 'a'", "performance": True},
+        LOGISTIC | {"name": "check", "where": "centre == 'a'", "validation": {"from": "risk"}},
+    ]
+    results = await results_of(tmp_path, analyses, consenting=range(4))
+    shown = {each["site"]: each["estimate"] for each in results["all"]["siteEffects"]}
+    assert shown == pytest.approx({f"site-{number}": slope(rows) for number, rows in ROWS.groupby("site")})
+    assert results["without"]["terms"][1]["estimate"] == pytest.approx(slope(ROWS[ROWS.site != 0]))
+    _, age, arm = (term["estimate"] for term in results["risk"]["terms"])
+    first = ROWS[ROWS.site == 0]
+    expected = roc_auc_score(first.ill, age * first.age + arm * first.arm.cat.codes)
+    assert [problem["reason"] for problem in results["check"]["problems"]] == ["SitesLeftOut"]
+    assert results["check"]["performance"]["auc"]["estimate"] == pytest.approx(expected, abs=2e-3)
+
+
+@pytest.mark.parametrize(
+    ("consenting", "is_allowed"),
+    [([0], True), ([1], False), ([0, 1, 2], False)],
+    ids=["it consents", "another site consents", "subtraction could reveal the only site that objects"],
+)
+async def test_a_site_is_only_left_out_if_masks_hide_the_sites_that_object(tmp_path, consenting, is_allowed):
+    analyses = [LINEAR | {"name": "all", "heterogeneity": True}, LINEAR | {"name": "without", "where": "centre != 'a'"}]
+    results = await results_of(tmp_path, analyses, consenting)
+    assert ("without" in results, results["all"]["siteEffects"]) == (is_allowed, [])
+
+
+async def test_an_earlier_site_takes_part_in_heterogeneity_as_before(tmp_path):
+    results = await results_of(
+        tmp_path, [LINEAR | {"name": "all", "heterogeneity": True}], range(4), capabilities=EARLIER
+    )
+    assert (results["all"]["heterogeneity"][0]["sites"], results["all"]["siteEffects"]) == (4, [])
+
+
+@pytest.mark.parametrize(
+    "option",
+    [
+        {"subgroups": {"of": "arm", "by": "stage"}},
+        {"performance": True},
+        {"validation": {"coefficients": {"Intercept": "0", "age": "0.01", "arm=drug": "-1"}}},
+    ],
+    ids=lambda option: next(iter(option)),
+)
+async def test_an_earlier_site_is_refused_by_the_name_of_the_option(tmp_path, option):
+    async with federation_of(tmp_path, 1, study(LOGISTIC | {"name": "fit"} | option, table=TABLE)) as (start, _):
+        with pytest.raises(FatalError, match=f"analysis fit has {next(iter(option))}.*capability ModelReports"):
+            await start(0, ROWS, capabilities=EARLIER)
+
+
+async def test_a_site_that_withholds_the_pooled_metrics_refuses_performance(tmp_path):
+    spec = study(LOGISTIC | {"name": "fit", "performance": True}, table=TABLE)
+    async with federation_of(tmp_path, 1, spec) as (start, _):
+        with pytest.raises(PolicyError, match="sums of auc and calibration"):
+            await start(0, ROWS, gate=policy(tmp_path / "gate", analyses=["Glm"], metrics=["auc"]))
+    (folder := tmp_path / "other").mkdir()
+    async with federation_of(folder, 1, spec) as (start, _):
+        with pytest.raises(FatalError, match="--no-sums"):
+            await start(0, ROWS, gate=Gate(share_sums=False))
+
+
+async def test_the_summary_names_two_tables_whose_difference_is_small(tmp_path):
+    rows = ROWS.assign(ill=1.0 * (ROWS.index >= 3))
+    table = {"type": "Table", "by": "arm", "columns": ["stage"]}
+    spec = study(table | {"name": "everyone"}, table | {"name": "ill", "where": "ill == 1"}, table=TABLE)
+    async with federation_of(tmp_path, 1, spec) as (start, api):
+        await start(0, rows)
+        warnings = (await get(api, "federation"))["warnings"]
+    assert any("everyone and ill: SmallDifference" in warning["message"] for warning in warnings)
