@@ -179,6 +179,7 @@ async def create_conductor(
         keep_initial=federation.spec.parent is not None,
         continue_before=settings.continue_before,
         source_sha256=settings.source_sha256,
+        code_folders=settings.code_folders,
     )
     if store.lost:
         log.warning("the files of model versions %s are missing", ", ".join(map(str, store.lost)))
@@ -206,6 +207,7 @@ async def create_conductor(
 
     committed = CommittedState(store, memory, transport, Weighing.of(spec))
     try:
+        await committed.keep_code(spec)
         resumed = await load(committed, spec.protocol)
     except BaseException:
         await committed.close()

@@ -12,7 +12,7 @@ from pathlib import Path
 SHOWN_DIGITS = 10
 """Length of a digest in messages."""
 
-_OWN_PACKAGES = ("metisfl", "metisfl_learner")
+OWN_PACKAGES = ("metisfl", "metisfl_learner")
 _INSTALLED = ("site-packages", "dist-packages")
 
 
@@ -50,7 +50,7 @@ def code_of(entrypoint: str, folders: Iterable[str | Path]) -> Code:
 def _read_sources(root: Path, first: str) -> dict[str, bytes]:
     """Read the module `first` and all modules below `root` that it imports, and return their content by file name."""
     package = first.partition(".")[0]
-    if package in _OWN_PACKAGES:
+    if package in OWN_PACKAGES:
         # For one of MetisFL's own examples, only its file counts. The rest of the package differs between releases,
         # which may take part together.
         name = str(_module_file(root, first))
@@ -62,7 +62,7 @@ def _read_sources(root: Path, first: str) -> dict[str, bytes]:
     while pending:
         module = pending.pop()
         top_package = module.partition(".")[0]
-        is_library = top_package in _OWN_PACKAGES or (root.name in _INSTALLED and top_package != package)
+        is_library = top_package in OWN_PACKAGES or (root.name in _INSTALLED and top_package != package)
         if not module or module in seen or is_library:
             continue
         seen.add(module)

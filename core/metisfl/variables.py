@@ -125,8 +125,9 @@ class ControllerVariable(Variable):
     )
     CODE_FOLDERS = (
         "METISFL_CODE_FOLDERS",
-        "folders with the coordinator's code, separated by colons. Learners that join with the present content cause "
-        "no warning, even if it was edited during the run; `metisfl run` and the operator set this",
+        "folders with the coordinator's code, separated by colons. The controller keeps a copy of it. Learners that "
+        "join with the present content cause no warning, even if it was edited during the run; `metisfl run` and the "
+        "operator set this",
     )
     CHECKPOINTS = (
         "METISFL_CHECKPOINTS",

@@ -21,7 +21,8 @@ TEMPLATE_VERSION = 3
 
 In version 2, the controller is probed more often and can be reached before it is ready, learners request more memory,
 and the files of a plain ConfigMap are in the learners' working directory. A controller with external sites also mounts
-the learners' code. In version 3, learners get the key for the fingerprints of their data.
+the learners' code. In version 3, learners get the key for the fingerprints of their data, and the controller mounts
+their code even without external sites, in order to keep it.
 """
 KNOWS_SOURCES = 3
 """The first version whose pods know which learners share data, and accept sites that were added with their own."""

@@ -24,9 +24,9 @@ from metisfl_cli.run_folders.choice import local_run, target_argument
 def export(name: str, output: Path | None, namespace: str | None, kube_context: str | None) -> None:
     """Save the run in FOLDER, or Federation NAME, to an archive, from which a federation can continue later.
 
-    The archive contains the stored models, the history, and which learner uses which partition of the data. It contains
-    no keys and no learner's updates; see docs/privacy/security.md for details. The federation can continue training
-    meanwhile: the archive contains what was committed when the export began.
+    The archive contains the stored models, the history, the learners' code and parameters, and which learner uses which
+    partition of the data. It contains no keys and no learner's updates; see docs/privacy/security.md for details. The
+    federation can continue training meanwhile: the archive contains what was committed when the export began.
 
     You need the same permissions as for `metisfl model get`.
 

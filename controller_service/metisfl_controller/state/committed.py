@@ -14,6 +14,7 @@ from metisfl.host.disks import disk_errors
 from metisfl.logs import logger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.result import choose_result
+from metisfl.spec import FederationSpec
 from metisfl.spec.best import BestSpec
 from metisfl.spec.termination import MetricSource
 from metisfl.wire.input_names import NO_NAMES, InputNames
@@ -117,6 +118,10 @@ class CommittedState:
 
         with disk_errors(self.store.directory, DiskFailedError):
             return await asyncio.get_running_loop().run_in_executor(self._thread, run)
+
+    async def keep_code(self, spec: FederationSpec) -> None:
+        """Record the code and the parameters with which the coming rounds train. Raises StateError."""
+        await self.in_store(lambda: self.store.code_copies.record(spec))
 
     async def load(self) -> Snapshot:
         """Load the state of an earlier controller. Raises StateError."""

@@ -228,6 +228,12 @@ CREATE TABLE IF NOT EXISTS sources (
   sha256      TEXT NOT NULL
 );
 
+-- Copies of the learners' code and parameters, as JSON: see `metisfl.kept_code`.
+CREATE TABLE IF NOT EXISTS code_copies (
+  first_round INTEGER PRIMARY KEY,
+  document    TEXT NOT NULL
+);
+
 -- The digests of the code with which learners have joined: see `state/learner_code.py`.
 CREATE TABLE IF NOT EXISTS learner_code (
   learner     TEXT NOT NULL,

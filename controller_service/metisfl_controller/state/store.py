@@ -31,6 +31,7 @@ from metisfl_controller.rounds.training.masked.messages import MaskedSum
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean, totals
 from metisfl_controller.rounds.values.panels import Panel
 from metisfl_controller.state.analyses import AnalysisTables
+from metisfl_controller.state.code_copies import CodeCopies
 from metisfl_controller.state.data_sizes import ReportedSize, write_data_sizes
 from metisfl_controller.state.database import transaction
 from metisfl_controller.state.encryption import StoredEncryption
@@ -79,7 +80,7 @@ class Store:
     may be sent without masks.
 
     A run that has ended before the time `continue_before` continues, with a new initial model if it has finished no
-    round. `source_sha256`: the learners' code, if known.
+    round. `source_sha256`: the learners' code, if known. `code_folders`: where `code_copies` finds that code.
     """
 
     def __init__(
@@ -96,6 +97,7 @@ class Store:
         keep_initial: bool = False,
         continue_before: float | None = None,
         source_sha256: str = "",
+        code_folders: Sequence[Path] = (),
     ) -> None:
         start = Start(
             uid=uid,
@@ -141,6 +143,7 @@ class Store:
         self.privacy = opened.privacy
         self.spenders = SpenderTable(self._database, uid)
         self.partitions = PartitionTables(self._database, directory)
+        self.code_copies = CodeCopies(self._database, code_folders)
         self.splits = SplitTable(self._database)
         self.statistics = StatisticsTables(self._database, uid)
         self.analyses = AnalysisTables(self._database)

@@ -17,6 +17,7 @@ from metisfl.archive.manifest import (
     rule_state_file,
 )
 from metisfl.formats import UNSENT_TENSORS, state_format
+from metisfl.kept_code import CodeHistory
 
 
 def check_history(path: Path, manifest: Manifest) -> None:
@@ -61,6 +62,15 @@ def stored_statistics(path: Path) -> str | None:
             return None
         row = database.execute("SELECT CAST(document AS TEXT) FROM statistics").fetchone()
         return str(row[0]) if row else None
+
+
+def stored_code(path: Path) -> CodeHistory:
+    """What the history says about the learners' code. Raises ArchiveError."""
+    with _open_untrusted(path) as database:
+        try:
+            return CodeHistory.read(database)
+        except ValueError as error:
+            raise ArchiveError(f"the copy of the learners' code in {HISTORY} is damaged") from error
 
 
 @contextmanager

@@ -15,10 +15,11 @@ from typing import BinaryIO, Protocol
 
 from metisfl.api.analyses import AnalysesDocument
 from metisfl.api.statistics import StatisticsDocument
-from metisfl.archive.history import check_history, stored_results, stored_statistics
+from metisfl.archive.history import check_history, stored_code, stored_results, stored_statistics
 from metisfl.archive.manifest import HISTORY, MANIFEST, MAX_MANIFEST_BYTES, MODELS, ArchiveError, Manifest, Member
 from metisfl.archive.writing import PIECE_BYTES, padded
 from metisfl.host.durability import sync
+from metisfl.kept_code import CodeHistory
 
 UNFINISHED = "restoring"
 """Subfolder of the state directory in which an archive is unpacked. No controller starts while it exists."""
@@ -59,6 +60,21 @@ def read_statistics(path: Path) -> StatisticsDocument | None:
     with _verify_and_extract_history(path) as (_, _, history):
         stored = stored_statistics(history)
     return None if stored is None else StatisticsDocument.model_validate_json(stored)
+
+
+def read_code(source: ArchiveStream) -> CodeHistory:
+    """Return the learners' code in an archive. The models, which follow the history, are not read.
+
+    Raises ArchiveError and OSError.
+    """
+    hashed = _HashingReader(source)
+    with tempfile.TemporaryDirectory() as folder:
+        history = Path(folder) / HISTORY
+        for member in _read_manifest(hashed).members:
+            _read_member(hashed, member, lambda member: history.open("xb") if member.name == HISTORY else None)
+            if member.name == HISTORY:
+                break
+        return stored_code(history)
 
 
 @contextmanager
@@ -143,23 +159,31 @@ def _read_archive(source: _HashingReader, target: Callable[[Member], BinaryIO | 
 
     `target` opens the file to which a member is written, or returns None if the member is only to be checked.
     """
-    size = _read_header(source, MANIFEST)
-    if size > MAX_MANIFEST_BYTES:
-        raise ArchiveError(f"its manifest has {size} bytes; at most {MAX_MANIFEST_BYTES} are allowed")
-    manifest = Manifest.parse(source.exactly(size))
-    source.skip_padding(padded(size) - size)
-
+    manifest = _read_manifest(source)
     for member in manifest.members:
-        if _read_header(source, member.name) != member.bytes:
-            raise ArchiveError(f"the size of {member.name} differs from the manifest")
-        _copy_member(source, member, target(member))
-        source.skip_padding(padded(member.bytes) - member.bytes)
+        _read_member(source, member, target)
 
     # A tar file ends with two blocks of zeros.
     source.skip_padding(2 * tarfile.BLOCKSIZE)
     if not source.at_end():
         raise ArchiveError(_EXTRA_CONTENT)
     return manifest
+
+
+def _read_manifest(source: _HashingReader) -> Manifest:
+    size = _read_header(source, MANIFEST)
+    if size > MAX_MANIFEST_BYTES:
+        raise ArchiveError(f"its manifest has {size} bytes; at most {MAX_MANIFEST_BYTES} are allowed")
+    manifest = Manifest.parse(source.exactly(size))
+    source.skip_padding(padded(size) - size)
+    return manifest
+
+
+def _read_member(source: _HashingReader, member: Member, target: Callable[[Member], BinaryIO | None]) -> None:
+    if _read_header(source, member.name) != member.bytes:
+        raise ArchiveError(f"the size of {member.name} differs from the manifest")
+    _copy_member(source, member, target(member))
+    source.skip_padding(padded(member.bytes) - member.bytes)
 
 
 def _read_header(source: _HashingReader, name: str) -> int:

@@ -206,6 +206,13 @@ class Stream:
         headers: Mapping[str, str] = self.response.headers
         return headers
 
+    def read(self, size: int, /) -> bytes:
+        """Return up to `size` bytes of the body. Raises ClusterError if the connection breaks."""
+        try:
+            return bytes(self.response.read(size))
+        except HTTPError as error:
+            raise ClusterError(f"the connection was interrupted: {error}; try again") from error
+
     def chunks(self) -> Iterator[bytes]:
         """Yield the body in pieces. Raises ClusterError if the connection breaks."""
         try:

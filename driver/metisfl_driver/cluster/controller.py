@@ -14,13 +14,15 @@ from metisfl.api.analyses import AnalysesDocument
 from metisfl.api.client import ControllerClient, DocumentError, Version
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.api.transport import HttpRequest
-from metisfl.archive import Manifest, verify
+from metisfl.archive import ArchiveError, Manifest, verify
+from metisfl.archive.reading import read_code
 from metisfl.encryption.downloads import decrypting
 from metisfl.encryption.keys import ModelKey
 from metisfl.federation.names import controller_name, token_secret
 from metisfl.host.downloads import SHA256_HEADER, VERSION_HEADER, save
 from metisfl.host.durability import sync
 from metisfl.host.files import renaming, unfinished_path
+from metisfl.kept_code import CodeHistory
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError, Stream
 from metisfl_driver.cluster.federations import federation
 from metisfl_driver.cluster.formatting import holds, main_condition
@@ -84,6 +86,22 @@ def fetch_archive(cluster: Cluster, name: str, target: Path) -> tuple[Manifest, 
         manifest_and_sha256 = verify(partial_file)
     sync(target.parent)
     return manifest_and_sha256
+
+
+def kept_code(cluster: Cluster, name: str) -> CodeHistory:
+    """Fetch the copies of the learners' code, from the beginning of the federation's archive.
+
+    The result is empty if the controller has no archive to give. Raises ClusterError and OSError.
+    """
+    try:
+        with _client(cluster, name).open_archive() as stream:
+            return read_code(stream)
+    except RefusedError as error:
+        if error.code in (404, 409) and not error.by_api_server:
+            return CodeHistory()
+        raise ClusterError(_why_no_answer(error, cluster, name)) from error
+    except ArchiveError as error:
+        raise ClusterError(f"the archive with the code of '{name}' cannot be read: {error}") from error
 
 
 def progress(cluster: Cluster, name: str) -> FederationDocument:

@@ -19,6 +19,7 @@ from pathlib import Path
 
 from pathspec import GitIgnoreSpec
 
+from metisfl.credentials import has_credentials, is_name_of_key
 from metisfl.encryption.keys import contains_key
 from metisfl.sites import SITE_KEY, ledger
 from metisfl_driver.local.definition import RUNS
@@ -35,20 +36,7 @@ _NOT_NEEDED = {".md", ".rst", ".ipynb", ".pyc", ".lock", ".log"}
 _DATA_FOLDERS = {"data", "dataset", "datasets"}
 _SETTINGS_FOLDERS = {"conf", "config", "configs"}
 _GENERATED_FOLDERS = re.compile(r"__pycache__|node_modules|.*\.egg-info")
-_KEY_NAMES = re.compile(
-    r".*\.(pem|key|p12|pfx|jks|env)|id_(rsa|ecdsa|ed25519).*|"
-    r"(.*[-_.])?(secrets?|credentials?|tokens?|passwords?|api[-_]?keys?|kubeconfig)([-_.].*)?",
-    re.IGNORECASE,
-)
 _KEY_FOLDERS = {"secret", "secrets", "credentials", "keys"}
-_KEY_CONTENT = re.compile(
-    rb"PRIVATE KEY-----|client-key-data|aws_secret_access_key\s*=\s*\w{20}|(?m:^kind: Secret\s*$)"
-    rb"|://[\w.%-]*:[^\s/@${<'\"]+@"
-)
-_PASSWORD_IS = rb"(?i)(passw(or)?d|(api|secret)[-_]?key|client[-_]?secret|(access|auth|api|hf)[-_]?token)['\"]? *[:=] *"
-_PASSWORD_IN_CODE = re.compile(_PASSWORD_IS + rb"['\"][^\s'\"${<]{6,}['\"]")
-_PASSWORD_IN_SETTINGS = re.compile(_PASSWORD_IS + rb"['\"]?[^\s'\",${<]{6}")
-"""Placeholders such as ${PASSWORD}, and short values such as null, are no passwords."""
 
 _SEARCHED_BYTES = 1 << 20
 _PARSED_BYTES = 10_000_000
@@ -234,14 +222,13 @@ def _is_data(path: Path, root: Path) -> bool:
 def _has_name_of_key(path: Path, root: Path) -> bool:
     """Return whether the name of a file or of one of its folders suggests a secret. Python files never count."""
     is_in_key_folder = any(part.lower() in _KEY_FOLDERS for part in path.parent.relative_to(root).parts)
-    return path.suffix.lower() != ".py" and (is_in_key_folder or bool(_KEY_NAMES.fullmatch(path.name)))
+    return path.suffix.lower() != ".py" and (is_in_key_folder or is_name_of_key(path.name))
 
 
 def _contains_key(path: Path) -> bool:
     """Return whether the beginning of a file contains a private key, a password or a model key."""
     content = _first_bytes(path)
-    password = _PASSWORD_IN_CODE if path.suffix.lower() == ".py" else _PASSWORD_IN_SETTINGS
-    return bool(_KEY_CONTENT.search(content) or password.search(content) or contains_key(content))
+    return has_credentials(content, is_code=path.suffix.lower() == ".py") or contains_key(content)
 
 
 def _first_bytes(path: Path, size: int = _SEARCHED_BYTES) -> bytes:

@@ -104,9 +104,9 @@ class SubmittedFederation:
         key: str | os.PathLike[str] | None = None,
         progress: bool = True,
     ) -> RunResult:
-        """Wait until the federation ends, and download the model and the report to the folder `output`, by default
-        metisfl-runs/NAME-TIME. `key` is the file with the key that decrypts the model. Without that file, an encrypted
-        model stays encrypted.
+        """Wait until the federation ends, and download the model, its code and the report to the folder `output`, by
+        default metisfl-runs/NAME-TIME. `key` is the file with the key that decrypts the model. Without that file, an
+        encrypted model stays encrypted.
 
         Raises RunError if the federation fails, and TimeoutError after `timeout` seconds. Neither a timeout nor Ctrl-C
         stops the federation. If you submitted a federation that was already complete, and it has not run again since,
@@ -178,6 +178,8 @@ class SubmittedFederation:
         folder.best.unlink(missing_ok=True)  # An earlier download may have left one.
         if document.best:
             controller.fetch_model(cluster, name, document.best.version, folder.best, key)
+        if document.global_model:
+            write_text(folder.kept_code, controller.kept_code(cluster, name).model_dump_json(by_alias=True))
 
         findings = CollectedResults(
             document=document,

@@ -146,10 +146,12 @@ def _environment(owner: Owner, federation: Federation, settings: Settings, editi
 def _learner_code(federation: Federation, settings: Settings, edition: Edition) -> CodeMounts:
     """Return the volume and mount that give the controller a copy of the learners' code, if it needs one.
 
-    The controller compares the code of external sites with this copy, and never runs it.
+    The controller keeps this code with the models, and compares that of external sites with it. It never runs it.
     """
     has_sites = any(group.external for group in federation.spec.learner_groups)
-    if edition.source is None or not has_sites or settings.template_version < 2:
+    compares_code = has_sites and settings.template_version >= 2
+    keeps_code = federation.spec.parent is None and settings.template_version >= 3
+    if edition.source is None or not (compares_code or keeps_code):
         return CodeMounts()
     return CodeMounts(
         volumes=[{"name": pod.LEARNER_CODE_VOLUME, "configMap": {"name": edition.source.name, "optional": True}}],

@@ -212,8 +212,9 @@ class Coordination:
         threads = min(federation.spec.controller.threads or os.cpu_count() or 1, available_cpus())
         # The time of the end is simulated, and can be later than the real time at which the user continues.
         continue_before = math.inf if folder.continued.exists() else None
+        settings = Settings(folder.federation, folder.root, no_address, no_address, threads)
         return await create_conductor(
-            Settings(folder.federation, folder.root, no_address, no_address, threads, continue_before=continue_before),
+            replace(settings, continue_before=continue_before, code_folders=tuple(self._request.import_paths)),
             Configuration(federation, Sources.on_one_machine(scenario.whole.spec, scenario.partitions), digest=""),
             self._request.uid,
             self._clock,

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 import metisfl
+from metisfl.kept_code import CodeHistory
 from tests.cluster.image_pods import pod, service
 from tests.support.package_index import write_wheel
 
@@ -75,6 +76,11 @@ def test_pods_run_the_project_with_the_versions_of_its_submission(
     assert result.model["w"].tolist() == [2 * 5 * 2.0 * 3.0]
     assert (result.rounds, list(result.metrics["w"])) == (2, [30.0, 60.0])
     assert result.report.is_file()
+    # The download has the modules that the learners ran, and no other file of the project.
+    history = CodeHistory.model_validate_json((tmp_path / "out" / "kept-code.json").read_bytes())
+    code = history.copy_of(2).code
+    assert code.files == {name: files[name].encode() for name in ("learner.py", "clinic/models/tiny.py")}
+    assert history.digests_of(2) == {code.sha256}
     assert handle.status().state == "Complete"
     assert "round committed" in handle.logs()
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -9,6 +10,7 @@ from typing import Any
 import grpc.aio
 import pytest
 
+from metisfl.archive.reading import read_code
 from tests.integration.controller.edits import edit
 
 
@@ -43,6 +45,10 @@ async def test_rounds_parameters_and_learners_change_under_way(training: Callabl
             assert task.training.epochs == 3
             await each.delivers(task)
         await player.task("EVALUATE")
+
+        # Each version stays with the parameters that made it.
+        code = read_code(io.BytesIO((await table.get("/v1/archive")).content))
+        assert [code.copy_of(version).parameters for version in (1, 2)] == [{"a": {}}, {"a": {"alpha": "2"}}]
 
 
 async def test_learners_that_cannot_do_what_an_edit_asks_for_are_refused(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import io
 import json
 import re
 from collections.abc import Callable
@@ -12,8 +13,13 @@ from typing import Any
 import pytest
 from click.testing import Result
 
+from metisfl.archive import write
 from metisfl.federation.partitions import PartitionPlan
+from metisfl.kept_code import CodeCopy, CodeFiles
+from metisfl_driver.cluster.access import ClusterError, connect
+from metisfl_driver.cluster.controller import kept_code
 from metisfl_driver.cluster.install import default_image
+from tests.support.archives import MANIFEST, MODELS, history, member
 from tests.support.scripted_api_server import Answer, ApiServer, federation, status
 from tests.unit.cli.archive_paths import CONTENT, OBJECT, PROXY
 
@@ -95,6 +101,23 @@ def test_why_there_is_no_archive_is_told(
     assert result.exit_code == 1
     assert expected in result.output
     assert not (tmp_path / "digits.tar").exists()
+
+
+@pytest.mark.usefixtures("metisfl")
+def test_the_code_of_a_federation_comes_from_the_beginning_of_its_archive(server: ApiServer) -> None:
+    copy = CodeCopy(entrypoint="learner:Mine", code=CodeFiles(sha256="ab", files={"learner.py": b"pass"}))
+    database = history(
+        "CREATE TABLE code_copies (first_round, document)", f"INSERT INTO code_copies VALUES (3, '{copy.to_json()}')"
+    )
+    manifest = MANIFEST.model_copy(update={"members": [member("history.sqlite", database), *MANIFEST.members[1:]]})
+    content = b"".join(write(manifest, [io.BytesIO(each) for each in (database, *MODELS.values())]))
+    cluster = connect(None, None)
+    for answer, copies in (((200, {}, content), {3: copy}), ((200, {}, CONTENT), {}), ((404, {}, b"{}"), {})):
+        server.answers = {OBJECT: federation(), PROXY: answer}
+        assert kept_code(cluster, "digits").copies == copies
+    server.answers = {OBJECT: federation(), PROXY: (200, {}, content[:2000])}
+    with pytest.raises(ClusterError, match="the archive with the code of 'digits' cannot be read"):
+        kept_code(cluster, "digits")
 
 
 # ---- restore

@@ -379,10 +379,12 @@ def test_a_command_reaches_the_learners_pods_unexpanded(objects: Callable[..., O
     assert LearnerVariable.COMMAND not in environment_of(made["StatefulSet", "demo-controller"])
 
 
+@pytest.mark.parametrize("template_version", [2, 3])
 @pytest.mark.parametrize("has_sites", [False, True])
-def test_the_controller_can_read_the_code_that_external_sites_should_run(
-    owner: Owner, settings: Settings, has_sites: bool
+def test_the_controller_can_read_the_code_that_it_keeps_and_that_external_sites_should_run(
+    owner: Owner, settings: Settings, has_sites: bool, template_version: int
 ) -> None:
+    settings = replace(settings, template_version=template_version)
     group = {"name": "a", "external": True, "maxLearners": 1} if has_sites else {"name": "a"}
     head = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "f"}}
     found = parse_federation(head | {"spec": {"learner": FULL["learner"], "learnerGroups": [group]}})
@@ -393,4 +395,4 @@ def test_the_controller_can_read_the_code_that_external_sites_should_run(
     mounted = [each["mountPath"] for each in container["volumeMounts"] if each["name"] in volumes]
     named = [each["value"] for each in container["env"] if each["name"] == ControllerVariable.CODE_FOLDERS]
     assert mounted == named
-    assert bool(named) == has_sites
+    assert bool(named) == (has_sites or template_version == 3)

@@ -7,10 +7,8 @@ import zipfile
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
-from metisfl.code_digest import code_of
-from metisfl.workspace import ARCHIVE
+from metisfl.kept_code import code_in
 
 
 @dataclass(frozen=True)
@@ -32,8 +30,7 @@ class CoordinatorCode:
     def read(cls, entrypoint: str, folders: Sequence[Path]) -> CoordinatorCode:
         """Read the code from the first folder that has it. A folder can also hold the archive of `metisfl submit`."""
         try:
-            with TemporaryDirectory() as scratch:
-                code = code_of(entrypoint, [_unpacked(folder, Path(scratch)) for folder in folders])
+            with code_in(entrypoint, folders) as code:
                 text = b"\n".join(file.read_bytes() for file in code.files.values())
         except (OSError, zipfile.BadZipFile):
             return cls()
@@ -42,12 +39,3 @@ class CoordinatorCode:
         divides = re.search(rb"\bdivide\s*=(?!\s*False\b)", text) is not None
         reads_partition = re.search(rb"\.partition\b", text) is not None
         return cls(code.sha256, divides_tables=divides, reads_partition=reads_partition)
-
-
-def _unpacked(folder: Path, scratch: Path) -> Path:
-    """Return the folder itself, or `scratch` with the Python files of the folder's archive."""
-    if not (folder / ARCHIVE).is_file():
-        return folder
-    with zipfile.ZipFile(folder / ARCHIVE) as archive:
-        archive.extractall(scratch, [name for name in archive.namelist() if name.endswith(".py")])
-    return scratch

@@ -127,6 +127,11 @@ class RunFolder:
         return self.root / "history.sqlite"
 
     @property
+    def kept_code(self) -> Path:
+        """The copies of the learners' code in a folder that was downloaded from a cluster, which has no history."""
+        return self.root / "kept-code.json"
+
+    @property
     def report(self) -> Path:
         return self.root / "report.html"
 

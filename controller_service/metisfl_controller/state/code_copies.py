@@ -1,0 +1,40 @@
+"""The table with copies of the learners' code and parameters: see `metisfl.kept_code`."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Sequence
+from pathlib import Path
+
+from metisfl.kept_code import CodeCopy, CodeFiles
+from metisfl.spec import FederationSpec
+from metisfl_controller.state.database import transaction
+
+
+class CodeCopies:
+    """Records which code and parameters the coming rounds use. `folders` has the learners' code."""
+
+    def __init__(self, database: sqlite3.Connection, folders: Sequence[Path]) -> None:
+        self._database = database
+        self._folders = folders
+        self._code: CodeFiles | None = None
+
+    def record(self, spec: FederationSpec) -> None:
+        """Keep a copy for the rounds to come, unless the run has ended or nothing has changed."""
+        database = self._database
+        if database.execute("SELECT 1 FROM federation WHERE state = ''").fetchone() is None:
+            return
+        # The files are only read at the start, because learners that run do not notice later edits either.
+        if self._code is None:
+            self._code = CodeFiles.read(spec.learner.entrypoint, self._folders)
+        document = CodeCopy.of(spec, self._code).to_json()
+
+        with transaction(database):
+            # A copy that has not trained any round is forgotten.
+            (next_round,) = database.execute("SELECT coalesce(max(version), 0) + 1 FROM versions").fetchone()
+            database.execute("DELETE FROM code_copies WHERE first_round >= ?", (next_round,))
+            last = database.execute("SELECT document FROM code_copies ORDER BY first_round DESC LIMIT 1").fetchone()
+            if last is None or last[0] != document:
+                database.execute(
+                    "INSERT INTO code_copies (first_round, document) VALUES (?, ?)", (next_round, document)
+                )
