@@ -88,6 +88,14 @@ class Cells:
             return as_text(self.numbers[index])
         return str(self.texts[index].as_py()).strip()
 
+    def all_texts(self) -> list[str]:
+        """Return each cell as `text` does."""
+        texts = [text.strip() for text in self.texts.to_pylist()]
+        if self.numbers is not None:
+            for index in np.flatnonzero(~np.isnan(self.numbers)):
+                texts[index] = as_text(self.numbers[index])
+        return texts
+
     def are_empty(self) -> NDArray[np.bool_]:
         """Return a mask of the cells that have neither a stored number nor any text besides spaces."""
         empty = np.asarray(pc.equal(pc.utf8_trim_whitespace(self.texts), ""))

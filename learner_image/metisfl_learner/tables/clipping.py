@@ -5,7 +5,7 @@ The federation chooses the declaration, so a refusal would answer without noise 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -17,6 +17,11 @@ from metisfl.spec.table import ColumnSpec
 from metisfl_learner.tables.categories import ABSENT, UNKNOWN
 from metisfl_learner.tables.options import FileOptions
 from metisfl_learner.tables.reading import TableRows, read_rows
+
+CLIPPED = (
+    "values beyond min or max are clipped, and values that a category does not declare are taken as missing; "
+    "check units, spellings and codes for missing values"
+)
 
 
 def read_clipped(
@@ -33,21 +38,32 @@ def read_clipped(
     An unknown value of `outcomes` is still refused. Dropping its rows would show in the number of examples.
     """
     # The digests of rows must not depend on the bounds, so values are clipped afterwards.
-    unbounded = [column.model_copy(update={"min": None, "max": None}) for column in columns]
     lenient = {column.name for column in columns if column.name not in outcomes}
-    rows = read_rows(source, unbounded, options, log, lenient=lenient, **arguments)
-    beyond = ", ".join(_counts_beyond(rows, columns))
-    if not beyond:
+    rows = read_rows(source, without_bounds(columns), options, log, lenient=lenient, **arguments)
+    rows, counts = clip(rows, columns)
+    if not counts:
         return rows
+    private_text = describe_clipped(rows.name, counts)
+    log(f"{CLIPPED} ({private_text})")
+    warning = (WarningReason.VALUES_BEYOND_BOUNDS.value, CLIPPED, private_text)
+    return replace(rows, warnings=[*rows.warnings, warning])
+
+
+def without_bounds(columns: Sequence[ColumnSpec]) -> list[ColumnSpec]:
+    return [column.model_copy(update={"min": None, "max": None}) for column in columns]
+
+
+def clip(rows: TableRows, columns: Sequence[ColumnSpec]) -> tuple[TableRows, dict[str, int]]:
+    """Return the rows with these columns clipped, and the number of changed values in each column that has some."""
+    counts = {column.name: count for column in columns if (count := _count_beyond(rows.columns[column.name], column))}
+    if not counts:
+        return rows, counts
     values = {column.name: _clipped(rows.columns[column.name], column) for column in columns}
-    message = (
-        "values beyond min or max are clipped, and values that a category does not declare are taken as missing; "
-        "check units, spellings and codes for missing values"
-    )
-    private_text = f"{rows.name}: {beyond}"
-    warning = (WarningReason.VALUES_BEYOND_BOUNDS.value, message, private_text)
-    log(f"{message} ({private_text})")
-    return replace(rows, columns=values, warnings=[*rows.warnings, warning])
+    return replace(rows, columns={**rows.columns, **values}), counts
+
+
+def describe_clipped(file: str, counts: Mapping[str, int]) -> str:
+    return f"{file}: " + ", ".join(f"{count} in '{name}'" for name, count in counts.items())
 
 
 def _clipped(values: NDArray[Any], column: ColumnSpec) -> NDArray[Any]:
@@ -61,11 +77,7 @@ def _bounds(column: ColumnSpec) -> tuple[float, float]:
     return float(column.min or "-inf"), float(column.max or "inf")
 
 
-def _counts_beyond(rows: TableRows, columns: Sequence[ColumnSpec]) -> Iterator[str]:
-    """Yield, for a message, how many values of each column are beyond its bounds or are not declared."""
-    for column in columns:
-        values = rows.columns[column.name]
-        low, high = _bounds(column)
-        is_beyond = (values < low) | (values > high) if column.values is None else values == UNKNOWN
-        if count := np.count_nonzero(is_beyond):
-            yield f"{count} in '{column.name}'"
+def _count_beyond(values: NDArray[Any], column: ColumnSpec) -> int:
+    """Return how many values of a column are beyond its bounds or are not declared."""
+    low, high = _bounds(column)
+    return int(np.count_nonzero((values < low) | (values > high) if column.values is None else values == UNKNOWN))

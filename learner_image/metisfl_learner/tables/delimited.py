@@ -7,10 +7,10 @@ import csv
 import io
 import re
 from collections import Counter
-from collections.abc import Callable, Sequence
-from contextlib import suppress
-from itertools import islice, pairwise
-from typing import Any
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from itertools import chain, islice, pairwise
+from typing import Any, BinaryIO, TextIO
 
 import numpy as np
 import pyarrow as pa
@@ -30,6 +30,8 @@ _HEAD_BYTES = 1 << 20
 _CONTROL = re.compile(rb"[\x00-\x08\x0e-\x19]")
 _LINE = re.compile(r"[^\r\n]+")
 _DECIMAL_COMMA = re.compile(r"[-+]?\d+(,\d+)?")
+_END_OF_DOS_FILE = b"\x1a"
+_NOT_UTF8 = f"it is not UTF-8, and is read as Windows-1252; parameter {PREFIX}encoding names another encoding"
 _BLOCK_BYTES_OF_COLUMN = 10 << 10
 _NARROW = 50
 _LARGEST_BLOCK_BYTES = 4 << 20
@@ -54,20 +56,98 @@ column that is not declared."""
 def read_delimited(content: bytes, request: ReaderArguments) -> Sheet:
     """Read the content of a CSV or similar file. Raises TableError."""
     content, encoding = _as_utf8(content, request.options.encoding, request.log)
-    content = content.removesuffix(b"\x1a")  # DOS ends files with it.
+    content = content.removesuffix(_END_OF_DOS_FILE)
+    separator, skipped, skipped_lines, headings = _layout(content, request)
+    columns = _regular_columns(content, separator, skipped_lines, len(headings))
+    if columns is None:
+        columns = _irregular_columns(content, separator, skipped, headings, request.warn)
+    return _sheet(headings, columns, skipped, separator, encoding)
 
+
+def read_delimited_pieces(
+    open_file: Callable[[], BinaryIO], request: ReaderArguments, piece_bytes: int
+) -> Iterator[tuple[Sheet, bool]]:
+    """Read a CSV or similar file in pieces of whole rows, and yield each with whether it is the last.
+
+    Raises TableError, and the errors of reading the file.
+    """
+    with open_file() as file:
+        encoding = _stated_encoding(file.read(_HEAD_BYTES), request.options.encoding)
+    is_windows = encoding is None and not _is_utf8(open_file)
+    if is_windows:
+        request.log(_NOT_UTF8)
+
+    def as_utf8(text: str) -> bytes:
+        return (text.translate(_WINDOWS_1252) if is_windows else text).encode()
+
+    codec = "latin-1" if is_windows else encoding or "utf-8"
+    with _decoding(codec), io.TextIOWrapper(open_file(), codec, newline="") as text:
+        head = text.read(_HEAD_BYTES)
+        separator, skipped, skipped_lines, headings = _layout(as_utf8(head.removeprefix("\ufeff")), request)
+        text.seek(0)
+        for _ in range(skipped_lines):
+            text.readline()
+        if not skipped_lines and head.startswith("\ufeff"):
+            text.read(1)
+
+        rows_before = skipped
+        for piece, is_last in _whole_rows(text, separator, piece_bytes):
+            content = as_utf8(piece).removesuffix(_END_OF_DOS_FILE)
+            columns = _regular_columns(content, separator, 0, len(headings))
+            if columns is None:
+                columns = _irregular_columns(content, separator, 0, headings, request.warn, rows_before)
+            yield _sheet(headings, columns, rows_before, separator, "cp1252" if is_windows else codec), is_last
+            rows_before += len(columns[0].texts)
+
+
+def _layout(content: bytes, request: ReaderArguments) -> tuple[str, int, int, Sequence[str]]:
+    """Return the separator, the numbers of rows and of lines before the first example, and the checked headings."""
     heads = {candidate: _head(content, candidate) for candidate in request.options.separator or _SEPARATORS}
     separator = _choose_separator({candidate: head for candidate, (head, _) in heads.items()}, request)
     head, lines_before_row = heads[separator]
     skipped, headings = find_headings(head, request.headings, request.options.names)
     request.check(headings)
+    return separator, skipped, lines_before_row[skipped], headings
 
-    columns = _regular_columns(content, separator, lines_before_row[skipped], len(headings))
-    if columns is None:
-        columns = _irregular_columns(content, separator, skipped, headings, request.warn)
-    rows = np.arange(len(columns[0].texts)) + skipped + 1
+
+def _sheet(headings: Sequence[str], columns: Sequence[Cells], rows_before: int, separator: str, encoding: str) -> Sheet:
+    rows = np.arange(len(columns[0].texts)) + rows_before + 1
     usual_decimal = "." if separator == "," else None
     return Sheet(headings, columns, rows, usual_decimal=usual_decimal, separator=separator, encoding=encoding)
+
+
+def _whole_rows(text: TextIO, separator: str, size: int) -> Iterator[tuple[str, bool]]:
+    """Yield the text in pieces of whole rows, each with whether it is the last.
+
+    A piece has at least `size` characters, unless it is the only one.
+    """
+    previous = ""
+    while lines := text.readlines(size):
+        piece = "".join(lines)
+        if '"' in piece:
+            piece += _rest_of_row(lines, text, separator)
+        if previous and len(piece) >= size:
+            yield previous, False
+            previous = ""
+        previous += piece
+    if previous:
+        yield previous, True
+
+
+def _rest_of_row(lines: list[str], text: TextIO, separator: str) -> str:
+    """Return the further lines of `text` that belong to the last row in `lines`, because a cell has line breaks."""
+    rest = []
+
+    def further_lines() -> Iterator[str]:
+        for line in text:
+            rest.append(line)
+            yield line
+
+    records = csv.reader(chain(lines, further_lines()), delimiter=separator, skipinitialspace=True)
+    with suppress(csv.Error):  # It is reported when the piece is read.
+        while records.line_num < len(lines):
+            next(records, None)
+    return "".join(rest)
 
 
 def _choose_separator(heads: dict[str, list[list[str]]], request: ReaderArguments) -> str:
@@ -97,23 +177,43 @@ def _choose_separator(heads: dict[str, list[list[str]]], request: ReaderArgument
 
 def _as_utf8(content: bytes, encoding: str | None, note: Callable[[str], None]) -> tuple[bytes, str]:
     """Return the text in UTF-8, and the encoding in which it was read."""
+    encoding = _stated_encoding(content, encoding)
     if encoding is None:
-        encoding = next((name for mark, name in _MARKS if content.startswith(mark)), None)
-    # In UTF-16 without a byte order mark, an ASCII character at the beginning has a zero byte.
-    if encoding is None and 0 in content[:2]:
-        encoding = "utf-16-be" if content[0] == 0 else "utf-16-le"
-    if encoding is None:
-        if len(_CONTROL.findall(content[:1024])) > 2:
-            raise TableError("it is neither text nor a table in a known format; save it as CSV, .xlsx or Parquet")
         if content.isascii():
             return content, "utf-8"
         with suppress(UnicodeDecodeError):
             content.decode()
             return content, "utf-8"
-        note(f"it is not UTF-8, and is read as Windows-1252; parameter {PREFIX}encoding names another encoding")
+        note(_NOT_UTF8)
         return content.decode("latin-1").translate(_WINDOWS_1252).encode(), "cp1252"
-    try:
+    with _decoding(encoding):
         return content.decode(encoding).removeprefix("\ufeff").encode(), encoding
+
+
+def _stated_encoding(head: bytes, option: str | None) -> str | None:
+    """Return the encoding that the option or the beginning of a file states, or None. Raises TableError if the file is
+    not text."""
+    encoding = option or next((name for mark, name in _MARKS if head.startswith(mark)), None)
+    # In UTF-16 without a byte order mark, an ASCII character at the beginning has a zero byte.
+    if encoding is None and 0 in head[:2]:
+        encoding = "utf-16-be" if head[0] == 0 else "utf-16-le"
+    if encoding is None and len(_CONTROL.findall(head[:1024])) > 2:
+        raise TableError("it is neither text nor a table in a known format; save it as CSV, .xlsx or Parquet")
+    return encoding
+
+
+def _is_utf8(open_file: Callable[[], BinaryIO]) -> bool:
+    with suppress(UnicodeDecodeError), io.TextIOWrapper(open_file(), "utf-8", newline="") as text:
+        while text.read(_HEAD_BYTES):
+            pass
+        return True
+    return False
+
+
+@contextmanager
+def _decoding(encoding: str) -> Iterator[None]:
+    try:
+        yield
     except UnicodeError as error:
         raise TableError(f"it is not text in {encoding} ({error}); set parameter {PREFIX}encoding") from None
 
@@ -206,10 +306,10 @@ def _pieces(content: bytes) -> list[slice]:
 
 
 def _irregular_columns(
-    content: bytes, separator: str, skipped: int, headings: Sequence[str], warn: Warn
+    content: bytes, separator: str, skipped: int, headings: Sequence[str], warn: Warn, rows_before: int = 0
 ) -> list[Cells]:
     """Read any file row by row. Empty cells at the end of a row are ignored. Any other difference in length is refused,
-    because it may have shifted the values."""
+    because it may have shifted the values. `rows_before` is the number of the file's rows before `content`."""
     width = max(index + 1 for index, heading in enumerate(headings) if heading.strip())
     rows: list[list[str]] = []
     records = _records(content, separator, strict=True)
@@ -221,17 +321,20 @@ def _irregular_columns(
                 row = []
             elif len(row) < width or any(map(str.strip, row[width:])):
                 raise TableError(
-                    f"row {len(rows) + 1} has {len(row)} cells, and there are {width} headings; it begins with "
-                    f"{shown(separator.join(row))}. If it is a note, remove it. Otherwise, give it one cell for each "
-                    f"heading, and put cells that contain {separator!r} in quotation marks"
+                    f"row {rows_before + len(rows) + 1} has {len(row)} cells, and there are {width} headings; it "
+                    f"begins with {shown(separator.join(row))}. If it is a note, remove it. Otherwise, give it one "
+                    f"cell for each heading, and put cells that contain {separator!r} in quotation marks"
                 )
             elif first_joined_row is None and records.line_num > previous_line + 1 and _joins_rows(row, separator):
-                first_joined_row = f"row {len(rows) + 1}, lines {previous_line + 1} to {records.line_num}"
+                first_joined_row = f"row {rows_before + len(rows) + 1}"
+                if not rows_before:  # Otherwise, the number of earlier lines is not known.
+                    first_joined_row += f", lines {previous_line + 1} to {records.line_num}"
             previous_line = records.line_num
             padded = row + [""] * len(headings)
             rows.append(padded[: len(headings)])
     except csv.Error as error:
-        raise TableError(f"row {len(rows) + 1} has a quotation mark that is not closed properly ({error})") from None
+        number = rows_before + len(rows) + 1
+        raise TableError(f"row {number} has a quotation mark that is not closed properly ({error})") from None
 
     if first_joined_row:
         warn(

@@ -18,7 +18,7 @@ from metisfl_learner.tables.errors import TableError, decoding, shown
 from metisfl_learner.tables.options import FileOptions
 from metisfl_learner.tables.workbooks import read_workbook
 
-_GZIP = b"\x1f\x8b"
+GZIP = b"\x1f\x8b"
 _ZIP = b"PK\x03\x04"
 _OLD_EXCEL = b"\xd0\xcf\x11\xe0"
 _MAX_PACKINGS = 2
@@ -43,13 +43,19 @@ def open_sheet(source: Any, request: ReaderArguments) -> Sheet:
     return _read_content(content, request, packings=0).without_empty_rows()
 
 
+def is_text(head: bytes) -> bool:
+    """Return whether a file with this beginning is read as delimited text. Raises TableError."""
+    is_packed = head.startswith((_OLD_EXCEL, GZIP, _ZIP))
+    return not is_packed and not frames.is_parquet(head) and stata_spss_sas.package_of(head) is None
+
+
 def _read_content(content: bytes, request: ReaderArguments, packings: int) -> Sheet:
     """Read a table with the reader for its format. `packings` is the number of archives that were already unpacked."""
     if packings > _MAX_PACKINGS:
         raise TableError("it is an archive within archives; unpack it")
     if content.startswith(_OLD_EXCEL):
         raise TableError("it is a workbook with a password or in the old format .xls; save it as .xlsx or CSV")
-    if content.startswith(_GZIP):
+    if content.startswith(GZIP):
         return _read_content(_gunzipped(content, request.options), request, packings + 1)
     if content.startswith(_ZIP):
         member = _unzipped(content, request.options)

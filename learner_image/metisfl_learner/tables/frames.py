@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -14,6 +14,7 @@ import pandas as pd
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from metisfl.arithmetic import ceil_div
 from metisfl_learner.tables.cells import BOOLEANS, IMPOSSIBLE_DATE, Cells, ReaderArguments, Sheet, decoded
 from metisfl_learner.tables.errors import TableError, decoding, shown
 
@@ -58,6 +59,32 @@ def read_parquet(content: bytes, request: ReaderArguments) -> Sheet:
     with decoding("a Parquet file"):
         frame, unreadable = _join_parts([(pa.BufferReader(content), {})], request)
     return replace(read_frame(frame, request), unreadable=unreadable)
+
+
+def read_parquet_pieces(path: Path, request: ReaderArguments, piece_bytes: int) -> Iterator[tuple[Sheet, bool]] | None:
+    """Return a Parquet file in pieces of equal size, each with whether it is the last. Raises TableError.
+
+    Returns None if the file fits into one piece, or if it stores a named index as a range, which pieces would lose.
+    """
+    import pyarrow.parquet as pq
+
+    with decoding("a Parquet file"), pq.ParquetFile(path) as file:
+        rows = file.metadata.num_rows
+        count = ceil_div(rows * file.metadata.num_columns * CELL_BYTES, piece_bytes)
+        if count < 2 or not set(_headings(file.schema_arrow)) <= set(file.schema_arrow.names):
+            return None
+
+    def pieces() -> Iterator[tuple[Sheet, bool]]:
+        rows_before = 0
+        with decoding("a Parquet file"), pq.ParquetFile(path, pre_buffer=False, buffer_size=piece_bytes) as file:
+            for batch in file.iter_batches(ceil_div(rows, count), use_threads=False):
+                table, unreadable = _legible(_with_floats(pa.Table.from_batches([batch])))
+                sheet = read_frame(table.to_pandas(), request)
+                sheet = replace(sheet, rows=sheet.rows + rows_before, unreadable=unreadable)
+                rows_before += len(batch)
+                yield sheet, rows_before == rows
+
+    return pieces()
 
 
 def read_parts(folder: Path, request: ReaderArguments) -> Sheet:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -50,18 +50,24 @@ class NewRows:
         path = Path(file)
         if path.resolve() == Path(self._rows.name).resolve():
             raise ValueError(f"{file} is the table itself; write the predictions to another file")
-        columns: dict[str, list[Any]] = {"row": self.numbers.tolist()}
-        for heading, cells in self._rows.unused:
-            if _has_lost_digits(cells):
-                logs.logger(__name__).warning("column '%s' is not copied: its numbers have too many digits", heading)
-                continue
-            while heading in columns or heading in predictions:
-                heading += " (table)"
-            columns[heading] = [cells.text(index) for index in range(len(self.numbers))]
+        columns = identifying_columns(self._rows, predictions, logs.logger(__name__).warning)
         for heading, values in predictions.items():
             columns[heading] = list(values)
         lines = [dict(zip(columns, line, strict=True)) for line in zip(*columns.values(), strict=True)]
         write_text(path, csv_text(lines))
+
+
+def identifying_columns(rows: TableRows, taken: Collection[str], log: Callable[[str], None]) -> dict[str, list[Any]]:
+    """Return the rows' numbers and the columns that the model does not read, under headings that are not `taken`."""
+    columns: dict[str, list[Any]] = {"row": rows.numbers.tolist()}
+    for heading, cells in rows.unused:
+        if _has_lost_digits(cells):
+            log(f"column '{heading}' is not copied: its numbers have too many digits")
+            continue
+        while heading in columns or heading in taken:
+            heading += " (table)"
+        columns[heading] = cells.all_texts()
+    return columns
 
 
 def _has_lost_digits(cells: Cells) -> bool:

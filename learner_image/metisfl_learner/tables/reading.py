@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from os import PathLike
-from typing import Any
+from typing import Any, TypeAlias
 
 import numpy as np
 import pyarrow as pa
@@ -26,7 +26,12 @@ from metisfl_learner.tables.labels import by_labels, contradict_codes, labels_of
 from metisfl_learner.tables.numbers import Notation, decimal_mark, legible_numbers, to_numbers
 from metisfl_learner.tables.options import PREFIX, ColumnOptions, FileOptions, column_key
 from metisfl_learner.tables.other_rows import refuse_dashes, refuse_summaries, refuse_words, without_notes
+from metisfl_learner.tables.pieces import open_pieces
 from metisfl_learner.warnings.pending_warnings import Warn
+
+Identify: TypeAlias = Callable[[Sheet, Columns, Callable[[str], int]], NDArray[np.uint64]]
+
+_NO_ROWS = "there are no rows below its headings"
 
 
 @dataclass(frozen=True)
@@ -83,7 +88,7 @@ def read_rows(
     options: FileOptions,
     log: Callable[[str], None],
     *,
-    identify: Callable[[Sheet, Columns, Callable[[str], int]], NDArray[np.uint64]] | None = None,
+    identify: Identify | None = None,
     others: Sequence[str | None] = (),
     lenient: Collection[str] = (),
     keep_unused: bool = False,
@@ -94,55 +99,119 @@ def read_rows(
     `others`: declared columns that are not converted, and for which there may be options.
     `lenient`: categories in which a value that is not declared becomes UNKNOWN.
     """
-    name = name_of(source)
-    column_options = [options.of(column.name) for column in columns]
+    reader = _RowReader(name_of(source), columns, options, log, others, lenient, keep_unused)
+    with naming(reader.name):
+        rows = reader.rows_of(examples_of(source, reader.request, reader.declared_values), identify)
+    # The cells take more memory than the file, and Arrow would keep it.
+    pa.default_memory_pool().release_unused()
+    return rows
 
-    def note(text: str) -> None:
-        log(f"{name}: {text}")
 
-    warnings: list[tuple[str, str, str]] = []
+def read_pieces(
+    source: Any,
+    columns: Sequence[ColumnSpec],
+    options: FileOptions,
+    log: Callable[[str], None],
+    *,
+    others: Sequence[str | None] = (),
+    lenient: Collection[str] = (),
+    keep_unused: bool = False,
+) -> Iterator[TableRows]:
+    """Read like `read_rows`, but yield a large table in consecutive pieces. Each piece may repeat a message."""
+    reader = _RowReader(name_of(source), columns, options, log, others, lenient, keep_unused, is_in_pieces=True)
+    has_rows = False
+    with naming(reader.name):
+        for sheet, is_last in open_pieces(source, reader.request):
+            if not len(sheet.rows):
+                continue
+            if not has_rows:
+                refuse_dashes(sheet, _with_spellings(reader.declared_values, options))
+            has_rows = True
+            yield reader.rows_of(without_notes(sheet, reader.declared_values, reader.note) if is_last else sheet)
+        if not has_rows:
+            raise TableError(_NO_ROWS)
 
-    def warn(reason: str, message: str, *, private: str = "") -> None:
-        warnings.append((reason, message, private))
-        logged(note)(reason, message, private=private)
 
-    def check(headings: Sequence[str]) -> None:
-        positions_of(
-            [options.of(column.name) for column in _required_columns(columns, column_options, headings)], headings
-        )
-        check_options(options, [*(column.name for column in columns), *filter(None, others), *headings])
+@dataclass
+class _RowReader:
+    """Converts the cells of one table, which may come in several pieces. See `read_rows` for the fields."""
 
-    expected_headings = [own.heading or own.name for own in column_options]
-    request = ReaderArguments(headings=expected_headings, options=options, check=check, log=note, warn=warn)
+    name: str
+    columns: Sequence[ColumnSpec]
+    options: FileOptions
+    log: Callable[[str], None]
+    others: Sequence[str | None]
+    lenient: Collection[str]
+    keep_unused: bool
+    is_in_pieces: bool = False
+    _warnings: list[tuple[str, str, str]] = field(default_factory=list)
+    _decimal: str | None = None
+    """The decimal mark with which the earlier pieces were read."""
 
-    with naming(name):
-        sheet = examples_of(source, request, [value for column in columns for value in column.values or ()])
-        present = _required_columns(columns, column_options, sheet.headings)
-        converted = _declared_columns(sheet, present, request, lenient)
+    def __post_init__(self) -> None:
+        self._column_options = [self.options.of(column.name) for column in self.columns]
+        self.declared_values = [value for column in self.columns for value in column.values or ()]
 
-        position = partial(_position, sheet.headings, options)
+    @property
+    def request(self) -> ReaderArguments:
+        headings = [own.heading or own.name for own in self._column_options]
+        return ReaderArguments(headings, self.options, check=self._check, log=self.note, warn=self._warn)
+
+    def note(self, text: str) -> None:
+        self.log(f"{self.name}: {text}")
+
+    def _warn(self, reason: str, message: str, *, private: str = "") -> None:
+        self._warnings.append((reason, message, private))
+        logged(self.note)(reason, message, private=private)
+
+    def _check(self, headings: Sequence[str]) -> None:
+        required = _required_columns(self.columns, self._column_options, headings)
+        positions_of([self.options.of(column.name) for column in required], headings)
+        names = [*(column.name for column in self.columns), *filter(None, self.others), *headings]
+        check_options(self.options, names)
+
+    def rows_of(self, sheet: Sheet, identify: Identify | None = None) -> TableRows:
+        """Convert the whole table, or its next piece. Raises TableError."""
+        present = _required_columns(self.columns, self._column_options, sheet.headings)
+        position = partial(_position, sheet.headings, self.options)
+        numeric = {column.name: sheet.columns[position(column.name)] for column in present if column.is_number}
+        if self.is_in_pieces:
+            sheet = self._with_one_decimal_mark(sheet, numeric)
+        converted = _declared_columns(sheet, present, self.request, self.lenient)
+
         # A digest does not depend on whether a column is declared as a date.
         undated = {column.name: converted[column.name] for column in present if column.type is not ColumnType.DATE}
         digests = identify(sheet, undated, position) if identify else None
 
-        float32 = [
-            column.name for column in present if column.is_number and _is_float32(sheet.columns[position(column.name)])
-        ]
         absent = {
-            column.name: _all_missing(column, len(sheet.rows)) for column in columns if column.name not in converted
+            column.name: _all_missing(column, len(sheet.rows))
+            for column in self.columns
+            if column.name not in converted
         }
         if absent:
-            note(f"it lacks these optional columns: {', '.join(map(repr, absent))}")
-        rows = TableRows(
-            name, {**converted, **absent}, numbers=sheet.rows, digests=digests, warnings=warnings, float32=float32
+            self.note(f"it lacks these optional columns: {', '.join(map(repr, absent))}")
+        return TableRows(
+            self.name,
+            {**converted, **absent},
+            numbers=sheet.rows,
+            digests=digests,
+            warnings=self._warnings,
+            float32=[name for name, cells in numeric.items() if _is_float32(cells)],
+            unused=_unused_columns(sheet, [position(column.name) for column in present]) if self.keep_unused else (),
         )
-        if keep_unused:
-            rows = replace(rows, unused=_unused_columns(sheet, [position(column.name) for column in present]))
 
-    # The cells take more memory than the file, and Arrow would keep it.
-    del sheet
-    pa.default_memory_pool().release_unused()
-    return rows
+    def _with_one_decimal_mark(self, sheet: Sheet, numeric: Mapping[str, Cells]) -> Sheet:
+        """Return a piece with the decimal mark of the earlier ones. Raises TableError if its numbers show another."""
+        if self.options.decimal:
+            return sheet
+        shown = decimal_mark([cells for name, cells in numeric.items() if not self.options.of(name).decimal])
+        if self._decimal and shown and shown != self._decimal:
+            raise TableError(
+                f"the numbers from row {sheet.rows[0]} on have the decimal mark '{shown}', and earlier ones were read "
+                f"with '{self._decimal}'; write all numbers with one mark, and set parameter {PREFIX}decimal"
+            )
+        self._decimal = self._decimal or shown or sheet.usual_decimal
+        return replace(sheet, usual_decimal=self._decimal)
 
 
 def _required_columns(
@@ -206,9 +275,14 @@ def examples_of(source: Any, request: ReaderArguments, values: Sequence[str]) ->
     """Return the rows below the headings, without empty rows and notes. `values`: those of all declared categories."""
     sheet = open_sheet(source, request)
     if not len(sheet.rows):
-        raise TableError("there are no rows below its headings")
-    refuse_dashes(sheet, [*values, *(text for own in request.options.columns.values() for text in own.values)])
+        raise TableError(_NO_ROWS)
+    refuse_dashes(sheet, _with_spellings(values, request.options))
     return without_notes(sheet, values, request.log)
+
+
+def _with_spellings(values: Sequence[str], options: FileOptions) -> list[str]:
+    """Return the declared values of categories, and the site's own spellings of them."""
+    return [*values, *(text for own in options.columns.values() for text in own.values)]
 
 
 def check_options(options: FileOptions, names: Sequence[str]) -> None:
