@@ -45,6 +45,7 @@ nav:
       - Keras, JAX, scikit-learn and Flower: learners/frameworks.md
       - Training scripts: learners/scripts.md
       - GPUs: learners/gpus.md
+      - Predicting and scoring: learners/prediction.md
       - Exporting and importing models: learners/export.md
   - Tables:
       - Tables: tables/columns.md

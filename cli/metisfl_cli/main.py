@@ -35,6 +35,8 @@ _SECTIONS = {
         "resume": "pods",
         "retry": "pods",
         "model": "model",
+        "predict": "predict",
+        "evaluate": "predict",
         "results": "results",
         "statistics": "statistics",
         "export": "archives",

@@ -1,7 +1,8 @@
 """This package has the code that all components share, such as the Federation object and the wire format.
 
 `metisfl.run` runs a federation from Python, `metisfl.submit` starts a federation in a cluster, and `metisfl.simulate`
-simulates one. `metisfl.find_model` finds the result in a run's folder, and `metisfl.read_model` reads a trained model.
+simulates one. `metisfl.predict` and `metisfl.evaluate` apply a run's result to new data. `metisfl.find_model` finds
+the result in a run's folder, and `metisfl.read_model` reads a trained model.
 """
 
 from __future__ import annotations
@@ -9,12 +10,17 @@ from __future__ import annotations
 from metisfl_start.original import MIXED, original_is_installed
 
 __all__ = [
+    "PredictionError",
+    "Predictions",
     "RunError",
     "RunResult",
+    "Scores",
     "SimulationResult",
     "SubmittedFederation",
     "__version__",
+    "evaluate",
     "find_model",
+    "predict",
     "read_model",
     "run",
     "simulate",
@@ -30,11 +36,16 @@ if original_is_installed():
 # `__init__.pyi`. Do not import typing here: when a learner process imports this package, the standard library may not
 # come first in its search path yet (see `search_path`).
 _FORWARDED = {
+    "PredictionError": "metisfl_driver.prediction",
+    "Predictions": "metisfl_driver.prediction.python_api",
     "RunError": "metisfl_driver.local.python_api",
     "RunResult": "metisfl_driver.local.python_api",
+    "Scores": "metisfl_driver.prediction.scores",
     "SimulationResult": "metisfl_simulation.python_api",
     "SubmittedFederation": "metisfl_driver.submission.handle",
+    "evaluate": "metisfl_driver.prediction.python_api",
     "find_model": "metisfl.wire.model_files",
+    "predict": "metisfl_driver.prediction.python_api",
     "read_model": "metisfl.wire.model_files",
     "run": "metisfl_driver.local.python_api",
     "simulate": "metisfl_simulation.python_api",

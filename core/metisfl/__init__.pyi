@@ -1,16 +1,24 @@
 from metisfl.wire.model_files import find_model, read_model
 from metisfl_driver.local.python_api import RunError, RunResult, run
+from metisfl_driver.prediction import PredictionError
+from metisfl_driver.prediction.python_api import Predictions, evaluate, predict
+from metisfl_driver.prediction.scores import Scores
 from metisfl_driver.submission.handle import SubmittedFederation
 from metisfl_driver.submission.python_api import submit
 from metisfl_simulation.python_api import SimulationResult, simulate
 
 __all__ = [
+    "PredictionError",
+    "Predictions",
     "RunError",
     "RunResult",
+    "Scores",
     "SimulationResult",
     "SubmittedFederation",
     "__version__",
+    "evaluate",
     "find_model",
+    "predict",
     "read_model",
     "run",
     "simulate",

@@ -36,6 +36,7 @@ if TYPE_CHECKING:
         TrainingTask,
         Weights,
     )
+    from metisfl_learner.prediction import NewExample, Predictor, TrainedModel
     from metisfl_learner.private_training import PrivateTraining
 
 __all__ = [
@@ -43,11 +44,14 @@ __all__ = [
     "Evaluation",
     "Learner",
     "LearnerContext",
+    "NewExample",
     "ParameterError",
     "PartitionPlace",
+    "Predictor",
     "PrivateTraining",
     "Reusable",
     "TaskCancelled",
+    "TrainedModel",
     "TrainingResult",
     "TrainingTask",
     "Weights",
@@ -57,7 +61,7 @@ __all__ = [
 def __getattr__(name: str) -> Any:
     # Imported on first use, because importing NumPy takes long, and not every module of this package needs it.
     if name in __all__:
-        from metisfl_learner import learner
+        from metisfl_learner import learner, prediction
 
-        return getattr(learner, name)
+        return getattr(learner if hasattr(learner, name) else prediction, name)
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -7,20 +7,30 @@ from __future__ import annotations
 import os
 import unicodedata
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 from PIL import Image, ImageFile, ImageOps, UnidentifiedImageError
 
+from metisfl import logs
 from metisfl.text import listed, plural
 from metisfl_learner.exits import DataError
+from metisfl_learner.prediction import NewExample
 
 if TYPE_CHECKING:
     from metisfl_learner.learner import LearnerContext
 
-__all__ = ["class_folders", "describe_files", "find_images", "find_other_files", "images_by_class", "read_image"]
+__all__ = [
+    "class_folders",
+    "describe_files",
+    "find_images",
+    "find_other_files",
+    "image_reader",
+    "images_by_class",
+    "read_image",
+]
 
 _NOT_DECODED = {"BUFR", "EPS", "GRIB", "HDF5", "MPEG", "WMF"}
 """Pillow recognises these formats, but cannot decode them by itself."""
@@ -126,6 +136,23 @@ def read_image(file: Path) -> Image.Image:
     if upright.has_transparency_data:
         return _on_background(upright.convert("RGBA"))
     return upright.convert("RGB")
+
+
+def image_reader(load: Callable[[Path], Any]) -> Callable[[Path], Iterator[NewExample]]:
+    """Return a function for `Predictor.read` that reads an image, or all images in a folder. `load` turns a file into
+    the model's input. The class of an image is the name of its subfolder. Skipped files are counted in a warning."""
+
+    def read(path: Path) -> Iterator[NewExample]:
+        if not path.is_dir():
+            yield NewExample(str(path), load(path))
+            return
+        if skipped := find_other_files(path):
+            logs.logger(__name__).warning("%s: skipped %s", path, describe_files(skipped))
+        for file in find_images(path):
+            subfolder, *below = file.relative_to(path).parts
+            yield NewExample(str(file), load(file), unicodedata.normalize("NFC", subfolder) if below else None)
+
+    return read
 
 
 def _visible_files(folder: Path) -> list[Path]:

@@ -34,6 +34,7 @@ from metisfl_learner.context.row_tally import RowTally
 from metisfl_learner.context.sources import SourcePartitions, parameters_naming
 from metisfl_learner.context.timeline import Timeline
 from metisfl_learner.context.usage import Usage
+from metisfl_learner.prediction import Predictor, TrainedModel
 from metisfl_learner.private_training import PrivateTraining
 from metisfl_learner.tables.access import TableAccess, TablePartition
 from metisfl_learner.tables.options import PREFIX, FileOptions
@@ -736,6 +737,13 @@ class Learner(ABC):
         tensors (see `frozen_weights`). If `merge` is true, merge fine-tuning adapters such as LoRA into their base
         model."""
         raise NotImplementedError(f"{type(self).__name__} does not define export_model(weights, folder, *, merge)")
+
+    @classmethod
+    def create_predictor(cls, trained: TrainedModel) -> Predictor:
+        """Build the trained model without any training data, for `metisfl predict` and `metisfl evaluate`. You do not
+        have to implement this method. If your constructor transforms the inputs, the predictor must do the same."""
+        del trained
+        raise NotImplementedError(f"{cls.__name__} does not define the class method create_predictor(trained)")
 
     def federation_ended(self, reason: str) -> None:  # noqa: B027 - there is nothing to do by default
         """This method is called after the federation has ended, and before the process exits. The string `reason` says

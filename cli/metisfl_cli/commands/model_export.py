@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+import sys
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
@@ -16,7 +18,10 @@ from metisfl_cli.extras import require
 from metisfl_cli.parameters import parameters_option
 
 if TYPE_CHECKING:
+    from metisfl.kept_code import CodeCopy
+    from metisfl.spec import Federation
     from metisfl.spec.table import TableSpec
+    from metisfl_driver.prediction.stored import Provenance
     from metisfl_learner.terms import Terms
 
 _SHOWN_CLASSES = 10
@@ -52,6 +57,7 @@ _PREDICTION = {
 )
 @click.option("--merge", is_flag=True, help="Merge adapters such as LoRA into their base model, and write all of it.")
 @click.option("--learner", metavar="NAME", help="Learner of the FILE, such as silo-a-0.  [default: the first one]")
+@click.option("--current-code", is_flag=True, help="Use the code beside FILE, even if the run has a copy of its own.")
 @parameters_option
 @click.pass_context
 def export(
@@ -62,6 +68,7 @@ def export(
     version: str | None,
     merge: bool,
     learner: str | None,
+    current_code: bool,
     parameters: dict[str, str],
 ) -> None:
     """Write MODEL in the format of its framework: a folder for from_pretrained, a .keras file, a fitted estimator of
@@ -69,7 +76,8 @@ def export(
     on a table comes with the preparation of its inputs.
 
     MODEL is a safetensors file of the federation in FILE, or the output folder of a run. A learner of that federation
-    is created in this process, as by `metisfl check`, so its code and some data must be on this machine.
+    is created in this process, as by `metisfl check`, so some data must be on this machine. If the code has changed
+    since the run, the command executes the run's own copy of it.
 
     \b
     Examples:
@@ -82,7 +90,8 @@ def export(
     from metisfl_cli.learners import chosen_learner, failures_shown, read_federation
     from metisfl_cli.run_folders.exported_version import chosen_file, version_lines
     from metisfl_cli.trial import learner as trial
-    from metisfl_driver.local.folder.run_folder import RunFolder
+    from metisfl_driver.prediction import PredictionError
+    from metisfl_driver.prediction.stored import Provenance
     from metisfl_learner.tasks.export import export_model
 
     federation = read_federation(context, file)
@@ -100,16 +109,18 @@ def export(
         model = chosen_file(model, version)
         weights = read_model(model)
         preparation = read_preparation(model)
+        provenance = Provenance.of_model(model)
         with model.open("rb") as opened:
             if is_of_mock_run(opened):
                 click.echo(f"warning: {model} is of a mock run on invented rows; the export does not say so", err=True)
     except OSError as error:
         raise click.UsageError(f"{error.filename} cannot be read: {error.strerror}") from error
-    except ValueError as error:
+    except (PredictionError, ValueError) as error:
         raise click.UsageError(str(error)) from error
 
     click.echo("\n".join(version_lines(model)))
-    _warn_of_other_parameters(terms, parameters, RunFolder(model.parent).summary)
+    _warn_of_other_parameters(federation, terms, parameters, provenance)
+    federation = _with_code_of_run(context, federation, provenance, is_current=current_code)
     click.echo(f"creating {federation.spec.learner.entrypoint} as {terms.learner_id}", err=True)
     try:
         with _staging_folder(output) as staging, failures_shown():
@@ -129,7 +140,9 @@ def export(
     for written in sorted(filter(Path.is_file, output.rglob("*"))):
         click.echo(f"{written}: {size(written.stat().st_size)}")
     if preparation:
-        click.echo(_how_to_predict(output, preparation, {**terms.parameters, **parameters}))
+        trained_with = _kept_parameters(provenance.copy, terms)
+        reading = terms.parameters if trained_with is None else trained_with
+        click.echo(_how_to_predict(output, preparation, {**reading, **parameters}))
     elif federation.spec.table is not None:
         click.echo(
             f"warning: {model} does not say how the table was prepared, so the export does not either; export a file "
@@ -198,23 +211,57 @@ def _how_to_predict(output: Path, preparation: str, parameters: dict[str, str]) 
     return text.rstrip()
 
 
-def _warn_of_other_parameters(chosen: Terms, given: dict[str, str], summary: Path) -> None:
+def _with_code_of_run(
+    context: click.Context, federation: Federation, provenance: Provenance, *, is_current: bool
+) -> Federation:
+    """Let this process import the code that made the model, and return the federation with its entrypoint."""
+    from metisfl.code_digest import code_of
+    from metisfl_driver.prediction.code import current_code, kept_code
+
+    notify = partial(click.echo, err=True)
+    copy = provenance.copy
+    entrypoint = federation.spec.learner.entrypoint
+    today = code_of(entrypoint, sys.path)
+    if is_current or copy is None or not copy.code.files or copy.code.sha256 == today.sha256:
+        context.with_resource(current_code(provenance, entrypoint, [], notify))
+        return federation
+
+    notify("using the run's copy of the code, because it has changed since; --current-code uses today's instead")
+    # The code may look for its data and settings beside its own files.
+    beside = [file.parents[name.count("/")] for name, file in today.files.items()][:1]
+    context.with_resource(kept_code(provenance, copy, beside, notify))
+    learner = federation.spec.learner.model_copy(update={"entrypoint": copy.entrypoint})
+    return federation.model_copy(update={"spec": federation.spec.model_copy(update={"learner": learner})})
+
+
+def _kept_parameters(copy: CodeCopy | None, learner: Terms) -> Mapping[str, str] | None:
+    """Return the parameters that a copy has for the learner's group, or None if it has none."""
+    return copy.parameters.get(learner.learner_id.rpartition("-")[0]) if copy else None
+
+
+def _warn_of_other_parameters(
+    federation: Federation, chosen: Terms, given: dict[str, str], provenance: Provenance
+) -> None:
     """Warn if the run had other parameters than the learner that exports its model, except for the `given` ones.
 
     A parameter such as LoRA's alpha changes a model's predictions, but not the names and shapes of its tensors.
     """
+    from metisfl.kept_code import CodeCopy, CodeFiles
     from metisfl_cli.learners import learners_of
-    from metisfl_driver.local.results.record import SummaryError, read_record
 
-    try:
-        federation = read_record(summary).federation
-    except SummaryError:  # the model is not in the folder of a run
+    if (run_parameters := _kept_parameters(provenance.copy, chosen)) is not None:
+        # A copy lacks secrets, so it is compared with one of today's parameters.
+        parameters = _kept_parameters(CodeCopy.of(federation.spec, CodeFiles()), chosen) or {}
+    elif provenance.record is not None:
+        as_run = provenance.record.federation
+        parameters_by_learner = {learner.learner_id: learner.parameters for learner in learners_of(as_run)}
+        run_parameters = parameters_by_learner.get(chosen.learner_id, as_run.spec.learner.parameters)
+        parameters = chosen.parameters
+    else:  # The model is not in the folder of a run.
         return
-    parameters_by_learner = {learner.learner_id: learner.parameters for learner in learners_of(federation)}
-    run_parameters = parameters_by_learner.get(chosen.learner_id, federation.spec.learner.parameters)
 
     # The symmetric difference has the parameters that only one side sets, or that have different values.
-    differing_names = {name for name, _ in run_parameters.items() ^ chosen.parameters.items()}
+    differing_names = {name for name, _ in run_parameters.items() ^ parameters.items()}
     names = sorted(differing_names - given.keys())
     if names:
         click.echo(

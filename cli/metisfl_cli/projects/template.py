@@ -72,7 +72,7 @@ def for_images(folders: Sequence[Path]) -> Template:
         extra="images",
         modules=("torch", "PIL"),
         replacements=replacements,
-        later_commands=("python predict.py trained IMAGE", _EXPORT_BEST),
+        later_commands=("metisfl predict trained IMAGES", "metisfl evaluate trained TEST_FOLDER", _EXPORT_BEST),
     )
 
 
@@ -94,11 +94,10 @@ def for_table(files: Sequence[Path], target: str | None, task: str | None, param
     _show_task(columns[drafted["target"]], is_chosen=task is not None)
 
     replacements = {
-        "parameters={}": f"parameters={quoted(parameters)}",
         "  table: TABLE": table_yaml(drafted),
         **_group_replacements(site_names(files), files, parameters),
     }
-    commands = ("python predict.py trained TABLE --output predictions.csv", _EXPORT_BEST)
+    commands = ("metisfl predict trained TABLE -o predictions.csv", "metisfl evaluate trained TABLE", _EXPORT_BEST)
     return Template(
         folder="table", extra="torch", modules=("torch",), replacements=replacements, later_commands=commands
     )

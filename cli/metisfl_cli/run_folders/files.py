@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from contextlib import closing
-from functools import partial
 from pathlib import Path
 from typing import Literal
 
@@ -11,13 +10,11 @@ import click
 
 from metisfl.api.client import Version
 from metisfl.archive import Manifest, verify
-from metisfl.encryption.downloads import decrypting
 from metisfl.encryption.keys import ModelKey
 from metisfl.host.downloads import save
-from metisfl.result import choose_result
-from metisfl.wire.tensor_files import PIECE_BYTES
 from metisfl_cli.run_folders.local_run import LocalRun
 from metisfl_controller.state.export import export, plan_of
+from metisfl_driver.local.results.stored_versions import NoSuchVersionError, save_version
 
 
 def save_model(
@@ -28,36 +25,12 @@ def save_model(
     Raises click.ClickException, DownloadError, EncryptionError and OSError.
     """
     with run.store() as store:
-        outcome = store.snapshot().outcome
-        stored = {entry.version: entry for entry in store.history.stored()}
-        if not stored:
+        if not store.history.stored():
             raise click.ClickException(f"the run in {run} has no model; see `metisfl describe {run}`")
-
-        published_version = outcome.published_version if outcome is not None else None
-        last = max(stored) if published_version is None else published_version
-        best = store.best()
-        result = choose_result(
-            last=last, best=best.version if best else None, has_personal_tensors=store.history.has_personal_tensors()
-        )
-        if version == "best":
-            if best is None:
-                raise click.ClickException("there is no best version: spec.evaluation.best must name a reported metric")
-            version = best.version
-        elif version == "result":
-            version = result
-        elif version is None:
-            version = last
-        if version not in stored:
-            raise click.ClickException(f"version {version} is not stored; there are {', '.join(map(str, stored))}")
-
-        content = store.published(stored[version])
-        with (
-            content.open("rb") if isinstance(content, Path) else content as file,
-            decrypting(target, key, version) as destination,
-        ):
-            pieces = iter(partial(file.read, PIECE_BYTES), b"")
-            save(pieces, destination, stored[version].published.sha256)
-    return version, result
+        try:
+            return save_version(store, version, target, key)
+        except NoSuchVersionError as error:
+            raise click.ClickException(str(error)) from error
 
 
 def save_archive(run: LocalRun, target: Path) -> tuple[Manifest, str]:

@@ -109,6 +109,16 @@ def read_preparation(path: str | os.PathLike[str]) -> str:
             raise ValueError(f"{path} is not a complete safetensors file: {error}") from error
 
 
+def read_version(path: str | os.PathLike[str]) -> int | None:
+    """The number of the version in a file; None if the file does not say. Raises as `read_model`."""
+    with Path(path).open("rb") as file:
+        try:
+            stated = (read_header(file).metadata or {}).get(_VERSION)
+            return None if stated is None else int(stated)
+        except (ValueError, TypeError) as error:
+            raise ValueError(f"{path} is not a complete safetensors file: {error}") from error
+
+
 def preparation_in(metadata: Mapping[str, str]) -> str:
     return metadata.get(_PREPARATION, "")
 

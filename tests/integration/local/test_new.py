@@ -39,7 +39,7 @@ def test_a_new_federation_learns(framework: str, tmp_path: Path) -> None:
 
 def train_and_predict(folder: Path, unseen: str, *options: str) -> str:
     """Returns what predict.py prints for `unseen`, with the model that `metisfl new` recommends."""
-    (model,) = re.findall(r"python predict.py (\S+)", run(folder, "-m", "metisfl", "new", "mine", *options))
+    (model,) = re.findall(r"metisfl predict (\S+)", run(folder, "-m", "metisfl", "new", "mine", *options))
     assert "warning" not in run(folder / "mine", "-m", "metisfl", "run", ".", "--output", "trained")
     return run(folder / "mine", "predict.py", model, f"../{unseen}")
 

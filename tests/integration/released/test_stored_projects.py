@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 import re
+import sys
 
 import pytest
 
+import metisfl
 from tests.integration.released.machine import Machine
 from tests.integration.released.release import unpacked
-from tests.integration.released.store_0_5 import PROJECT_ROUNDS, STORED_0_5, predict, run_project
+from tests.integration.released.store_0_5 import PROJECT_ROUNDS, PROJECTS, STORED_0_5, predict, run_project
 
 NUMBER = re.compile(r"-?\d+\.?\d*")
 WRONG_SPLIT = {"ClassesDiffer", "ExamplesRepeated", "HeldOutExamplesTrained", "SplitChanged"}
@@ -69,6 +71,17 @@ def test_a_stored_model_gives_the_same_predictions(machine):
     assert NUMBER.split(now) == NUMBER.split(before)
     # Another processor can round the last printed digit differently.
     assert numbers_in(now) == pytest.approx(numbers_in(before), abs=0.011)
+
+
+@pytest.mark.parametrize("name", ["images"])
+def test_the_command_predicts_for_a_stored_run_as_its_script_did(machine, name, monkeypatch, capsys):
+    monkeypatch.chdir(machine.folder)
+    metisfl.predict("trained/model.safetensors", PROJECTS[name][0], sys.stdout, project=".")
+    before = (machine.folder / "predictions.txt").read_text()
+    now = capsys.readouterr()
+    assert NUMBER.split(now.out) == NUMBER.split(before)
+    assert numbers_in(now.out) == pytest.approx(numbers_in(before), abs=0.011)
+    assert "warning" not in now.err
 
 
 def numbers_in(text):

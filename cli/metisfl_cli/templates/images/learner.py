@@ -7,8 +7,8 @@ import numpy as np
 import torch
 from torch import nn
 
-from metisfl_learner.adapters.torch import TorchLearner
-from metisfl_learner.images import class_folders, find_images, read_image
+from metisfl_learner.adapters.torch import TorchLearner, torch_predictor
+from metisfl_learner.images import class_folders, find_images, image_reader, read_image
 
 SIZE = 32
 
@@ -57,7 +57,7 @@ class MyLearner(TorchLearner):
         def load(rows):
             return torch.stack([load_image(files[row]) for row in rows]), torch.tensor(labels)[rows]
 
-        self.input_names = {"classes": CLASSES}  # The model's file stores them for predict.py.
+        self.input_names = {"classes": CLASSES}  # The model's file stores them for predictions.
         super().__init__(
             context,
             build_model(len(CLASSES)),
@@ -66,3 +66,8 @@ class MyLearner(TorchLearner):
             optimizer=torch.optim.Adam,
             pooled_metrics=["confusion_matrix"] if len(CLASSES) <= 128 else [],
         )
+
+    @classmethod
+    def create_predictor(cls, trained):
+        """`metisfl predict` and `metisfl evaluate` call this. It must work without the training data."""
+        return torch_predictor(build_model(len(CLASSES)), trained, read=image_reader(load_image))

@@ -6,7 +6,7 @@ A categorical target gives a classifier, and a numeric one a regression.
 import torch
 from torch import nn
 
-from metisfl_learner.adapters.torch import TorchLearner
+from metisfl_learner.adapters.torch import TorchLearner, torch_predictor
 
 
 def build_network(inputs, outputs):
@@ -31,7 +31,7 @@ class Regression(nn.Module):
 
 
 def build_model(table):
-    """Return a classifier or a regression. `table` is a site's table in training, and the new rows in predict.py."""
+    """Return a classifier or a regression. `table` is a site's table, or the trained model in `create_predictor`."""
     if table.classes:
         return build_network(len(table.features), len(table.classes))
     mean, deviation = table.target_scale
@@ -62,3 +62,8 @@ class MyLearner(TorchLearner):
             optimizer=torch.optim.Adam,
             pooled_metrics=choose_metrics(table, context),
         )
+
+    @classmethod
+    def create_predictor(cls, trained):
+        """`metisfl predict` and `metisfl evaluate` call this. It must work without the training data."""
+        return torch_predictor(build_model(trained), trained)

@@ -6,6 +6,7 @@ from metisfl_learner.adapters.torch.batches import Examples
 from metisfl_learner.adapters.torch.gradients import Correction, ProximalTerm
 from metisfl_learner.adapters.torch.learner import TorchLearner
 from metisfl_learner.adapters.torch.optimizers import GradientDescent, Optimizer, OptimizerFactory
+from metisfl_learner.adapters.torch.prediction import torch_predictor
 from metisfl_learner.adapters.torch.tensors.weights import tied_names
 
 __all__ = [
@@ -19,4 +20,5 @@ __all__ = [
     "TorchLearner",
     "names_without_batch_norm",
     "tied_names",
+    "torch_predictor",
 ]

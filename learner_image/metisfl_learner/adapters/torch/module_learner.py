@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -18,6 +19,7 @@ from metisfl_learner.adapters.torch.batches import Collate, Examples, LoaderBatc
 from metisfl_learner.adapters.torch.export import export_module
 from metisfl_learner.adapters.torch.generators import seeded
 from metisfl_learner.adapters.torch.gradients import Correction, ProximalTerm, TorchStepTerms
+from metisfl_learner.adapters.torch.prediction import predictor_of_earlier_project
 from metisfl_learner.adapters.torch.tensors import quantized
 from metisfl_learner.adapters.torch.tensors import weights as state
 from metisfl_learner.adapters.torch.tensors.checksums import changed, checksums
@@ -38,6 +40,7 @@ from metisfl_learner.checks.ignored_settings import warn_if_given
 from metisfl_learner.checks.training_checks import warn_of_earlier_layout
 from metisfl_learner.compat.members import declare
 from metisfl_learner.learner import Array, Capability, Evaluation, Learner, LearnerContext, TrainingTask, Weights
+from metisfl_learner.prediction import Predictor, TrainedModel
 from metisfl_learner.state.seeds import seed_generators, seed_torch
 
 _WITH_WEIGHTS = ("initial_weights", "train", "evaluate", "frozen_weights", "load_frozen_weights", "export_model")
@@ -120,6 +123,10 @@ class ModuleLearner(Learner):
     def evaluate_before_training(self, weights: Weights, task: TrainingTask) -> Evaluation:
         self._training_batch_size = self._train.size(task)
         return self.evaluate(weights)
+
+    @classmethod
+    def create_predictor(cls, trained: TrainedModel) -> Predictor:
+        return predictor_of_earlier_project(sys.modules[cls.__module__], trained) or super().create_predictor(trained)
 
     def export_model(self, weights: Weights, folder: Path, *, merge: bool = False) -> None:
         missing = [name for name in map(self._tensor_names.of, self._roles.personal) if name not in weights]

@@ -1,0 +1,113 @@
+"""`metisfl predict` and `metisfl evaluate`."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, redirect_stdout
+from pathlib import Path
+from typing import Any, TypeVar
+
+import click
+
+from metisfl_cli.extras import require
+from metisfl_cli.parameters import parameters_option
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+def _model_options(command: F) -> F:
+    """Add the arguments and options that both commands have."""
+    decorators = [
+        click.argument("run", type=click.Path(path_type=Path)),
+        click.argument("data", type=click.Path(path_type=Path)),
+        parameters_option,
+        click.option("--analysis", metavar="NAME", help="Which boosted trees to use, if the run has several."),
+        click.option(
+            "--project",
+            metavar="DIR",
+            type=click.Path(path_type=Path),
+            help="Folder with today's code, for a RUN that has no copy.  [default: the run's project, or else .]",
+        ),
+        click.option("--current-code", is_flag=True, help="Use the project's code, even if the run has a copy."),
+        click.option(
+            "--key",
+            metavar="FILE",
+            type=click.Path(path_type=Path, dir_okay=False),
+            help="The model key, for an archive whose models are encrypted.",
+        ),
+    ]
+    for decorator in reversed(decorators):
+        command = decorator(command)
+    return command
+
+
+@click.command(short_help="Predict for new data with the result of a run.")
+@click.option(
+    "-o",
+    "--output",
+    metavar="FILE",
+    type=click.Path(path_type=Path),
+    help="CSV file to write. It only replaces earlier predictions.  [default: print a line for each example]",
+)
+@_model_options
+def predict(run: Path, data: Path, output: Path | None, **options: Any) -> None:
+    """Predict for the table or the images in DATA with the result of RUN.
+
+    RUN is the output folder of a run, an archive of `metisfl export`, or a model's file. The command uses the run's own
+    copy of its code and reading options. It executes that code, so only use runs that you trust.
+
+    The CSV file has each row's number, the columns that the model does not read, the prediction, and the probability
+    of each class. Text that a spreadsheet would run as a formula gets a leading apostrophe.
+
+    \b
+    Examples:
+      metisfl predict trained new-patients.xlsx -o predictions.csv
+      metisfl predict trained new.csv -o predictions.csv -p table.decimal=,
+      metisfl predict flowers.tar photos
+    """
+    destination = output or sys.stdout
+    with _prediction_errors():
+        from metisfl_driver.prediction import python_api
+
+        result = python_api.predict(run, data, destination, **options)
+    if output is not None:
+        click.echo(f"wrote {result.examples} rows to {output}")
+
+
+@click.command(short_help="Score the result of a run on labelled data.")
+@click.option("as_json", "--json", is_flag=True, help="Print the scores as JSON.")
+@_model_options
+def evaluate(run: Path, data: Path, as_json: bool, **options: Any) -> None:
+    """Score the result of RUN on DATA, beside a baseline that always gives the same answer.
+
+    DATA is a table with the target column, or a folder with a subfolder of images for each class. It should contain
+    nothing that the run has trained on. Rows that do not meet spec.where, or have no target, are left out.
+
+    RUN is the output folder of a run, an archive of `metisfl export`, or a model's file. The command uses the run's own
+    copy of its code and reading options. It executes that code, so only use runs that you trust.
+
+    \b
+    Examples:
+      metisfl evaluate trained test.csv
+      metisfl evaluate trained photos/test --json | jq .metrics
+    """
+    with _prediction_errors():
+        from metisfl_driver.prediction import python_api
+
+        scores = python_api.evaluate(run, data, **options)
+    click.echo(json.dumps(scores.as_json()) if as_json else str(scores))
+
+
+@contextmanager
+def _prediction_errors() -> Iterator[None]:
+    """Turn PredictionError into click.ClickException, and keep what the learner's code prints out of the results."""
+    require("learner", "threadpoolctl")
+    from metisfl_driver.prediction import PredictionError
+
+    try:
+        with redirect_stdout(sys.stderr):
+            yield
+    except PredictionError as error:
+        raise click.ClickException(str(error)) from error

@@ -1,0 +1,372 @@
+"""Turns a stored result into a model that predicts batch by batch: a learner's predictor, or boosted trees."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import dataclass, replace
+from itertools import islice
+from os import PathLike
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from metisfl.analyses.trees import prediction as trees
+from metisfl.api.analyses import TreesResult
+from metisfl.entrypoints import explain
+from metisfl.host.extras import TABLES, lacking
+from metisfl.kept_code import CodeCopy
+from metisfl.script_command import ENTRYPOINT as SCRIPT
+from metisfl.spec.derived import Recipe, read_table, recipe_of
+from metisfl.tables.preparation import Preparation, is_missing
+from metisfl.text import listed, plural
+from metisfl.wire.model_files import is_of_mock_run, read_model, read_preparation
+from metisfl_driver.prediction import Notify, PredictionError
+from metisfl_driver.prediction.code import current_code, kept_code
+from metisfl_driver.prediction.stored import StoredResult
+from metisfl_learner.exits import DataError
+from metisfl_learner.learner import Learner
+from metisfl_learner.prediction import NewExample, Predictor, TrainedModel
+from metisfl_learner.tables.options import PREFIX
+from metisfl_learner.user_code.loading import EntrypointError, load_class
+from metisfl_learner.user_code.table_request import options_in_code
+
+if TYPE_CHECKING:
+    from metisfl_driver.prediction.tables import TableReader
+    from metisfl_learner.tables.reading import TableRows
+
+_ROWS_IN_BATCH = 8192
+_EXAMPLES_IN_BATCH = 32
+_SUM_TOLERANCE = 0.02
+"""How far the probabilities of an example may be from a sum of 1. Those of 16 bits are that inexact."""
+
+
+@dataclass(frozen=True)
+class Batch:
+    """The predictions for consecutive examples."""
+
+    identifiers: Mapping[str, Sequence[Any]]
+    """The columns that identify the examples. The first is "row" or "example"."""
+
+    outputs: NDArray[np.floating[Any]]
+    """Probabilities of shape (examples, classes), or numbers of shape (examples,)."""
+
+    targets: NDArray[Any] | None = None
+    """For an evaluation: the index of each example's class, or its number."""
+
+
+def prediction_headings(classes: Sequence[str]) -> list[str]:
+    return ["prediction", *(f"probability of {name}" for name in classes)]
+
+
+@dataclass(frozen=True)
+class TableModel:
+    """A model of the rows of a table. Its methods raise PredictionError."""
+
+    classes: Sequence[str]
+    reader: TableReader
+    prepare: Callable[[TableRows, NDArray[np.intp]], NDArray[np.float32]]
+    """The function that returns the model's inputs for some rows."""
+
+    predict: Callable[[NDArray[np.float32]], Any]
+    held_out: Mapping[str, float]
+    """The metrics that the run has reported."""
+
+    why_no_scores: str = ""
+    noun = "row"
+
+    def batches(self, data: Any, *, labelled: bool) -> Iterator[Batch]:
+        from metisfl_learner.tables.new_rows import identifying_columns
+
+        if isinstance(data, list | tuple):
+            raise PredictionError("this model reads one table at a time")
+        if labelled and self.why_no_scores:
+            raise PredictionError(f"the model cannot be scored, because {self.why_no_scores}")
+        notify = self.reader.notify
+        taken = prediction_headings(self.classes)
+        for rows in self.reader.labelled_rows(data) if labelled else self.reader.all_rows(data):
+            identifiers = identifying_columns(rows, taken, lambda text: notify(f"warning: {text}"))
+            targets = self._targets(rows) if labelled else None
+            for start in range(0, len(rows.numbers), _ROWS_IN_BATCH):
+                part = slice(start, start + _ROWS_IN_BATCH)
+                with _explained("the predictor"):
+                    outputs = self.predict(self.prepare(rows, np.arange(len(rows.numbers))[part]))
+                names = {heading: values[part] for heading, values in identifiers.items()}
+                outputs = _checked(outputs, self.classes, "row ", names["row"])
+                yield Batch(names, outputs, None if targets is None else targets[part])
+
+    def _targets(self, rows: TableRows) -> NDArray[Any]:
+        """Return the true answers. The column of a binary outcome of boosted trees may be declared as a number."""
+        name = str(self.reader.target)
+        values = rows.columns[name]
+        if self.classes and (is_other := ~np.isin(values, range(len(self.classes)))).any():
+            raise PredictionError(f"{rows.name}: row {rows.numbers[is_other][0]}, column '{name}': it must be 0 or 1")
+        return values.astype(np.intp if self.classes else np.float64)
+
+
+@dataclass(frozen=True)
+class ExampleModel:
+    """A model of examples that the learner's code reads, such as images. Its methods raise PredictionError."""
+
+    classes: Sequence[str]
+    read: Callable[[Path], Any]
+    predict: Callable[[list[Any]], Any]
+    held_out: Mapping[str, float]
+    notify: Notify
+    noun = "example"
+
+    def batches(self, data: Any, *, labelled: bool) -> Iterator[Batch]:
+        paths = data if isinstance(data, list | tuple) else [data]
+        if not all(isinstance(path, str | PathLike) for path in paths):
+            raise PredictionError("this model reads files or folders, so the data must be their paths")
+        if missing := [str(path) for path in paths if not Path(path).exists()]:
+            raise PredictionError(f"{missing[0]} does not exist")
+        examples = self._examples(paths, labelled=labelled)
+        while batch := list(islice(examples, _EXAMPLES_IN_BATCH)):
+            names = [str(example.name) for example in batch]
+            targets = np.array([self._target(example) for example in batch]) if labelled else None
+            with _explained("the predictor"):
+                outputs = self.predict([example.input for example in batch])
+            yield Batch({"example": names}, _checked(outputs, self.classes, "", names), targets)
+
+    def _examples(self, paths: Sequence[Any], *, labelled: bool) -> Iterator[NewExample]:
+        unlabelled = 0
+        for path in paths:
+            with _explained(f"reading {path}"):
+                for fields in self.read(Path(path)):
+                    example = NewExample(*fields)
+                    if labelled and example.target is None:
+                        unlabelled += 1
+                    else:
+                        yield example
+        if unlabelled:
+            self.notify(f"left out {plural(unlabelled, 'example')} without a true answer")
+
+    def _target(self, example: NewExample) -> float:
+        """Return the index of an example's class, or its number."""
+        if self.classes:
+            if str(example.target) not in self.classes:
+                raise PredictionError(
+                    f"{example.name} has the class '{example.target}', which is not among {listed(self.classes)}"
+                )
+            return self.classes.index(str(example.target))
+        if not isinstance(example.target, int | float | np.number) or not np.isfinite(example.target):
+            raise PredictionError(f"{example.name} has the target {example.target!r}, and the model predicts numbers")
+        return float(example.target)
+
+
+Model = TableModel | ExampleModel
+
+
+@contextmanager
+def load_model(
+    result: StoredResult, parameters: Mapping[str, str], analysis: str | None, notify: Notify, *, is_current: bool
+) -> Iterator[Model]:
+    """Yield the model of a result. `parameters` override those of the run. Raises PredictionError.
+
+    With `is_current`, today's code is used even if the run has a copy.
+    """
+    if result.model is None:
+        yield _trees(result, parameters, analysis, notify)
+        return
+    if analysis is not None:
+        raise PredictionError(f"{result.name} is a trained model, and has no analyses; omit --analysis")
+    if result.settings.entrypoint == SCRIPT:
+        raise PredictionError(
+            "the model was trained by a script, and only that script can build it. Load the weights into the script's "
+            f"model: model.load_state_dict(safetensors.torch.load_file({str(result.model)!r}))"
+        )
+    trained = _trained_model(result, result.model, parameters, notify)
+    is_kept = bool(result.settings.code.files) and not is_current
+    with _code_of(result, notify, is_kept=is_kept):
+        learner_class, predictor = _create_predictor(result, trained, is_kept=is_kept)
+        if predictor.classes is not None:
+            trained = replace(trained, classes=[str(name) for name in predictor.classes])
+        held_out = result.provenance.held_out_metrics
+        if predictor.read is not None:
+            yield ExampleModel(trained.classes, predictor.read, predictor.predict, held_out, notify)
+            return
+        preparation = trained.preparation
+        if preparation is None:
+            raise PredictionError("the model was not trained with spec.table, so its Predictor needs the function read")
+
+        table = preparation.table
+        reader = _table_reader(
+            recipe_of(table),
+            [column.name for column in table.inputs],
+            table.target,
+            _reading_options(result.settings, parameters, notify),
+            notify,
+            _options_in_code(learner_class, trained.parameters, notify),
+        )
+        yield TableModel(
+            classes=trained.classes,
+            reader=reader,
+            prepare=lambda rows, part: rows.inputs(preparation, part),
+            predict=predictor.predict,
+            held_out=held_out,
+            why_no_scores=_why_no_scores(preparation, trained.classes),
+        )
+
+
+def _trained_model(result: StoredResult, file: Path, given: Mapping[str, str], notify: Notify) -> TrainedModel:
+    try:
+        weights = read_model(file)
+        stored = read_preparation(file)
+        preparation = Preparation.model_validate_json(stored) if stored else None
+        with file.open("rb") as opened:
+            if is_of_mock_run(opened):
+                notify(f"warning: {result.name} is of a mock run on invented rows, so its predictions mean nothing")
+    except (OSError, ValueError) as error:
+        raise PredictionError(str(error)) from error
+    parameters = next(iter(result.settings.parameters.values()), {})
+    classes = preparation.classes if preparation else list(weights.input_names.names("classes"))
+    return TrainedModel(weights, {**parameters, **given}, classes, preparation)
+
+
+def _code_of(result: StoredResult, notify: Notify, *, is_kept: bool) -> AbstractContextManager[None]:
+    # A run's folder has the files of a ConfigMap, and the class of a notebook.
+    folder = result.provenance.folder
+    own = [folder.source] if folder and folder.source.is_dir() else []
+    if is_kept:
+        return kept_code(result.provenance, result.settings, own, notify)
+    return current_code(result.provenance, result.settings.entrypoint, [*own, result.project], notify)
+
+
+def _create_predictor(result: StoredResult, trained: TrainedModel, *, is_kept: bool) -> tuple[type[Learner], Predictor]:
+    """Import the learner's class, and let it build the model. Raises PredictionError."""
+    advice = "\nThis is the run's copy of the Python files. To use the project as it is today, add --current-code"
+    where = f"the run has no copy of it, and it is not in {result.project}; name its folder with --project"
+    try:
+        try:
+            learner_class = load_class(result.settings.entrypoint, where)
+        except EntrypointError as error:
+            raise PredictionError(str(error)) from error
+        with _explained("create_predictor()"):
+            predictor = learner_class.create_predictor(trained)
+    except PredictionError as error:
+        raise PredictionError(f"{error}{advice if is_kept else ''}") from error.__cause__
+    if not isinstance(predictor, Predictor):
+        raise PredictionError(f"create_predictor() returned {type(predictor).__name__}, and must return a Predictor")
+    return learner_class, predictor
+
+
+def _options_in_code(learner_class: type[Learner], parameters: Mapping[str, str], notify: Notify) -> dict[str, Any]:
+    options, reads_file = options_in_code(learner_class, parameters)
+    if not reads_file:
+        notify(
+            f"warning: {learner_class.__name__} does not simply pass a file to context.table; whatever it does to the "
+            "rows before that call must already be done in this table"
+        )
+    return options
+
+
+def _why_no_scores(preparation: Preparation, classes: Sequence[str]) -> str:
+    if preparation.table.event is not None:
+        return "its target is a survival time; validate it with a federation of evaluators"
+    return "" if classes == preparation.classes else "its classes are not the declared values of its target"
+
+
+def _trees(result: StoredResult, parameters: Mapping[str, str], name: str | None, notify: Notify) -> TableModel:
+    """Return the boosted trees of the analysis `name`, which may be left out if only one analysis has trees."""
+    forests = {key: each for key, each in result.analyses.items() if isinstance(each, TreesResult) and each.model}
+    if not forests:
+        raise PredictionError(f"{result.name} has neither a trained model nor boosted trees")
+    if name is None and len(forests) == 1:
+        (name,) = forests
+    if name is None or name not in forests:
+        raise PredictionError(f"choose the boosted trees with --analysis; {result.name} has {listed(forests)}")
+    forest = forests[name]
+    model = forest.model or {}
+
+    settings = result.settings
+    table = read_table(settings.table) if settings.table else None
+    # Each feature is a numeric column, or the indicator of one value of a category.
+    sources: dict[str, tuple[str, int | None]] = {}
+    for column in table.columns if table else ():
+        if column.values is None:
+            sources[column.name] = (column.name, None)
+        for index, value in enumerate(column.values or ()):
+            sources[f"{column.name}={value}"] = (column.name, index)
+    if table is None or not sources.keys() >= set(forest.features):
+        raise PredictionError(f"spec.table in {result.project} does not declare the columns of the trees '{name}'")
+    features = [sources[feature] for feature in forest.features]
+
+    def prepare(rows: TableRows, part: NDArray[np.intp]) -> NDArray[np.float32]:
+        columns = []
+        for column, index in features:
+            values = rows.columns[column][part]
+            columns.append(values if index is None else np.where(is_missing(values), np.nan, values == index))
+        return np.column_stack(columns).astype(np.float32)
+
+    def predict(inputs: NDArray[np.float32]) -> NDArray[np.float64]:
+        values = trees.predict(model, inputs)
+        return np.column_stack([1 - values, values]) if classes else values
+
+    classes = [forest.event_reference or "0", forest.event_value or "1"] if trees.is_logistic(model) else []
+    recipe = recipe_of(table)
+    where = " and ".join(f"({text})" for text in (recipe.where, settings.cohorts.get(name)) if text)
+    cohort = Recipe(table=recipe.table, derived=recipe.derived, where=where or None)
+    inputs = list(dict.fromkeys(column for column, _ in features))
+    reader = _table_reader(cohort, inputs, forest.outcome, _reading_options(settings, parameters, notify), notify, {})
+    return TableModel(classes, reader, prepare, predict, forest.metrics)
+
+
+def _table_reader(
+    recipe: Recipe,
+    inputs: list[str],
+    target: str | None,
+    reading: Mapping[str, str],
+    notify: Notify,
+    options: Mapping[str, Any],
+) -> TableReader:
+    if problem := lacking("tables", *TABLES):
+        raise PredictionError(f"reading a table {problem}")
+    from metisfl_driver.prediction.tables import TableReader
+
+    return TableReader(recipe, inputs, target, reading, notify, options)
+
+
+def _reading_options(settings: CodeCopy, given: Mapping[str, str], notify: Notify) -> dict[str, str]:
+    """Return the run's reading options with the `given` ones applied, and name them. An empty value drops one."""
+    merged = {**settings.reading_options, **given}
+    options = {name: value for name, value in merged.items() if name.startswith(PREFIX) and value}
+    if options:
+        notify(f"reading options: {shlex.join(f'{name}={value}' for name, value in options.items())}")
+    if own := [name for name in settings.own_reading_options if name not in given]:
+        notify(f"note: the sites differ in {listed(own)}; if this file needs such an option, add -p NAME=VALUE")
+    return options
+
+
+@contextmanager
+def _explained(what: str) -> Iterator[None]:
+    """Turn the errors of the learner's code into PredictionError. `what` names that code."""
+    try:
+        yield
+    except (DataError, NotImplementedError) as error:
+        raise PredictionError(str(error)) from None
+    except Exception as error:
+        raise PredictionError(f"{what} raised {explain(error)}") from error
+
+
+def _checked(outputs: Any, classes: Sequence[str], prefix: str, names: Sequence[Any]) -> NDArray[np.floating[Any]]:
+    """Return a predictor's outputs as an array. Raises PredictionError unless they are predictions for `names`."""
+    with _explained("converting the predictor's outputs"):
+        values = np.asarray(outputs)
+        values = values if values.dtype == np.float32 else values.astype(np.float64)
+    if not classes and values.shape == (len(names), 1):
+        values = values[:, 0]
+    if values.shape != ((len(names), len(classes)) if classes else (len(names),)):
+        expected = f"{len(classes)} probabilities" if classes else "one number, unless Predictor.classes is set"
+        raise PredictionError(
+            f"the predictor returned the shape {values.shape} for {plural(len(names), 'example')}; for each, it must "
+            f"return {expected}"
+        )
+    if not (is_finite := np.isfinite(values).reshape(len(names), -1).all(axis=1)).all():
+        raise PredictionError(f"the prediction for {prefix}{names[is_finite.argmin()]} is not a finite number")
+    if classes and (values.min() < 0 or np.abs(values.sum(axis=1) - 1).max() > _SUM_TOLERANCE):
+        raise PredictionError("the predictor must return probabilities whose sum is 1; apply softmax to logits")
+    return values

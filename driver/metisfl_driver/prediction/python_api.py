@@ -1,0 +1,132 @@
+"""`metisfl.predict` and `metisfl.evaluate`."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Generator, Iterator, Mapping
+from contextlib import closing, contextmanager
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any, TextIO
+
+from numpy.typing import NDArray
+
+from metisfl.display.formatting import printable
+from metisfl_driver.prediction import Notify, PredictionError
+from metisfl_driver.prediction.models import Batch, Model, load_model
+from metisfl_driver.prediction.output import check_output, collect, write_csv, write_lines
+from metisfl_driver.prediction.scores import Scores, score_classes, score_numbers
+from metisfl_driver.prediction.stored import open_result
+
+
+@dataclass(frozen=True)
+class Predictions:
+    """What `predict` returns."""
+
+    examples: int
+    """The number of rows or other examples that have got a prediction."""
+
+    columns: Mapping[str, NDArray[Any]] = field(default_factory=dict, repr=False)
+    """Without `output`: the columns of the CSV file, by their headings. You can pass them to `pandas.DataFrame`."""
+
+
+def predict(
+    run: str | os.PathLike[str],
+    data: Any,
+    output: str | os.PathLike[str] | TextIO | None = None,
+    *,
+    parameters: Mapping[str, str] | None = None,
+    analysis: str | None = None,
+    project: str | os.PathLike[str] | None = None,
+    current_code: bool = False,
+    key: str | os.PathLike[str] | None = None,
+) -> Predictions:
+    """Predict for new data with the result of a run, as `metisfl predict` does. **This executes the run's code.**
+
+    - `run`: the output folder of a run, an archive, or a model's file.
+    - `data`: the path of a table, or a pandas DataFrame. For images, it is a file, a folder, or a list of them.
+    - `output`: the path of a CSV file, or an open text file such as `sys.stdout`, which gets a readable line for each
+      example. Without it, the predictions are returned.
+    - `parameters`: these override the run's parameters, such as `{"table.decimal": ","}`. An empty value drops a
+      reading option.
+    - `analysis`: the name of the boosted trees, if the run has several.
+    - `project`: the folder with today's code, which is used if `run` has no copy, or if `current_code` is true. The
+      default is the project from which the run was started, or else the current folder.
+    - `key`: the file with the model key, for an archive whose models are encrypted.
+
+    Notes and warnings go to standard error. Raises PredictionError, and then leaves a CSV file unchanged.
+    """
+    if isinstance(output, str | os.PathLike):
+        check_output(Path(output), data)
+    with (
+        _opened(run, parameters, analysis, project, key, is_current=current_code) as model,
+        closing(_batches(model, data, labelled=False)) as batches,
+    ):
+        if output is None:
+            columns = collect(batches, model.classes)
+            return Predictions(len(columns["prediction"]), columns)
+        if isinstance(output, str | os.PathLike):
+            return Predictions(write_csv(batches, model.classes, Path(output)))
+        return Predictions(write_lines(batches, model.classes, output))
+
+
+def evaluate(
+    run: str | os.PathLike[str],
+    data: Any,
+    *,
+    parameters: Mapping[str, str] | None = None,
+    analysis: str | None = None,
+    project: str | os.PathLike[str] | None = None,
+    current_code: bool = False,
+    key: str | os.PathLike[str] | None = None,
+) -> Scores:
+    """Score the result of a run on labelled data, as `metisfl evaluate` does. **This executes the run's code.** The
+    arguments are those of `predict`. A table needs the target column, and a folder of images a subfolder for each
+    class. Raises PredictionError."""
+    with (
+        _opened(run, parameters, analysis, project, key, is_current=current_code) as model,
+        closing(_batches(model, data, labelled=True)) as batches,
+    ):
+        scores = score_classes(batches, model.classes) if model.classes else score_numbers(batches)
+        return replace(scores, held_out=model.held_out)
+
+
+@contextmanager
+def _opened(
+    run: str | os.PathLike[str],
+    parameters: Mapping[str, str] | None,
+    analysis: str | None,
+    project: str | os.PathLike[str] | None,
+    key: str | os.PathLike[str] | None,
+    *,
+    is_current: bool,
+) -> Iterator[Model]:
+    notify = _notifier()
+    with open_result(Path(run), Path(project) if project else None, Path(key) if key else None) as result:
+        notify(f"using {result.name}")
+        with load_model(result, parameters or {}, analysis, notify, is_current=is_current) as model:
+            yield model
+
+
+def _batches(model: Model, data: Any, *, labelled: bool) -> Generator[Batch, None, None]:
+    """Yield the model's batches. Raises PredictionError if there are none."""
+    is_empty = True
+    for batch in model.batches(data, labelled=labelled):
+        is_empty = False
+        yield batch
+    if is_empty:
+        name = data if isinstance(data, str | os.PathLike) else "the data"
+        raise PredictionError(f"{name} has no {model.noun}{' with a true answer to score' if labelled else ''}")
+
+
+def _notifier() -> Notify:
+    """Return a function that prints each line once to standard error. The pieces of a table repeat their notes."""
+    shown = set()
+
+    def notify(line: str) -> None:
+        if line not in shown:
+            shown.add(line)
+            print(printable(line), file=sys.stderr)
+
+    return notify

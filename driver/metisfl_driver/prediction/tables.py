@@ -1,0 +1,107 @@
+"""Reads new rows piece by piece, with the columns, the expressions and the reading options of the training."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+import numpy as np
+
+from metisfl.spec.derived import Recipe
+from metisfl.tables.preparation import is_missing
+from metisfl.text import plural
+from metisfl_driver.prediction import Notify, PredictionError
+from metisfl_learner.tables.clipping import CLIPPED, clip, describe_clipped, without_bounds
+from metisfl_learner.tables.derivation import Derivation
+from metisfl_learner.tables.errors import TableError
+from metisfl_learner.tables.options import PREFIX, FileOptions
+from metisfl_learner.tables.reading import TableRows, name_of, read_pieces
+from metisfl_learner.tables.splitting import EVALUATE_ON
+
+
+@dataclass(frozen=True)
+class TableReader:
+    """Reads the columns `inputs`, and for an evaluation `target`. All methods raise PredictionError.
+
+    An input beyond its bounds is clipped, and an undeclared value of a category is taken as missing.
+    """
+
+    recipe: Recipe
+    inputs: Sequence[str]
+    target: str | None
+    parameters: Mapping[str, str]
+    """The parameters that say how the file is written."""
+
+    notify: Notify
+    options: Mapping[str, Any] = field(default_factory=dict)
+    """The reading options in the learner's code, which the parameters override."""
+
+    def all_rows(self, source: Any) -> Iterator[TableRows]:
+        """Yield every row, with the columns that the model does not read."""
+        without_where = Recipe(table=self.recipe.table, derived=self.recipe.derived)
+        for rows, _ in self._pieces(source, without_where, target=None):
+            yield rows
+
+    def labelled_rows(self, source: Any) -> Iterator[TableRows]:
+        """Yield the rows that a site would use: those that meet `where`, and have a value in the target."""
+        if self.target is None:
+            raise PredictionError("the model cannot be scored, because its spec.table names no target")
+        outside = unlabelled = 0
+        for rows, excluded in self._pieces(source, self.recipe, self.target):
+            kept = np.flatnonzero(~is_missing(rows.columns[self.target]))
+            outside += excluded
+            unlabelled += len(rows.numbers) - len(kept)
+            columns = {name: values[kept] for name, values in rows.columns.items()}
+            yield replace(rows, columns=columns, numbers=rows.numbers[kept])
+        if outside:
+            self.notify(f"left out {plural(outside, 'row')} outside of the study's where: {self.recipe.where}")
+        if unlabelled:
+            self.notify(f"left out {plural(unlabelled, 'row')} without a value in column '{self.target}'")
+
+    def _pieces(self, source: Any, recipe: Recipe, target: str | None) -> Iterator[tuple[TableRows, int]]:
+        """Yield the rows that meet the recipe's `where`, each time with the number of those that do not."""
+        names = [*self.inputs, target] if target else list(self.inputs)
+        criteria = [name for criterion in recipe.criteria for name in criterion.columns]
+        needed = recipe.behind([*names, *criteria])
+        columns = [column for column in recipe.table.columns if column.name in needed]
+        # True answers are never changed, because that would change the scores.
+        behind_inputs = recipe.behind(self.inputs)
+        tolerant = [column for column in columns if column.name in behind_inputs]
+        strict = [column for column in columns if column.name not in behind_inputs]
+
+        clipped: Counter[str] = Counter()
+        invalid: list[str] = []
+        try:
+            parameters = {name: value for name, value in self.parameters.items() if name != EVALUATE_ON}
+            pieces = read_pieces(
+                source,
+                [*without_bounds(tolerant), *strict],
+                FileOptions(**self.options).overridden_by(parameters),
+                lambda text: self.notify(f"warning: {text}"),
+                others=[*recipe.columns, recipe.table.person],
+                lenient=behind_inputs,
+                keep_unused=target is None,
+            )
+            for piece in pieces:
+                rows, counts = clip(piece, tolerant)
+                clipped.update(counts)
+                derivation = Derivation(rows, recipe, clips=True)
+                invalid = invalid or derivation.replaced(names)
+                selected = derivation.table(names)
+                yield selected, len(rows.numbers) - len(selected.numbers)
+        except TableError as error:
+            raise PredictionError(f"{error}{self._advice(str(error))}") from None
+        if clipped:
+            self.notify(f"warning: {CLIPPED} ({describe_clipped(name_of(source), clipped)})")
+        if invalid:
+            self.notify(f"warning: derived values that are not valid were replaced; at least {'; '.join(invalid)}")
+
+    def _advice(self, message: str) -> str:
+        """Return a further line for an error that reading options may have caused, or may solve."""
+        if self.parameters:
+            return "\nSet a reading option with -p NAME=VALUE, or drop one of the run's with -p NAME="
+        if f"parameter {PREFIX}" in message.replace("'", ""):
+            return "\nGive a parameter with -p NAME=VALUE"
+        return ""

@@ -1,0 +1,50 @@
+"""Finds out how a learner's code reads its table, without the table.
+
+Reading options can be arguments of `context.table`. The constructor therefore runs until it calls that method, which
+interrupts it as it does when statistics are missing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from os import PathLike
+from typing import Any, NoReturn
+
+from metisfl import logs
+from metisfl_learner.learner import Learner, LearnerContext, PartitionPlace
+
+
+class _TableRequested(BaseException):
+    def __init__(self, source: Any, options: dict[str, Any]) -> None:
+        self.source = source
+        self.options = options
+
+
+class _ContextWithoutTable(LearnerContext):
+    def table(self, source: Any, **arguments: Any) -> NoReturn:
+        options = {name: value for name, value in arguments.items() if name not in ("held_out", "fold", "divide")}
+        raise _TableRequested(source, options)
+
+
+def options_in_code(
+    learner_class: Callable[[LearnerContext], Learner], parameters: Mapping[str, str]
+) -> tuple[dict[str, Any], bool]:
+    """Return the reading options that the constructor passes to `context.table`, and whether it passes a path.
+
+    Otherwise, it has read the rows itself, or has failed in the attempt, and may have changed them in any way.
+    """
+    context = _ContextWithoutTable(
+        learner_id="predictor-0",
+        federation="",
+        parameters=parameters,
+        partition=PartitionPlace(0, 1),
+        state_dir=None,
+        logger=logs.logger("metisfl_learner"),
+    )
+    try:
+        learner_class(context)
+    except _TableRequested as requested:
+        return requested.options, isinstance(requested.source, str | PathLike)
+    except Exception:  # noqa: BLE001 - the training data may be gone, and the caller warns
+        return {}, False
+    return {}, False

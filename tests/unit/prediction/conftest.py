@@ -1,0 +1,29 @@
+from __future__ import annotations
+
+import sys
+
+import numpy as np
+import pandas as pd
+import pytest
+
+
+@pytest.fixture(autouse=True)
+def in_empty_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "path", [*sys.path])
+
+
+@pytest.fixture
+def patients(in_empty_folder):
+    """Rows with missing values, which are also in new.csv."""
+    random = np.random.default_rng(0)
+    frame = pd.DataFrame(
+        {
+            "id": [f"{number:04}" for number in range(200)],
+            "age": random.integers(20, 90, 200).astype(float),
+            "weight": np.where(random.random(200) < 0.1, np.nan, random.normal(75, 12, 200).round(1)),
+            "ward": random.choice(["a", "b", None], 200),
+        }
+    )
+    frame.to_csv("new.csv", index=False)
+    return frame

@@ -1,0 +1,107 @@
+"""Writes the folder of a run as its controller would, with given weights instead of training."""
+
+from __future__ import annotations
+
+import shutil
+from contextlib import closing
+from pathlib import Path
+
+import numpy as np
+import torch
+from click.testing import CliRunner
+from torch import nn
+
+import metisfl_cli
+from metisfl.code_digest import code_of
+from metisfl.spec import parse_federation
+from metisfl.spec.reading.documents import yaml_text
+from metisfl.tables.preparation import NumberPreparation, Preparation
+from metisfl.wire.input_names import InputNames, NameList
+from metisfl.wire.layout import Layout
+from metisfl_cli.main import main
+from metisfl_controller.state.store import Store
+from metisfl_driver.local.folder.marker import RunIdentity
+from tests.support.committed_versions import record
+
+TEMPLATES = Path(metisfl_cli.__file__).parent / "templates"
+ENTRYPOINT = "learner:MyLearner"
+COLUMNS = [
+    {"name": "age", "min": "0", "max": "120"},
+    {"name": "weight"},
+    {"name": "ward", "type": "Category", "values": ["a", "b"]},
+]
+NUMBERS = {
+    "age": NumberPreparation(offset=50, scale=10, fill=50),
+    "weight": NumberPreparation(offset=75, scale=12, fill=75),
+}
+
+
+def command(*words):
+    return CliRunner().invoke(main, list(map(str, words)))
+
+
+def project(template="table", folder="project"):
+    shutil.copytree(TEMPLATES / template, folder, ignore=shutil.ignore_patterns("__pycache__", "*.yaml"))
+    return Path(folder)
+
+
+def edit(file, old, new):
+    text = Path(file).read_text()
+    assert old in text
+    Path(file).write_text(text.replace(old, new))
+
+
+def table(classes=None):
+    target = {"name": "outcome"} | ({"type": "Category", "values": classes} if classes else {})
+    return {"columns": [*COLUMNS, target], "target": "outcome"}
+
+
+def network(outputs, activation=nn.ReLU):
+    torch.manual_seed(0)
+    return nn.Sequential(nn.Linear(4, 64), activation(), nn.Linear(64, outputs))
+
+
+def inputs(frame):
+    """The model's inputs, computed without the product."""
+    age, weight = (frame.age.fillna(50) - 50) / 10, (frame.weight.fillna(75) - 75) / 12
+    return torch.tensor(np.column_stack([age, weight, frame.ward == "a", frame.ward == "b"]).astype(np.float32))
+
+
+def federation(parameters=(), **spec):
+    learner = {"entrypoint": ENTRYPOINT, "parameters": {"data": "gone.csv", **dict(parameters)}}
+    return {
+        "apiVersion": "metisfl.dev/v1alpha1",
+        "kind": "Federation",
+        "metadata": {"name": "study", "uid": "u-1"},
+        "spec": {"learner": learner, "learnerGroups": [{"name": "site"}], **spec},
+    }
+
+
+def train(model, parameters=(), *, prefix="", classes=(), keeps_code=True, code="project", **spec):
+    """Start or continue the run in the folder `run` for one round, which gives the weights of `model`."""
+    document = federation(parameters, **spec)
+    parsed = parse_federation(document)
+    folder = Path("run")
+    if not folder.exists():
+        folder.mkdir()
+        RunIdentity("study", "u-1").mark(folder)
+    (folder / "federation.yaml").write_text(yaml_text(document))
+
+    arrays = {prefix + name: tensor.numpy() for name, tensor in model.state_dict().items()}
+    layout = Layout.of(arrays)
+    names = InputNames({"classes": NameList.of(classes, as_text=True)} if classes else {})
+    with closing(Store(folder, "u-1", "study", checkpoints=True, code_folders=[Path(code)])) as store:
+        if keeps_code:
+            store.code_copies.record(parsed.spec)
+        if declared := parsed.spec.derived_table:
+            target = NumberPreparation(offset=100, scale=20)
+            store.preparation = Preparation(table=declared, numbers=NUMBERS, target=target).to_json()
+        if store.history.newest_number() is None:
+            store.commit_initial(layout, layout.pack(arrays), names=names)
+        version = store.history.newest_number() + 1
+        joined = ("site-0", version, code_of(ENTRYPOINT, [code]).sha256)
+        store._database.execute("INSERT INTO learner_code VALUES (?, ?, ?)", joined)
+        stored = store.write_model(version, layout, layout.pack(arrays), names)
+        store.commit_round(stored, record(version))
+        shutil.copy(store.path(stored), folder / "model.safetensors")
+    return folder

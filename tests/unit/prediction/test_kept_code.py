@@ -1,0 +1,157 @@
+"""Predictions and exports use the code that made a version, in a run's folder, in an archive and from a cluster."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import sqlite3
+import sys
+from contextlib import closing
+from pathlib import Path
+from types import ModuleType
+
+import numpy as np
+import pytest
+from torch import nn
+
+import metisfl
+from metisfl.archive.reading import read_code
+from metisfl.kept_code import CodeCopy, CodeFiles, CodeHistory
+from metisfl.spec import parse_federation
+from metisfl.workspace import ARCHIVE
+from metisfl_driver.submission.objects import zipped
+from tests.unit.prediction.stored_runs import command, edit, federation, inputs, network, project, table, train
+
+TABLE = table(["no", "yes"])
+EXPORT_OF_ACTIVATION = """
+    def export_model(self, weights, folder, *, merge):
+        (folder / "mark").write_text(repr(self.model[1]))
+"""
+
+
+def assert_predicts(run, patients, activation, **options):
+    expected = network(2, activation)(inputs(patients)).softmax(dim=1).detach().numpy()[:, 1]
+    predicted = metisfl.predict(run, "new.csv", **options).columns["probability of yes"]
+    np.testing.assert_allclose(predicted, expected, atol=1e-6)
+
+
+def use_tanh():
+    edit("project/learner.py", "nn.ReLU()", "nn.Tanh() ")
+
+
+def test_each_version_has_the_code_and_the_options_that_made_it(patients, capsys, monkeypatch):
+    monkeypatch.setitem(sys.modules, "learner", callers_module := ModuleType("learner"))
+    project()
+    train(network(2), table=TABLE)
+    shutil.copy("run/model.safetensors", "run/best.safetensors")
+    use_tanh()
+    train(network(2), {"table.missing.age": "0"}, table=TABLE)
+    shutil.rmtree("project")
+
+    assert_predicts("run", patients, nn.ReLU)
+    assert capsys.readouterr().err == "using run/best.safetensors\n"
+    assert_predicts("run/model.safetensors", patients, nn.Tanh)
+    assert capsys.readouterr().err == "using run/model.safetensors\nreading options: table.missing.age=0\n"
+    assert sys.modules["learner"] is callers_module
+
+
+def test_an_archive_has_the_code_of_its_result_and_no_data_or_secrets(patients):
+    project()
+    Path("project/patients.json").write_text('[{"name": "Ada Lovelace"}]')
+    Path("project/scratch.py").write_text("ROWS = ['Ada Lovelace']")
+    secrets = {"db": "postgres://me:hunter22@db/x", "hf_token": "hunter22", "url": "https://s3/x?signature=hunter22"}
+    train(
+        network(2),
+        {**secrets, "max_tokens": "512"},
+        table=TABLE,
+        evaluation={"best": {"metric": "loss", "goal": "Minimise"}},
+    )
+    use_tanh()
+    train(network(2), secrets, table=TABLE, evaluation={"best": {"metric": "loss", "goal": "Minimise"}})
+    assert command("export", "./run", "-o", "run.tar").exit_code == 0
+    shutil.rmtree("project")
+
+    assert_predicts("run.tar", patients, nn.Tanh)
+    content = Path("run.tar").read_bytes()
+    assert b"hunter22" not in content
+    with Path("run.tar").open("rb") as file:
+        first = read_code(file).copies[1]
+        assert file.tell() < len(content) / 1.02, "the models are not read"
+    assert (list(first.code.files), first.parameters) == (
+        ["learner.py"],
+        {"site": {"data": "gone.csv", "max_tokens": "512"}},
+    )
+
+    Path("run.tar").write_bytes(content[:-3000])
+    assert "run.tar is not a usable archive: it is incomplete" in command("predict", "run.tar", "new.csv").stderr
+
+
+def test_the_code_of_a_submitted_project_is_kept():
+    files = {"learner.py": b"from nets import small", "nets/small.py": b"# caf\xe9", "other.py": b"", "rows.csv": b"1"}
+    Path(ARCHIVE).write_bytes(zipped(files))
+    copy = CodeCopy.of(parse_federation(federation()).spec, CodeFiles.read("learner:MyLearner", [Path()]))
+    assert CodeCopy.model_validate_json(copy.to_json()).code.files == {name: files[name] for name in list(files)[:2]}
+
+
+@pytest.mark.parametrize("name", ["../up.py", "/etc/x.py", "a\\..\\..\\b.py", "C:x.py", "start.pth"])
+def test_a_copy_cannot_name_files_outside_of_its_folder(name):
+    with pytest.raises(ValueError, match="is not the name of a module's file"):
+        CodeFiles(files={name: b""})
+
+
+@pytest.mark.parametrize("why", ["earlier release", "password"])
+def test_without_a_copy_todays_code_is_used_and_a_change_is_a_warning(patients, capsys, why):
+    project()
+    if why == "password":
+        edit("project/learner.py", "import torch\n", 'import torch\nPASSWORD = "hunter22"\n')
+    else:
+        edit("project/learner.py", "def create_predictor", "def unknown_to_the_earlier_release")
+    train(network(2), table=TABLE, keeps_code=why == "password")
+    with closing(sqlite3.connect("run/history.sqlite")) as history:
+        if why == "earlier release":
+            history.execute("DROP TABLE code_copies")
+        assert not any(copy.code.files for copy in CodeHistory.read(history).copies.values())
+
+    assert_predicts("run", patients, nn.ReLU, project="project")
+    assert capsys.readouterr().err == "using run/model.safetensors\n"
+    use_tanh()
+    assert_predicts("run", patients, nn.Tanh, project="project")
+    assert "learner.py) differs from the code that made this model" in capsys.readouterr().err
+
+
+def test_a_models_file_alone_needs_its_project(patients, capsys):
+    project()
+    train(network(2), table=TABLE)
+    shutil.copy("run/model.safetensors", "fetched.safetensors")
+    assert (
+        "name the folder of its project with --project" in command("predict", "fetched.safetensors", "new.csv").stderr
+    )
+    Path("project/federation.yaml").write_text(json.dumps(federation(table=TABLE)))
+    assert_predicts("fetched.safetensors", patients, nn.ReLU, project="project")
+    assert "note: nothing records which code made this model" in capsys.readouterr().err
+
+
+def test_code_that_was_edited_while_the_learners_ran_is_not_taken_for_theirs():
+    old, edited = (CodeCopy(entrypoint="a:B", code=CodeFiles(sha256=digest)) for digest in ("old", "edited"))
+    history = CodeHistory(copies={1: old, 4: edited}, joined=[("a-0", 1, "old"), ("a-0", 7, "edited")])
+    assert [history.copy_of(version) for version in (0, 3, 6, 7, None)] == [old, old, old, edited, edited]
+
+
+def test_an_export_uses_the_runs_code_with_the_projects_other_files(patients):
+    project()
+    edit("project/learner.py", "\n    @classmethod", f"{EXPORT_OF_ACTIVATION}\n    @classmethod")
+    edit("project/learner.py", 'context.parameters["data"]', '__file__.replace("learner.py", "site.csv")')
+    patients.assign(outcome=["no", "yes"] * 100).to_csv("project/site.csv", index=False)
+    train(network(2), {"table.missing.age": "0"}, table=TABLE)
+    use_tanh()
+    Path("project/federation.yaml").write_text(json.dumps(federation(table=TABLE)))
+
+    kept = command("model", "export", "project", "run", "-o", "kept")
+    assert Path("kept/mark").read_text() == "ReLU()", kept.output
+    assert "using the run's copy of the code" in kept.stderr
+    assert "other values of the parameters table.missing.age;" in kept.stderr
+    assert "parameters={'table.missing.age': '0'}" in kept.stdout
+    current = command("model", "export", "project", "run", "-o", "current", "--current-code")
+    assert Path("current/mark").read_text() == "Tanh()", current.output
+    assert "differs from the code that made this model" in current.stderr
+    sys.modules.pop("learner", None)

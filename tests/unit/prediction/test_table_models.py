@@ -1,0 +1,202 @@
+"""`metisfl predict` and `metisfl evaluate` for generated table projects, against plain PyTorch and scikit-learn."""
+
+from __future__ import annotations
+
+import json
+import runpy
+import shutil
+import sys
+from pathlib import Path
+
+import numpy as np
+import pandas as pd
+import pytest
+from sklearn import metrics
+
+import metisfl
+from metisfl_learner.tables import pieces
+from tests.unit.prediction.stored_runs import command, edit, inputs, network, project, table, train
+
+
+@pytest.fixture
+def regression():
+    """A run whose project is gone, and the function that it has learned."""
+    project()
+    model = network(1)
+    train(model, {"table.missing.weight": "-999"}, prefix="network.", table=table())
+    shutil.rmtree("project")
+    return lambda frame: 100 + 20 * model(inputs(frame)).detach().numpy()[:, 0]
+
+
+def classifier(classes, **spec):
+    project()
+    model = network(len(classes))
+    train(model, table=table(classes), **spec)
+    return lambda frame: model(inputs(frame)).softmax(dim=1).detach().numpy()
+
+
+def test_a_run_alone_predicts_with_its_code_for_missing_values(regression, patients):
+    patients.fillna({"weight": -999}).to_csv("new.csv", index=False)
+    result = command("predict", "run", "new.csv", "-o", "out.csv")
+    assert result.stdout == "wrote 200 rows to out.csv\n"
+    assert result.stderr == "using run/model.safetensors\nreading options: table.missing.weight=-999\n"
+    written = pd.read_csv("out.csv", dtype={"id": str})
+    assert list(written) == ["row", "id", "prediction"]
+    assert (list(written.row), list(written.id)) == (list(range(2, 202)), list(patients.id))
+    np.testing.assert_allclose(written.prediction, regression(patients), rtol=1e-5)
+
+    literal = metisfl.predict("run", "new.csv", parameters={"table.missing.weight": ""}).columns["prediction"]
+    np.testing.assert_allclose(literal, regression(patients.fillna({"weight": -999})), rtol=1e-4)
+    np.testing.assert_allclose(metisfl.predict("run", patients).columns["prediction"], regression(patients), rtol=1e-5)
+
+
+def test_reading_options_in_the_code_apply_too(patients, capsys):
+    project()
+    edit("project/learner.py", "divide=True)", 'divide=True, columns={"weight": {"missing": [-1]}})')
+    train(network(2), table=table(["no", "yes"]))
+    patients.fillna({"weight": -1}).to_csv("coded.csv", index=False)
+    coded, blank = (metisfl.predict("run", file).columns["probability of yes"] for file in ("coded.csv", "new.csv"))
+    np.testing.assert_array_equal(coded, blank)
+    assert "warning" not in capsys.readouterr().err
+
+    edit("project/learner.py", 'context.parameters["data"],', 'open(context.parameters["data"]),')
+    train(network(2), table=table(["no", "yes"]))
+    assert "warning: MyLearner does not simply pass a file" in command("predict", "run", "new.csv").stderr
+
+
+def test_an_option_of_one_site_is_named_and_not_applied(patients):
+    groups = [{"name": "a", "parameters": {"table.separator": ";"}}, {"name": "b"}]
+    classifier(["no", "yes"], learnerGroups=groups)
+    result = command("predict", "run", "new.csv")
+    assert result.exit_code == 0, result.output
+    assert "the sites differ in table.separator" in result.stderr
+
+
+def test_a_regression_is_scored_as_by_scikit_learn(regression, patients):
+    y = regression(patients) + np.random.default_rng(1).normal(0, 3, 200)
+    patients.assign(outcome=[None, *y[1:]]).to_csv("test.csv", index=False)
+    result = command("evaluate", "run", "test.csv", "--json")
+    scores = json.loads(result.stdout)
+    scorers = {"rmse": metrics.root_mean_squared_error, "mae": metrics.mean_absolute_error, "r2": metrics.r2_score}
+    expected = {name: score(y[1:], regression(patients)[1:]) for name, score in scorers.items()}
+    assert (scores["examples"], scores["metrics"]) == (199, pytest.approx(expected, rel=1e-5))
+    assert scores["baseline"]["value"] == pytest.approx(y[1:].std())
+    assert "left out 1 row without a value in column 'outcome'" in result.stderr
+
+
+@pytest.mark.parametrize("classes", [["no", "yes"], ["I", "II", "III"]])
+def test_a_classifier_is_scored_as_by_scikit_learn_on_the_rows_of_the_study(patients, classes, monkeypatch):
+    monkeypatch.setattr(pieces, "PIECE_BYTES", 1000)
+    predict = classifier(classes, where="age >= 30")
+    patients["y"] = np.random.default_rng(1).integers(len(classes), size=200)
+    patients.assign(outcome=np.array(classes)[patients.y]).to_csv("test.csv", index=False)
+    cohort = patients[patients.age >= 30]
+    y, probabilities = cohort.y, predict(cohort)
+    is_binary = len(classes) == 2
+    averaged = metrics.precision_recall_fscore_support(
+        y, probabilities.argmax(axis=1), average="binary" if is_binary else "macro", zero_division=0
+    )
+    expected = {
+        "accuracy": metrics.accuracy_score(y, probabilities.argmax(axis=1)),
+        **dict(zip(("precision", "recall", "f1"), averaged, strict=False)),
+        "log_loss": metrics.log_loss(y, probabilities),
+        "auc": metrics.roc_auc_score(y, probabilities[:, 1] if is_binary else probabilities, multi_class="ovr"),
+    }
+    scores = metisfl.evaluate("run", "test.csv")
+    assert (scores.examples, scores.metrics) == (len(cohort), pytest.approx(expected, rel=1e-4))
+    assert scores.baseline.value == y.value_counts(normalize=True).max()
+
+    result = command("evaluate", "run", "test.csv")
+    assert (
+        f"  baseline   accuracy {scores.baseline.value:.4g} by always answering '{classes[y.mode()[0]]}'"
+        in result.stdout
+    )
+    assert ("the positive class is 'yes'" in result.stdout) == is_binary
+    assert f"left out {200 - len(cohort)} rows outside of the study's where" in result.stderr
+    assert metisfl.predict("run", "test.csv").examples == 200
+
+
+def test_unknown_values_are_counted_once_over_all_pieces(regression, patients, monkeypatch):
+    monkeypatch.setattr(pieces, "PIECE_BYTES", 500)
+    patients.loc[[0, 199], "age"] = 150
+    patients.loc[100, "ward"] = "c"
+    patients.to_csv("new.csv", index=False)
+    result = command("predict", "run", "new.csv", "-o", "out.csv")
+    assert result.stderr.count("warning") == 1
+    assert "new.csv: 2 in 'age', 1 in 'ward'" in result.stderr
+    expected = regression(patients.assign(age=patients.age.clip(0, 120)))
+    np.testing.assert_allclose(pd.read_csv("out.csv").prediction, expected, rtol=1e-5)
+
+
+def test_text_stays_text_in_a_spreadsheet(patients, monkeypatch):
+    monkeypatch.setattr(pieces, "PIECE_BYTES", 500)
+    classifier(["=1+1", "@home"])
+    notes = ["=SUM(A1)", "+49 30", "-2", "a;b", 'say "hi"\nthen go', *[""] * 194, "Größe"]
+    patients.assign(**{"=heading": notes, "prediction": "old"}).to_csv("new.csv", index=False)
+    assert command("predict", "run", "new.csv", "-o", "out.csv").exit_code == 0
+    assert Path("out.csv").read_text().startswith('\ufeff"row","id","\'=heading","prediction (table)","prediction",')
+    written = pd.read_csv("out.csv", keep_default_na=False)
+    assert list(written["'=heading"]) == ["'=SUM(A1)", "'+49 30", *notes[2:]]
+    assert set(written.prediction) <= {"'=1+1", "'@home"}
+
+
+@pytest.mark.parametrize(
+    ("words", "message"),
+    [
+        ("predict nowhere new.csv -o out.csv", "nowhere does not exist"),
+        ("predict . new.csv -o out.csv", "is neither a model file nor the output folder"),
+        ("predict new.csv run -o out.csv", "new.csv is not a complete safetensors file"),
+        ("predict run nothing.csv -o out.csv", "nothing.csv: it cannot be opened"),
+        ("predict run empty.csv -o out.csv", "empty.csv: it is empty"),
+        ("predict run headings.csv -o out.csv", "there are no rows below its headings"),
+        ("predict run late.csv -o out.csv", "late.csv: row 202, column 'weight': 'heavy' is not a number"),
+        ("predict run narrow.csv -o out.csv", "'weight'"),
+        ("predict run new.csv -o new.csv", "is the table itself"),
+        ("predict run new.csv -o late.csv", "late.csv exists, and holds no predictions"),
+        ("predict run new.csv -o run/model.safetensors", "holds no predictions"),
+        ("predict run new.csv -o run", "run is not a file"),
+        ("predict run new.csv -o out.xlsx", "written as CSV"),
+        ("predict run new.csv -o missing/out.csv", "the folder missing does not exist"),
+        ("predict run new.csv -o out.csv -p table.colour=red", "there is no parameter table.colour"),
+        ("predict run new.csv -o out.csv --analysis risk", "omit --analysis"),
+        ("predict run new.csv -o out.csv --current-code", "name its folder with --project"),
+        ("evaluate run new.csv", "'outcome'"),
+        ("evaluate run unlabelled.csv", "has no row with a true answer"),
+    ],
+)
+def test_bad_input_is_explained_and_changes_no_file(regression, patients, monkeypatch, words, message):
+    monkeypatch.setattr(pieces, "PIECE_BYTES", 1000)
+    Path("empty.csv").touch()
+    Path("headings.csv").write_text("age,weight,ward\n")
+    Path("narrow.csv").write_text("age,ward\n50,a\n")
+    Path("unlabelled.csv").write_text("age,weight,ward,outcome\n50,70,a,\n")
+    Path("late.csv").write_text(Path("new.csv").read_text() + "0200,50,heavy,a\n")
+    Path("out.csv").write_text('"row","prediction"\n2,1.5\n')
+
+    def files():
+        return {file: file.read_bytes() for file in Path().rglob("*") if file.is_file()}
+
+    before = files()
+    result = command(*words.split())
+    assert (result.exit_code, type(result.exception)) == (1, SystemExit), result.output
+    assert message in result.stderr
+    assert files() == before
+
+
+def test_an_unknown_class_is_not_taken_for_a_missing_one(patients):
+    classifier(["no", "yes"])
+    patients.assign(outcome=["maybe", *["no"] * 199]).to_csv("test.csv", index=False)
+    assert "row 2, column 'outcome': 'maybe' is none of the values" in command("evaluate", "run", "test.csv").stderr
+
+
+def test_the_generated_script_prints_and_writes_as_before(patients, monkeypatch, capsys):
+    probabilities = classifier(["no", "yes"])(patients)
+    edit("project/learner.py", "nn.ReLU()", "nn.Tanh()")
+    for options in ([], ["--output", "out.csv"]):
+        monkeypatch.setattr(sys, "argv", ["predict.py", "run", "new.csv", *options])
+        runpy.run_path("project/predict.py")
+    printed = capsys.readouterr().out.splitlines()
+    label = ["no", "yes"][probabilities[0].argmax()]
+    assert printed[0] == f"row 2: {label} with probability {probabilities[0].max():.2f}"
+    assert printed[200:] == ["wrote 200 rows to out.csv"]
+    np.testing.assert_allclose(pd.read_csv("out.csv").iloc[:, -2:], probabilities, atol=1e-6)
