@@ -166,8 +166,18 @@ def _unknown_studies(folder: SiteFolder, studies: list[Study], entries: Iterable
             yield f"a study whose offer is no longer stored: {decision_line(entry)}"
     started_keys = {study.key for study in studies if study.has_started}
     for ledger_file in sorted(folder.root.glob(f"studies/*/state/{ledger.FILE}")):
-        if ledger_file.parents[1].name not in started_keys:
+        if ledger_file.parents[1].name not in started_keys and not _has_only_declined(ledger_file.parent):
             yield f"{ledger_file} belongs to none of these studies; read it with `metisfl ledger`"
+
+
+def _has_only_declined(state_dir: Path) -> bool:
+    """Return whether all that a learner has sent is that the site takes no part."""
+    file = ledger.file_of(state_dir)
+    try:
+        regular_file(file).close()
+        return all(entry.get("kind") in (Message.LEAVE, *NOT_SENT) for entry in ledger.read_ledger(file))
+    except (OSError, ledger.LedgerError):
+        return False
 
 
 def when(entry: Entry) -> str:

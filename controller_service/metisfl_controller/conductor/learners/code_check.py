@@ -12,6 +12,7 @@ from metisfl.api.warnings import WarningReason
 from metisfl.code_digest import SHOWN_DIGITS
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
+from metisfl.spec.studies import ENTRYPOINT as BUILT_IN
 from metisfl.text import listed
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl_controller.conductor.learners.coordinator_code import CoordinatorCode
@@ -132,8 +133,13 @@ class CodeCheck:
         previous_digest = self.committed.code.latest(learner)
         if request.code_sha256 != previous_digest:
             self._record(learner, request)
-        if not request.only_to_leave:
+        if not request.only_to_leave and self._has_own_code:
             self._compare(request.code_sha256, previous_digest)
+
+    @property
+    def _has_own_code(self) -> bool:
+        """Whether the study has a learner class of its own. The digest of the built-in one only shows the release."""
+        return self.spec().learner.entrypoint != BUILT_IN
 
     def _record(self, learner: str, request: pb.JoinRequest) -> None:
         """Record from which round a learner uses its new code, and warn if the code has changed during the run."""
@@ -147,7 +153,7 @@ class CodeCheck:
         has_shared_warning = warnings.get(WarningReason.CODE_CHANGED, "") is not None
         is_already_reported = has_shared_warning and not self._is_external(request.group)
         entries = record.of(learner)
-        if len(entries) > 1 and not is_already_reported:
+        if len(entries) > 1 and self._has_own_code and not is_already_reported:
             editions = ", ".join(f"{entry.sha256[:SHOWN_DIGITS]} from round {entry.first_round}" for entry in entries)
             warnings.add(
                 WarningReason.CODE_CHANGED, f"its code has changed during the run: {editions}", learner=learner

@@ -25,7 +25,7 @@ class Study:
     def __init__(self, expected, folders=(), **spec):
         groups = [{"name": name, "external": True, "maxLearners": 1} for name in "abc"]
         head = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "test"}}
-        spec |= {"learner": {"entrypoint": "learner:Mine"}, "learnerGroups": groups}
+        spec = {"learner": {"entrypoint": "learner:Mine"}, "learnerGroups": groups} | spec
         self.spec = parse_federation(head | {"spec": spec}).spec
         self.committed = Mock(warnings=WarningList(Mock()), code=CodeRecord(), latest=Mock(version=1))
         self.restart(expected, folders)
@@ -168,3 +168,11 @@ def test_that_warning_stays_if_a_round_was_trained_on_a_part_of_the_rows():
     study.check.check_partition("a-0", pb.JoinRequest(group="a"), 3)
     study.check.check_partition("a-0", pb.JoinRequest(group="a"), 1)
     assert study.committed.warnings.get("PartitionsChanged", "a-0").message.startswith("in round 2, ")
+
+
+def test_an_analysis_without_code_has_no_warning_about_the_releases_of_its_sites():
+    analysis = {"table": {"columns": [{"name": "age"}]}, "analyses": [{"name": "ages", "type": "Table"}]}
+    study = Study("", learner={}, **analysis)
+    study.join("ab", OLD)
+    study.join("bc", NEW)
+    assert list(study.committed.warnings) == []
