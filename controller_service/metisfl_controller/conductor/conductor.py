@@ -234,6 +234,13 @@ class Conductor:
         if members.get(event.learner).has_left != had_left:
             self._handle(m.PlanChanged(self.specs.latest_plan(members)))  # The machine needs this before the event.
 
+    def note_return(self, learner: str) -> None:
+        """Count on a site again that joins after it has left or declined. In analyses, it never reports to be ready."""
+        members = self.committed.members
+        if members.get(learner).has_left and self.machine.phase is not Phase.ENDED:
+            members.put(learner, members.get(learner)._replace(has_left=False, has_declined=False))
+            self.events.put(m.PlanChanged(self.specs.latest_plan(members)))
+
     def _save_changes(self) -> None:
         """Begin to store what also changes between commits, such as the warnings, the members and the active time."""
         if self.committed.warnings.has_new_entries:

@@ -139,6 +139,7 @@ class LearnerCalls:
         joins_to_train = not learner.evaluator and not request.only_to_leave
         if joins_to_train:
             spec = self._conductor.federation.spec
+            self._conductor.note_return(learner.id)
             self._conductor.privacy.joined(learner.id, spec)
             warn_of_release(learner.id, request.capabilities, spec, self._conductor.committed.warnings)
             # The learner's group may have been given storage since. If not, the learner sends the warning again.
@@ -276,6 +277,10 @@ class LearnerCalls:
         self._conductor.connections.leave(learner, error[:MAX_ERROR_CHARACTERS], reason)
         if forget:
             del self._conductor.registry.learners[learner.id]
+
+    async def save_departures(self) -> None:
+        """Store which sites have left or declined. A site says so only once, so this must precede the response."""
+        await self._conductor.background.start(self._conductor.committed.save_members())
 
     def drop(self, learner: Learner, lease: str) -> None:
         """End the lease of a learner that has lost its connection before it was ready."""

@@ -55,6 +55,7 @@ from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.export import Export, export, plan_of
 from metisfl_controller.state.history import HistoryReader
+from metisfl_controller.state.members import Member
 from metisfl_controller.state.records import LearnerEvaluation, Outcome, RoundRecord, StoredVersion
 from metisfl_controller.state.registry import Learner
 
@@ -375,11 +376,16 @@ def _away(conductor: Conductor) -> str:
         for learner in conductor.registry.learners.values()
         if learner.group in external_groups and learner.departure in _DECISIONS
     }
-    decisions |= dict.fromkeys(conductor.committed.members.departed, LearnerState.LEFT)
+    members = conductor.committed.members
+    decisions |= {name: _departure(members.get(name)) for name in members.departed}
     away = [f"{name} has {decision.lower()}" for name, decision in sorted(decisions.items())]
     if not away:
         return ""
     return f"; {listed(away, _MAX_NAMES)}; selection.minLearners and the quorum set how many are needed"
+
+
+def _departure(member: Member) -> LearnerState:
+    return LearnerState.DECLINED if member.has_declined else LearnerState.LEFT
 
 
 def _not_joined(conductor: Conductor, account: Account | None) -> list[str]:
@@ -389,7 +395,7 @@ def _not_joined(conductor: Conductor, account: Account | None) -> list[str]:
     if not external_groups:
         return []
     # The registry starts empty after a restart, so only the account knows the sites that have joined earlier.
-    earlier_learners = account.entries if account else {}
+    earlier_learners = {*(account.entries if account else ()), *conductor.committed.members.departed}
     seen_groups = {group_of(name) for name in (*earlier_learners, *registry.learners, *registry.refusals)}
     return [name for name in external_groups if name not in seen_groups]
 
@@ -475,24 +481,29 @@ def _not_returned(conductor: Conductor, account: Account | None) -> list[Learner
 
     While the run goes on, only sites are listed. Other learners start with the controller, and are about to return.
     """
-    if account is None or conductor.federation.spec.parent is not None:
+    if conductor.federation.spec.parent is not None:
         return []
     committed = conductor.committed
+    entries = account.entries if account else {}
     registry = conductor.registry
     has_ended = committed.outcome is not None
     documents = []
-    for name in by_number(account.entries.keys() - registry.learners.keys() - registry.refusals.keys()):
+    for name in by_number(
+        {*entries, *committed.members.departed} - registry.learners.keys() - registry.refusals.keys()
+    ):
         group = group_of(name)
-        has_left = has_ended or committed.members.get(name).has_left
-        if has_ended or group in conductor.machine.plan.external_groups:
-            counts = {"train_examples": account.entries[name].examples, **committed.data_sizes.fields(name)}
+        member = committed.members.get(name)
+        has_left = has_ended or member.has_left
+        if (has_ended and name in entries) or group in conductor.machine.plan.external_groups:
+            examples = entries[name].examples if name in entries else member.examples
+            counts = {"train_examples": examples, **committed.data_sizes.fields(name)}
             documents.append(
                 LearnerDocument(
                     id=name,
                     group=group,
                     connected=False,
                     activity="Left" if has_left else "Lost",
-                    state=LearnerState.LEFT if has_left else "",
+                    state=_departure(member) if has_left else "",
                     code_sha256=committed.code.latest(name),
                     contributions=committed.contributions.get(name, 0),
                     **counts,

@@ -73,6 +73,8 @@ class Servicer:
     async def leave(self, request: pb.LeaveRequest, context: Context) -> pb.LeaveResponse:
         learner = await holder(self._calls, self._authorizer, request.lease_id, context)
         self._calls.leave(learner, request.error, request.reason)
+        if learner.has_left:
+            await asyncio.shield(self._calls.save_departures())
         return pb.LeaveResponse()
 
     # ---- Tasks

@@ -16,7 +16,13 @@ class Member(NamedTuple):
     is_aggregator: bool = False
     is_away: bool = False
     has_left: bool = False
-    """Whether its site has ended its participation for good."""
+    """Whether its site has ended its participation for good, or has declined the study."""
+
+    has_declined: bool = False
+
+
+_DECLINED = 2
+"""The value in the column has_left for a site that has declined. Earlier releases read it as a departure."""
 
 
 class Members:
@@ -32,7 +38,7 @@ class Members:
 
     @property
     def departed(self) -> frozenset[str]:
-        """The members that have left for good."""
+        """The members that have left for good, or have declined."""
         return frozenset(name for name, member in self.known.items() if member.has_left)
 
     def get(self, name: str) -> Member:
@@ -56,12 +62,24 @@ class Members:
 
 def read_members(database: sqlite3.Connection) -> dict[str, Member]:
     rows = database.execute("SELECT learner, examples, is_aggregator, is_away, has_left FROM members")
-    return {name: Member(examples, *map(bool, flags)) for name, examples, *flags in rows}
+    return {
+        name: Member(examples, bool(is_aggregator), bool(is_away), bool(has_left), has_declined=has_left == _DECLINED)
+        for name, examples, is_aggregator, is_away, has_left in rows
+    }
 
 
 def write_members(database: sqlite3.Connection, members: Mapping[str, Member]) -> None:
     """Add or replace these members, in the caller's transaction."""
     database.executemany(
         "INSERT OR REPLACE INTO members (learner, examples, is_aggregator, is_away, has_left) VALUES (?, ?, ?, ?, ?)",
-        [(name, *member) for name, member in members.items()],
+        [
+            (
+                name,
+                member.examples,
+                member.is_aggregator,
+                member.is_away,
+                _DECLINED if member.has_declined else member.has_left,
+            )
+            for name, member in members.items()
+        ],
     )

@@ -104,7 +104,7 @@ class Learner:
     departure: str = ""
     """Why the learner has no lease, as a value of LearnerState; empty if it has one or is lost."""
     has_left: bool = False
-    """Whether its site has ended its participation for good. A learner that is only stopped may return."""
+    """Whether its site has left for good, or has declined. A learner that is only stopped may return."""
 
     @property
     def is_idle(self) -> bool:

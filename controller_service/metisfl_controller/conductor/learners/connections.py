@@ -338,7 +338,7 @@ class Connections:
             self._mark_lost(learner, error)
         else:
             learner.departure = _DEPARTURES.get(reason, LearnerState.LEFT)
-            learner.has_left = reason == pb.LEAVE_REASON_LEFT
+            learner.has_left = reason in (pb.LEAVE_REASON_LEFT, pb.LEAVE_REASON_DECLINED)
             if reason:
                 learner.delivers()  # An earlier error is not why it is away.
             self.log.info(learner.departure.lower(), extra={"learner": learner.id})

@@ -6,6 +6,7 @@ import asyncio
 import re
 from collections.abc import Sequence
 
+from metisfl.api.documents import LearnerState
 from metisfl.api.warnings import FINAL_REASONS, WarningReason
 from metisfl.metrics.calibration import AT_MOST
 from metisfl.proto.v1 import controller_pb2 as pb
@@ -83,8 +84,10 @@ class Monitor:
         if isinstance(event, m.LearnerReady):
             members.put(learner.id, Member(event.examples, is_aggregator=learner.framework == AGGREGATOR))
         else:
-            member = members.get(learner.id)
-            members.put(learner.id, member._replace(is_away=True, has_left=member.has_left or learner.has_left))
+            member = members.get(learner.id)._replace(is_away=True)
+            if learner.has_left:
+                member = member._replace(has_left=True, has_declined=learner.departure == LearnerState.DECLINED)
+            members.put(learner.id, member)
 
     def warn(self, warning: m.Warn) -> None:
         if warning.message:
