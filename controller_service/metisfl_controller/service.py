@@ -9,6 +9,7 @@ import json
 import socket
 import uuid
 from collections.abc import Callable, Coroutine, Iterator
+from email.utils import formatdate
 from pathlib import Path
 from typing import Any, BinaryIO
 
@@ -76,6 +77,14 @@ SHUTDOWN_SECONDS = 5.0
 class _RestServer(uvicorn.Server):
     """Uvicorn without its own signal handlers, because `__main__` handles signals."""
 
+    def __init__(self, config: uvicorn.Config) -> None:
+        super().__init__(config)
+        self._stopping = asyncio.Event()
+
+    async def main_loop(self) -> None:
+        """Wait for `stop`. Uvicorn's own loop wakes up ten times a second, also in a study that waits for weeks."""
+        await self._stopping.wait()
+
     @contextlib.contextmanager
     def capture_signals(self) -> Iterator[None]:
         yield
@@ -83,6 +92,7 @@ class _RestServer(uvicorn.Server):
     async def stop(self, serving: asyncio.Task[None]) -> None:
         """End the task of `serve`. Uvicorn pauses for up to 0.2 s, which only unfinished requests need."""
         self.should_exit = True
+        self._stopping.set()
         if self.started and not self.server_state.connections and not self.server_state.tasks:
             for server in self.servers:
                 server.close()
@@ -99,6 +109,12 @@ class _RestConnection(H11Protocol):
         self.timeout_keep_alive_task = self.loop.call_later(self.timeout_keep_alive, self.timeout_keep_alive_handler)
         if len(self.connections) > max_rest_connections():
             transport.abort()
+
+    def data_received(self, data: bytes) -> None:
+        # Uvicorn's own loop would keep this header current. Clients read the controller's clock from it.
+        date = formatdate(usegmt=True).encode()
+        self.server_state.default_headers = [(b"date", date), *self.config.encoded_headers]
+        super().data_received(data)
 
 
 async def serve(

@@ -46,9 +46,20 @@ class AuditEntry:
 
 
 class Audit:
-    """Logs entries, and stores them with `write`, which blocks, may raise StateError, and is called in a thread."""
+    """Logs entries, and stores them with `write`, which blocks, may raise StateError, and is called in a thread.
 
-    def __init__(self, write: Callable[[list[AuditEntry]], None], clock: Clock, log: ContextLogger) -> None:
+    `caller` returns the address of the client behind a peer, which may be a router.
+    """
+
+    def __init__(
+        self,
+        write: Callable[[list[AuditEntry]], None],
+        clock: Clock,
+        log: ContextLogger,
+        caller: Callable[[str], str] = str,
+    ) -> None:
+        self._caller = caller
+        self._has_entries = asyncio.Event()
         self._write = write
         self._clock = clock
         self._log = log.bind(event="audit")
@@ -61,10 +72,11 @@ class Audit:
             at=self._clock(),
             action=action,
             learner=_printable(learner[:80]),
-            peer=peer[:200],
+            peer=self._caller(peer)[:200],
             detail=_printable(detail[:MAX_WORDS]),
         )
         self._waiting.append(entry)
+        self._has_entries.set()
 
         log = self._log.warning if action.refusal else self._log.info
         log(
@@ -77,8 +89,11 @@ class Audit:
     async def run(self) -> None:
         """Store new entries until cancelled."""
         while True:
+            await self._has_entries.wait()
             await asyncio.sleep(WRITE_SECONDS)
             await self.flush()
+            if not self._waiting:
+                self._has_entries.clear()
 
     async def flush(self) -> None:
         """Store waiting entries. If the disk fails, they are kept, and the error is logged once."""

@@ -8,6 +8,7 @@ from datetime import UTC, datetime, timedelta
 
 import grpc
 
+from metisfl.host.callers import Callers
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.settings import SettingsError
@@ -40,7 +41,7 @@ class Security:
         directory. Raises SettingsError, CredentialsError or StateError."""
         tls = _tls_folder(settings, spec, uid, log)
         store = SecurityStore(settings.state_dir)
-        audit = Audit(store.record, clock, log)
+        audit = Audit(store.record, clock, log, Callers(settings.state_dir).behind)
         certificates = IssuedCertificates()
         certificates.amend(_group_sizes(spec), _announced_groups(settings, spec), spec.security.revoked, clock())
         security = cls(OpenAuthorizer(), audit, certificates, store, clock)

@@ -72,6 +72,9 @@ class Limits:
     poll: float = 0.5
     """The interval at which the controller is asked for its status."""
 
+    idle: float = 20
+    """After a run has waited this long for its sites, it asks only at this interval, or when the controller logs."""
+
 
 class RunFailedError(Exception):
     """The run cannot continue. `process` names the process whose log has the details."""
@@ -208,13 +211,14 @@ class Session:
         Raises ProcessFailedError or RunFailedError if it cannot continue.
         """
         waiting_since: float | None = time.monotonic()
-        last_answer_at = time.monotonic()
+        last_answer_at = last_active_at = time.monotonic()
         log = RoundLog()
         change_warnings = self._folder.changes.warnings()
         while True:
             # Read before the document, so that a learner that exited because the federation has ended is not treated as
             # failed.
             ended = self._supervisor.ended()
+            logged_bytes = self._logged_bytes()
             document = self._document()
             if document is not None:
                 last_answer_at = time.monotonic()
@@ -236,7 +240,12 @@ class Session:
                 raise RunFailedError(
                     f"the controller has not answered for {plural(round(self._limits.silence), 'second')}", CONTROLLER
                 )
-            self._pause(ended)
+            if not self._waits_for_sites(document):
+                last_active_at = time.monotonic()
+            if time.monotonic() - last_active_at > self._limits.idle:
+                self._pause_while_idle(logged_bytes)
+            else:
+                self._pause(ended)
 
     def _show_progress(self, document: FederationDocument, log: RoundLog) -> None:
         """Read the new rounds into `log`, and update the display."""
@@ -249,6 +258,27 @@ class Session:
         deadline = time.monotonic() + self._limits.poll
         while time.monotonic() < deadline and set(self._supervisor.ended()) <= set(ended):
             time.sleep(self._limits.poll / 25)
+
+    def _waits_for_sites(self, document: FederationDocument | None) -> bool:
+        """Return whether nothing happens until a site connects, which can take weeks."""
+        if document is None or self._supervisor.is_restarting:
+            return False
+        has_sites = any(group.external for group in self._federation.spec.learner_groups)
+        return has_sites and (document.state is FederationState.WAITING_FOR_LEARNERS or bool(document.awaited))
+
+    def _pause_while_idle(self, logged_bytes: int) -> None:
+        """Wait until a process exits or the controller logs something, as it does when a site comes or goes."""
+        deadline = time.monotonic() + self._limits.idle
+        while time.monotonic() < deadline:
+            time.sleep(2 * self._limits.poll)
+            if self._supervisor.ended() or self._logged_bytes() != logged_bytes:
+                return
+
+    def _logged_bytes(self) -> int:
+        try:
+            return self._supervisor.log(CONTROLLER).stat().st_size
+        except OSError:
+            return 0
 
     def _report_deliveries(self, document: FederationDocument) -> None:
         """Report once why models cannot be copied to spec.output. The run continues."""

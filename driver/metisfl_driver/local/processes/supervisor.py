@@ -61,6 +61,11 @@ class Supervisor:
         """How often each process was restarted."""
         return {name: member.restarts for name, member in self._members.items()}
 
+    @property
+    def is_restarting(self) -> bool:
+        """Whether a process waits for its restart."""
+        return any(member.restart_at is not None for member in self._members.values())
+
     def log_end(self, name: str) -> list[str]:
         """The last lines of a process's log."""
         return last_lines(self._members[name].process.log, _SHOWN_LOG_LINES)

@@ -25,6 +25,8 @@ PATIENT_ATTEMPTS = 2
 opened by then."""
 
 _POLL_SECONDS = 0.25
+_SITES_POLL_SECONDS = 2.0
+"""Sites may take weeks to approve a study. One that connects ends the pause at once."""
 
 
 class UnknownQuestionError(Exception):
@@ -237,6 +239,7 @@ class SumRounds:
                 if eligible is not None:
                     self._missing = eligible - present
 
+            waits_for_first_sites = eligible is None and not has_enough and plan.external_groups
             with suppress(TimeoutError):
-                async with asyncio.timeout(_POLL_SECONDS):
+                async with asyncio.timeout(_SITES_POLL_SECONDS if waits_for_first_sites else _POLL_SECONDS):
                     await self.streams.changed()
