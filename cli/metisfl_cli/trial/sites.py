@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from importlib.metadata import PackageNotFoundError
 from pathlib import Path
 
 from packaging.utils import canonicalize_name
 
+from metisfl import __version__
 from metisfl.schemes import Scheme
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec.table import ColumnSpec, ColumnType, TableSpec, comparable
 from metisfl.text import listed
 from metisfl_cli.offer_making import OfferedCode, OfferedFederation, check_can_be_offered
+from metisfl_cli.trial import releases
 from metisfl_driver.local.definition import Definition
 from metisfl_learner.tables.errors import TableError
 from metisfl_learner.tables.options import PREFIX, FileOptions
@@ -33,7 +35,7 @@ class Verdict:
     doubts: list[str] = field(default_factory=list)
 
 
-def verdicts(definition: Definition, folder: Path) -> dict[str, Verdict | None]:
+def verdicts(definition: Definition, folder: Path, include: Sequence[str] = ()) -> dict[str, Verdict | None]:
     """Return the verdict of each external group; None for one that has no description in `folder`.
 
     Raises OfferError, SubmissionError and OSError.
@@ -45,7 +47,7 @@ def verdicts(definition: Definition, folder: Path) -> dict[str, Verdict | None]:
     groups = [group for group in federation.spec.learner_groups if group.external]
     if not groups:
         raise OfferError("the federation has no external group; give each site one with its name")
-    code = _offered_code(definition)
+    code = _offered_code(definition, include)
 
     by_site: dict[str, Verdict | None] = dict.fromkeys(group.name for group in groups)
     withholding_model = {}
@@ -55,6 +57,9 @@ def verdicts(definition: Definition, folder: Path) -> dict[str, Verdict | None]:
             continue
         terms = StudyTerms.of(federation, "check", group)
         site_verdict = verdict(terms, code, description)
+        if release := releases.earlier_release(description):
+            site_verdict.refusals += releases.obstacles(release, federation.spec, files_of(code.archive))
+            site_verdict.doubts.append(f"it has release {release} of MetisFL, which is older than {__version__}")
         by_site[group.name] = site_verdict
         dataset = description.spec.datasets.get(terms.dataset)
         may_be_asked_for_model = terms.trains and terms.initial_model_from_learner
@@ -68,14 +73,14 @@ def verdicts(definition: Definition, folder: Path) -> dict[str, Verdict | None]:
     return by_site
 
 
-def _offered_code(definition: Definition) -> OfferedCode:
+def _offered_code(definition: Definition, include: Sequence[str]) -> OfferedCode:
     """Return the code that `metisfl offer` would send."""
     spec = definition.federation.spec
     embedded = {name: text for name, text in definition.source.items() if isinstance(text, str)}
     needs_no_code = spec.analyses and not spec.custom_analyses
     folder = None if embedded or needs_no_code else definition.beside
     source = OfferedFederation(definition.federation, uid="", bundles={}, embedded=embedded)
-    return OfferedCode.of(source, folder, include=())
+    return OfferedCode.of(source, folder, include)
 
 
 def verdict(terms: StudyTerms, code: OfferedCode, description: Description) -> Verdict:

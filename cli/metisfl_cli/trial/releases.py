@@ -1,0 +1,75 @@
+"""What a site of an earlier release is known not to run."""
+
+from __future__ import annotations
+
+import ast
+import warnings
+from collections.abc import Iterator, Mapping
+
+from packaging.version import InvalidVersion, Version
+
+from metisfl import __version__
+from metisfl.federation.terms import required_capabilities
+from metisfl.spec import FederationSpec
+from metisfl_site.offers.description import Description
+
+ADDED = {
+    "context.seed": "0.5.0",
+    "context.partition_of": "0.6.0",
+    "context.protects_updates": "0.6.0",
+    "metisfl_learner.images": "0.6.0",
+    "context.is_trained_on": "0.7.0",
+}
+"""The first release with each name that a learner's code may use. Descriptions exist since 0.4.0."""
+
+
+def earlier_release(description: Description) -> Version | None:
+    """Return a site's release if it is older than this one. A steward may have removed it from the description."""
+    try:
+        release = Version(description.spec.packages.get("metisfl-operator", ""))
+    except InvalidVersion:
+        return None
+    return release if release < Version(__version__) else None
+
+
+def obstacles(release: Version, spec: FederationSpec, files: Mapping[str, bytes]) -> Iterator[str]:
+    """Yield each setting of a study, and each name in its code, that this release lacks."""
+    for need in required_capabilities(spec):
+        if release < Version(need.capability.since):
+            lack = f"its release {release} does not {need.capability.meaning}"
+            yield f"{need.reason}, and {lack}: {need.otherwise}, or upgrade the site"
+    for file, content in files.items():
+        used = _used_names(content) if file.endswith(".py") else set()
+        for name, since in ADDED.items():
+            if name in used and release < Version(since):
+                yield f"{file} uses {name}, which its release {release} lacks: change the code, or upgrade the site"
+
+
+def _used_names(source: bytes) -> set[str]:
+    """Return the modules that code imports and the attributes of `context` that it reads.
+
+    Names are left out if the code allows for their absence, with `hasattr` or in a `try` statement.
+    """
+    try:
+        with warnings.catch_warnings(action="ignore"):
+            pending: list[ast.AST] = [ast.parse(source)]
+    except (SyntaxError, ValueError, RecursionError):
+        return set()
+
+    used: set[str] = set()
+    tested: set[str] = set()
+    while pending:
+        match node := pending.pop():
+            case ast.Try(handlers=[_, *_]):
+                pending += [*node.handlers, *node.finalbody]
+                continue
+            case ast.Attribute(value=ast.Name(id="context") | ast.Attribute(attr="context"), attr=name):
+                used.add(f"context.{name}")
+            case ast.Call(func=ast.Name(id="hasattr"), args=[_, ast.Constant(value=str(name))]):
+                tested.add(f"context.{name}")
+            case ast.Import(names=aliases):
+                used.update(alias.name for alias in aliases)
+            case ast.ImportFrom(module=str(module), names=aliases):
+                used.update([module, *(f"{module}.{alias.name}" for alias in aliases)])
+        pending += ast.iter_child_nodes(node)
+    return used - tested
