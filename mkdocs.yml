@@ -78,6 +78,7 @@ nav:
       - Changes and backups: operations/changes.md
       - External sites: operations/sites.md
       - Offers: operations/offers.md
+      - The coordinator's service: operations/coordinator-service.md
       - Confinement: operations/confinement.md
       - Deciding on studies: operations/stewards.md
       - Delivering models and metrics: operations/output.md

@@ -41,7 +41,12 @@ _SECTIONS = {
         "statistics": "statistics",
         "export": "archives",
     },
-    "Commands for coordinators of studies": {"offer": "offer", "bundle": "bundle", "key": "key"},
+    "Commands for coordinators of studies": {
+        "coordinator": "coordinator",
+        "offer": "offer",
+        "bundle": "bundle",
+        "key": "key",
+    },
     "Commands for sites and their data stewards": {"site": "site", "join": "join", "ledger": "ledger"},
     "Commands for cluster administrators": {
         "install": "install",

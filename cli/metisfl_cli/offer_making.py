@@ -22,7 +22,7 @@ from metisfl_driver.submission.objects import MAX_BYTES, archive_of, zipped
 from metisfl_driver.submission.project import Project
 from metisfl_driver.submission.records import looks_like_records
 from metisfl_driver.submission.requirements_file import RequirementsFile
-from metisfl_site.offers import OfferError, settings
+from metisfl_site.offers import OfferError
 from metisfl_site.offers.description import read_descriptions
 from metisfl_site.offers.format.code import files_of
 from metisfl_site.offers.format.inbox import Inbox
@@ -34,16 +34,6 @@ if TYPE_CHECKING:
     from metisfl_driver.cluster.access import Cluster
 
 _NEEDS_TLS = "sites accept offers only from federations with TLS; remove spec.security.tls.mode"
-
-
-def read_cards(folder: Path) -> dict[str, SiteCard]:
-    """Read the sites' public files (*.pub) in a folder, and return them by the sites' names. Raises OfferError."""
-    cards: dict[str, SiteCard] = {}
-    for file in sorted(folder.glob("*.pub")):
-        card = settings.read(file, SiteCard, "SiteCard")
-        if cards.setdefault(card.metadata.name, card) != card:
-            raise OfferError(f"{folder} has two different files for the site {card.metadata.name}; remove the old one")
-    return cards
 
 
 def datasets_of(cards: Mapping[str, SiteCard], folder: Path) -> dict[str, set[str]]:

@@ -13,6 +13,7 @@ from pydantic import BaseModel
 from pydantic.fields import FieldInfo
 
 from metisfl.sites.policy import PolicySpec
+from metisfl_site.coordinator.settings import CoordinatorSpec
 from metisfl_site.offers.settings import SiteSpec
 
 from . import ROOT
@@ -33,11 +34,17 @@ _SETTINGS = """\
 
 These are the fields in the `spec` of `site.yaml`, with which a site takes [offers](../operations/offers.md).
 """
+_COORDINATOR = """\
+## Coordinator settings
+
+These are the fields in the `spec` of `coordinator.yaml`, for
+[the coordinator's service](../operations/coordinator-service.md). Files are relative to its folder.
+"""
 
 
 def page() -> str:
     """The whole page."""
-    return "\n".join((_POLICY, _table(PolicySpec), _SETTINGS, _table(SiteSpec)))
+    return "\n".join((_POLICY, _table(PolicySpec), _SETTINGS, _table(SiteSpec), _COORDINATOR, _table(CoordinatorSpec)))
 
 
 def _table(model: type[BaseModel]) -> str:

@@ -18,11 +18,14 @@ import signal
 import subprocess
 import sys
 import tempfile
+import threading
+import time
 import traceback
 from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from itertools import pairwise, takewhile
 from pathlib import Path
+from types import FrameType
 from typing import Any, NoReturn
 
 from metisfl_controller.libraries import allow_scipy
@@ -123,8 +126,23 @@ class _ForkingPopen(subprocess.Popen):
             environment.update(word.split("=", 1) for word in assigned)
         if command[:3] == _PYTHON_M:
             # Called after the fork, when streams and process group are set up. It never returns, so there is no exec.
+            _await_other_threads()
             options["preexec_fn"] = partial(_run_child, command, environment, options.get("pass_fds", ()))
         super().__init__(argv, **options)
+
+
+def _await_other_threads() -> None:
+    """Wait while another thread imports or makes a request, because a fork would inherit its locks."""
+
+    def is_busy(top: FrameType) -> bool:
+        modules = {frame.f_globals.get("__name__", "").partition(".")[0] for frame, _ in traceback.walk_stack(top)}
+        return bool(modules & {"importlib", "httpx", "ssl"})
+
+    deadline = time.monotonic() + 10
+    while time.monotonic() < deadline and any(
+        is_busy(top) for thread, top in sys._current_frames().items() if thread != threading.get_ident()
+    ):
+        time.sleep(0.005)
 
 
 def _run_child(argv: Sequence[str], environment: Mapping[str, str], passed: Collection[int]) -> NoReturn:

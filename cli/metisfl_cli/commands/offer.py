@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -39,6 +39,14 @@ def one_line_errors() -> Iterator[None]:
         raise
     except OSError as error:
         raise click.ClickException(escaped(f"{error.filename or 'a file'}: {error.strerror or error}")) from error
+
+
+def print_escaped(lines: Iterable[str], *, err: bool = False) -> None:
+    """Print lines with their control characters escaped, so that they cannot control the terminal."""
+    from metisfl_site.offers.text.summary import escaped
+
+    for line in lines:
+        click.echo(escaped(line), err=err)
 
 
 def _create_key_and_exit(context: click.Context, _: click.Parameter, file: Path | None) -> None:
@@ -113,12 +121,13 @@ def offer(
     from datetime import UTC, datetime, timedelta
 
     from metisfl.spec import SpecError
-    from metisfl_cli.offer_making import OfferedCode, datasets_of, make_offers, read_cards
+    from metisfl_cli.offer_making import OfferedCode, datasets_of, make_offers
     from metisfl_driver.bundle import BundleError
     from metisfl_driver.submission import SubmissionError
     from metisfl_site.offers import OfferError
     from metisfl_site.offers.format.keys import read_signing_key
     from metisfl_site.offers.format.offer import MAX_BYTES, TOO_LARGE, seal
+    from metisfl_site.offers.settings import read_cards
 
     with one_line_errors():
         key = read_signing_key(sign)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from datetime import UTC, datetime
 from functools import wraps
 from pathlib import Path
@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from metisfl_cli.commands.offer import one_line_errors
+from metisfl_cli.commands.offer import one_line_errors, print_escaped
 from metisfl_site.confinement.gaps import Gap, in_order
 
 if TYPE_CHECKING:
@@ -167,7 +167,7 @@ def init(
     if confine:
         acceptance = ", which site.yaml accepts:" if gaps else ""
         click.echo(f"studies are {confining.applied(settings)}{acceptance}")
-        _print_escaped(f"  {gap.explanation}" for gap in gaps)
+        print_escaped(f"  {gap.explanation}" for gap in gaps)
     _warn_unless_confined(settings)
 
 
@@ -209,7 +209,7 @@ def describe(folder: SiteFolder) -> None:
     from metisfl_site.offers import description
 
     settings = folder.settings()
-    described = description.describe(folder, settings, lambda line: _print_escaped([line], err=True))
+    described = description.describe(folder, settings, lambda line: print_escaped([line], err=True))
     file = folder.root / f"{settings.metadata.name}{description.SUFFIX}"
     write_text(file, yaml_text(described.model_dump(mode="json", by_alias=True, exclude_defaults=True)))
     click.echo(f"{file}: read it, and then send it to the coordinator; nothing has been sent")
@@ -233,29 +233,10 @@ def serve(folder: SiteFolder) -> None:
 
     It only opens outgoing connections. After a restart, the studies continue.
     """
-    import logging
-    import signal
-    import threading
-
-    from metisfl_site.offers import OfferError
-    from metisfl_site.offers.serving.problems import Problems
+    from metisfl_site.offers.serving.process import serve_until_signal
     from metisfl_site.offers.serving.service import Service
 
-    logging.basicConfig(format="%(asctime)s %(message)s")
-    logging.getLogger("metisfl_site.offers").setLevel(logging.INFO)
-    stop = threading.Event()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, lambda *_: stop.set())
-    try:
-        folder.settings()
-        with folder.serving(patience=2) as is_only_service:
-            if is_only_service:
-                Service(folder).run(stop)
-    except (OfferError, OSError):
-        Problems(folder).deliver_failed_start()
-        raise
-    if not is_only_service:
-        raise OfferError(f"another `metisfl site serve` uses {folder.root}")
+    serve_until_signal("site", folder, lambda stop: Service(folder).run(stop))
 
 
 @site.command(name="list", short_help="List the studies and their states.")
@@ -265,28 +246,32 @@ def list_studies(folder: SiteFolder) -> None:
     from metisfl.host.urls import redacted
     from metisfl_driver.display.columns import in_columns
     from metisfl_site.offers.serving.problems import Problems
-    from metisfl_site.offers.studies import labels
+    from metisfl_site.offers.studies import State, labels
 
     settings = _fetch_offers(folder)
     inbox = settings.spec.inbox
     studies, problems = folder.studies()
     now = datetime.now(UTC)
     served = folder.is_served()
-    _print_escaped(problems, err=True)
+    print_escaped(problems, err=True)
 
     names = labels(studies)
+    running = [study.id for study in studies if study.state(now, served=served) is State.RUNNING]
+    waits = folder.waits(settings) if running else {}
     rows = [("STUDY", "STATE", "DATA SET", "")]
     for study in studies:
         state = study.state(now, served=served)
         remark = study.remark(now, served=served)
+        if study.id in running and study.id in waits:
+            remark = str(waits[study.id])
         rows.append((names[study.key], state, study.offer.terms.dataset, remark))
     if studies:
-        _print_escaped(in_columns(rows))
+        print_escaped(in_columns(rows))
     else:
-        _print_escaped([f"no study has been offered in {redacted(inbox)}; if you expect one, check that address"])
+        print_escaped([f"no study has been offered in {redacted(inbox)}; if you expect one, check that address"])
     if served:
-        _print_escaped(
-            (f"warning: the service has a problem with {line}" for line in Problems(folder).lines()), err=True
+        print_escaped(
+            (f"warning: the service has a problem with {line}" for line in Problems(folder.root).lines()), err=True
         )
     _warn_unless_confined(settings)
     _warn_unless_served(folder)
@@ -308,7 +293,7 @@ def show(folder: SiteFolder, study: str, whole: bool, html: Path | None) -> None
 
     reading = Reading.of(folder, _fetch_offers(folder), folder.find(study))
     if html is None:
-        _print_escaped(reading.lines(folder, whole=whole))
+        print_escaped(reading.lines(folder, whole=whole))
     else:
         _write_page(html, study_page(reading, datetime.now(UTC)))
 
@@ -349,8 +334,8 @@ def approve(folder: SiteFolder, study: str, digest: str, allow_similar_rows: boo
 
     _decide(folder, offered_study, "approve", by, digest)
     if preview.doubt:
-        _print_escaped([f"warning: {preview.doubt}; it has no exception"], err=True)
-    _print_escaped((f"warning: the study may fail: {problem.detail}" for problem in data_problems), err=True)
+        print_escaped([f"warning: {preview.doubt}; it has no exception"], err=True)
+    print_escaped((f"warning: the study may fail: {problem.detail}" for problem in data_problems), err=True)
     _warn_unless_served(folder)
 
 
@@ -395,7 +380,7 @@ def _decide(folder: SiteFolder, study: Study, command: str, by: str, digest: str
     try:
         folder.record(study.key)
     except (OfferError, OSError) as error:
-        _print_escaped(
+        print_escaped(
             [f"warning: this holds, but no learner of the study starts until it is in the journal: {error}"], err=True
         )
 
@@ -455,10 +440,10 @@ def report(folder: SiteFolder, first: datetime | None, last: datetime | None, ht
     period = Period(first.date() if first else None, last.date() if last else None)
     account = SiteAccount.of(folder, folder.settings(), period)
     if html is None:
-        _print_escaped(account.lines())
+        print_escaped(account.lines())
     else:
         _write_page(html, report_page(account))
-        _print_escaped((f"warning: {problem}" for problem in account.problems), err=True)
+        print_escaped((f"warning: {problem}" for problem in account.problems), err=True)
 
 
 @site.command(short_help="Remove the files of studies that are over.")
@@ -502,7 +487,7 @@ def clean(folder: SiteFolder, studies: tuple[str, ...], models: bool, dry_run: b
             cleaning.remove(folder, study, paths)
         place = folder.workplace(study.key)
         names = listed(str(path.relative_to(place)) for path in paths)
-        _print_escaped([f"{place}: {'would remove' if dry_run else 'removed'} {names}"])
+        print_escaped([f"{place}: {'would remove' if dry_run else 'removed'} {names}"])
     if not has_found_files:
         click.echo("there is nothing to remove")
 
@@ -517,7 +502,7 @@ def _write_page(file: Path, text: str) -> None:
 def _fetch_offers(folder: SiteFolder) -> Site:
     """Fetch new offers and print the problems with them. Returns the site's settings."""
     settings = folder.settings()
-    _print_escaped(folder.fetch(settings, set()), err=True)
+    print_escaped(folder.fetch(settings, set()), err=True)
     return settings
 
 
@@ -533,11 +518,3 @@ def _warn_unless_confined(settings: Site) -> None:
 def _warn_unless_served(folder: SiteFolder) -> None:
     if not folder.is_served():
         click.echo("warning: no study runs until you start `metisfl site serve`", err=True)
-
-
-def _print_escaped(lines: Iterable[str], *, err: bool = False) -> None:
-    """Print lines with their control characters escaped, so that they cannot control the terminal."""
-    from metisfl_site.offers.text.summary import escaped
-
-    for line in lines:
-        click.echo(escaped(line), err=err)

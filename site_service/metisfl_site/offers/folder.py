@@ -22,7 +22,7 @@ studies/KEY/            the only folder that a study's learner needs
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, MutableSet
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -36,10 +36,10 @@ from metisfl.sites import SITE_KEY
 from metisfl.sites.ledger import LedgerError, LedgerFile, read_ledger
 from metisfl.spec.fields import SpecModel
 from metisfl.spec.reading.documents import yaml_text
-from metisfl_site.offers import OfferError, journal, settings
+from metisfl_site.offers import OfferError, journal, service_lock, settings
 from metisfl_site.offers.format import keys
 from metisfl_site.offers.format.inbox import Inbox, InboxError, checksum
-from metisfl_site.offers.format.offer import Offer, Withdrawal, unseal
+from metisfl_site.offers.format.offer import Offer, Wait, Withdrawal, unseal, unseal_waits
 from metisfl_site.offers.settings import Dataset, Site
 from metisfl_site.offers.studies import (
     COMMANDS,
@@ -103,14 +103,25 @@ class SiteFolder:
 
     # ---- offers
 
+    def _inbox(self, site: Site) -> Inbox:
+        location = site.spec.inbox if "://" in site.spec.inbox else str(self.root / site.spec.inbox)
+        return Inbox(location, site.metadata.name, keys.coordinator_key(site.spec.coordinator))
+
+    def waits(self, site: Site) -> dict[str, Wait]:
+        """Return the studies that wait for other sites, by their ids. Only a coordinator's service publishes them."""
+        with suppress(OfferError, OSError):
+            if sealed := self._inbox(site).waits():
+                coordinator = keys.coordinator_key(site.spec.coordinator)
+                return unseal_waits(sealed, coordinator, keys.site_key(self.root / SITE_KEY)).studies
+        return {}
+
     def fetch(self, site: Site, refused: MutableSet[tuple[str, str]]) -> Iterator[str]:
         """Store the new offers of the inbox, and yield a line for each problem.
 
         `refused` holds the entries of the index, as pairs of study and checksum, that need not be read again. This
         method adds newly refused entries to it, and removes those that are no longer listed.
         """
-        location = site.spec.inbox if "://" in site.spec.inbox else str(self.root / site.spec.inbox)
-        inbox = Inbox(location, site.metadata.name)
+        inbox = self._inbox(site)
         try:
             index = inbox.index(expected=bool(self.names()))
         except OfferError as error:
@@ -412,17 +423,10 @@ class SiteFolder:
 
     def is_served(self) -> bool:
         """Return whether a service is running for this folder."""
-        with self.serving() as has_lock:
-            return not has_lock
+        return service_lock.is_held(self.root)
 
-    @contextmanager
-    def serving(self, patience: float = 0) -> Iterator[bool]:
-        """Try to take the service's lock, and yield whether that succeeded.
-
-        `patience` is the number of seconds to wait, because `is_served` also holds the lock for a moment.
-        """
-        with (self.root / ".serve.lock").open("a") as file:
-            yield locks.try_lock(file.fileno(), wait_seconds=patience)
+    def serving(self) -> AbstractContextManager[bool]:
+        return service_lock.taken(self.root)
 
     @contextmanager
     def _locked(self) -> Iterator[None]:

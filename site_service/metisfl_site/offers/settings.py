@@ -13,7 +13,7 @@ from metisfl.spec import SpecError
 from metisfl.spec.fields import ObjectName, Parameters, SpecModel
 from metisfl_site.confinement.gaps import Gap
 from metisfl_site.offers import OfferError
-from metisfl_site.offers.format.keys import SiteName, coordinator_key, public_line
+from metisfl_site.offers.format.keys import SiteCard, SiteName, coordinator_key, public_line
 
 _Text = Annotated[str, StringConstraints(min_length=1, max_length=4096)]
 _VariableName = Annotated[str, StringConstraints(pattern=r"^[A-Za-z_][A-Za-z0-9_]*$", max_length=200)]
@@ -133,3 +133,13 @@ def read(path: Path, model: type[_Object], kind: str) -> _Object:
         return read_object(path, model, kind, "file of a site")
     except SpecError as error:
         raise OfferError(f"{path}: {'; '.join(error.problems)}") from error
+
+
+def read_cards(folder: Path) -> dict[str, SiteCard]:
+    """Read the sites' public files (*.pub) in a folder, and return them by the sites' names. Raises OfferError."""
+    cards: dict[str, SiteCard] = {}
+    for file in sorted(folder.glob("*.pub")):
+        card = read(file, SiteCard, "SiteCard")
+        if cards.setdefault(card.metadata.name, card) != card:
+            raise OfferError(f"{folder} has two different files for the site {card.metadata.name}; remove the old one")
+    return cards

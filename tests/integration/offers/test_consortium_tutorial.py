@@ -3,7 +3,6 @@
 import re
 import shlex
 import shutil
-import socket
 import sys
 from contextlib import ExitStack
 from pathlib import Path
@@ -12,7 +11,9 @@ import pandas as pd
 import pytest
 import yaml
 
+from metisfl_site.coordinator.folder import CoordinatorFolder
 from tests.support import commands
+from tests.support.standing_coordinator import free_address
 from tests.support.waiting import eventually
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -36,18 +37,16 @@ class Reader:
 
     def __init__(self, root, stack):
         self.root, self.stack = root, stack
-        self.coordinator, self.run = root / "coordinator", None
-        for folder in ("coordinator", "inbox", *HOSPITALS):
+        self.coordinator, self.address = root / "coordinator", free_address()
+        for folder in ("coordinator", *HOSPITALS):
             (root / folder).mkdir()
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            self.address = f"127.0.0.1:{free.getsockname()[1]}"
 
     def save(self, text):
         document = yaml.safe_load(text)
         if document.get("kind") == "SitePolicy":
             for name in HOSPITALS:
                 (self.root / name / "policy.yaml").write_text(text)
-                shutil.copy(self.coordinator / "consortium.pub", self.root / name)
+                shutil.copy(self.coordinator / "coordinator.pub", self.root / name)
             return
         if "kind" not in document:
             first = yaml.safe_load((self.coordinator / "relapse.yaml").read_text())
@@ -64,30 +63,31 @@ class Reader:
                 assert process.wait(180) == 0, self.logs()
 
     def on_loopback(self, party, line):
-        line = re.sub(r"\S+:50051", self.address, line).replace("hospital-a", party)
-        line = re.sub(r"\S+/inbox", "../inbox", line)
+        line = line.replace("--endpoint", f"--listen {self.address} --endpoint")
+        line = re.sub(r"fl\.example\.org(:443)?", self.address, line).replace("hospital-a", party)
         return [word.replace("/data/tumours.csv", f"{DATA / party}.csv") for word in shlex.split(line, comments=True)]
 
     def type(self, party, words):
         """Returns the process, if the reader waits for its end."""
         match words:
+            case ["sudo", "systemctl", *_, "metisfl-coordinator"]:
+                self.start(party, ["coordinator", "serve"], "coordinator-service")
+                self.until(CoordinatorFolder(self.coordinator).is_served, "the service runs")
+            case ["metisfl", "coordinator", "unit", *_]:
+                return self.start(party, words[1:3], party)
             case ["sudo", "systemctl", *_]:
                 for file in (f"{party}.pub", f"{party}.description.yaml"):
                     shutil.copy(self.root / party / file, self.coordinator / "sites")
                 self.start(party, ["site", "serve"], f"{party}-service")
             case ["sudo" | "python3" | "pip", *_]:
                 pass
-            case ["mkdir", name]:
-                (self.root / party / name).mkdir()
-            case ["metisfl", "run", _, "--output", output, *_]:
-                self.run = self.start(party, words[1:], output)
-                self.until((self.coordinator / output / "bundles" / "hospital-c.yaml").exists, "the run has started")
             case ["metisfl", "site", "approve", study, _]:
                 digest = re.search(rf"metisfl site approve {study} (\w+)", (self.root / f"{party}.log").read_text())[1]
                 return self.start(party, ["site", "approve", study, digest], party)
-            case ["metisfl", "results", *_]:
-                self.until(lambda: self.run.poll() is not None, "the run has ended")
-                assert self.run.returncode == 0, self.logs()
+            case ["metisfl", "results", folder, *_]:
+                study = CoordinatorFolder(self.coordinator).study(Path(folder).name)
+                self.until(lambda: not study.progress().state.is_active, "the study has ended")
+                assert study.progress().state == "complete", self.logs()
                 return self.start(party, words[1:], party)
             case _:
                 assert words[0] == "metisfl"

@@ -10,7 +10,7 @@ from metisfl_driver.local.folder.bundles import write_bundles
 from metisfl_driver.local.folder.preparation import prepare_run
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_site.offers import folder, records, review
-from metisfl_site.offers.serving import service
+from metisfl_site.offers.serving import attempts, service
 from metisfl_site.offers.serving.learners import JoinEnding
 from metisfl_site.offers.studies import State
 from tests.support.consortium import Consortium
@@ -28,7 +28,7 @@ class Stage(Consortium):
         self.learners, self.down, self.complete, self.broken, self.heard = [], set(), set(), set(), {}
         monkeypatch.setenv("XDG_STATE_HOME", self.environment(SITE)["XDG_STATE_HOME"])
         monkeypatch.setattr(service, "JoinProcess", lambda *arguments: StandIn(self, *arguments))
-        monkeypatch.setattr(service, "_RETRIES", Backoff(first=1e-9, longest=1e-9))
+        monkeypatch.setattr(attempts, "_RETRIES", Backoff(first=1e-9, longest=1e-9))
         monkeypatch.setattr(service, "_TURN_SECONDS", 0)
         monkeypatch.setattr(review, "read_in_child", lambda *_: [])
         monkeypatch.setattr(review, "policy_conflicts", lambda *_, started: [])

@@ -6,12 +6,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from metisfl_cli.offer_making import read_cards
 from metisfl_site.offers import OfferError
 from metisfl_site.offers.format import keys
 from metisfl_site.offers.format.inbox import Inbox, checksum
 from metisfl_site.offers.format.offer import Offer, Withdrawal, seal
 from metisfl_site.offers.journal import DECISIONS
+from metisfl_site.offers.settings import read_cards
 from metisfl_site.offers.studies import COMMANDS, FINAL, REJECTED, Decider, State
 from tests.support.consortium import LEARNER
 from tests.unit.offers.staged import SITE

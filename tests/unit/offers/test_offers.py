@@ -21,7 +21,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.policy import PolicySpec
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec import parse_federation
-from metisfl_cli.offer_making import OfferedFederation, read_cards
+from metisfl_cli.offer_making import OfferedFederation
 from metisfl_driver.local.folder.bundles import write_bundles
 from metisfl_driver.local.folder.preparation import prepare_run
 from metisfl_driver.local.folder.run_folder import RunFolder
@@ -37,6 +37,7 @@ from metisfl_site.offers.format.code import files_of
 from metisfl_site.offers.format.inbox import Inbox
 from metisfl_site.offers.format.offer import MAX_BYTES, seal, unseal
 from metisfl_site.offers.serving import service
+from metisfl_site.offers.settings import read_cards
 from metisfl_site.offers.studies import Received, State
 from tests.support.consortium import LEARNER, Consortium
 

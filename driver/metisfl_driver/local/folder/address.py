@@ -12,7 +12,6 @@ from metisfl.host.files import write_text
 from metisfl.spec import FederationSpec
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
 
-_FILE = "address.json"
 _HOST_AND_PORT = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9._-]{1,253}):([0-9]{1,5})")
 _EVERYWHERE = {"0.0.0.0": "127.0.0.1", "[::]": "[::1]"}
 """The hosts that stand for all addresses of this machine, and one of those addresses."""
@@ -72,7 +71,7 @@ class SiteAddress:
 
     def save(self, folder: RunFolder) -> None:
         """Store the address in the folder of a run. Raises OSError."""
-        write_text(folder.root / _FILE, json.dumps(asdict(self)))
+        write_text(folder.address, json.dumps(asdict(self)))
 
 
 def from_this_machine(listen: str) -> str:
@@ -83,7 +82,7 @@ def from_this_machine(listen: str) -> str:
 
 def _read_stored_address(folder: RunFolder) -> SiteAddress:
     """Read the address that the run had at its last start. Raises RunFolderError if its file is damaged."""
-    file = folder.root / _FILE
+    file = folder.address
     try:
         if file.exists():
             document = json.loads(file.read_text(encoding="utf-8"))

@@ -21,9 +21,11 @@ from metisfl.tls.pem import (
     ISSUER_KEY_FILE,
     KEY_FILE,
     KeyPair,
+    read_certificates,
+    renewal_time,
 )
 
-# These are not renewed during a run. Learners renew their own certificates.
+# These are renewed when a run is resumed. Learners renew their own certificates.
 LIFETIMES = Lifetimes(server=timedelta(days=365), bootstrap=timedelta(days=365))
 
 
@@ -64,6 +66,12 @@ class CertificateFolder:
             for name, content in files.items():
                 remove_left_overs(folder / name)
                 write_private(folder / name, content)
+
+    def renewal_time(self, groups: Iterable[str]) -> datetime:
+        """Return the time from which `prepare` renews a certificate. Raises PemError and OSError."""
+        files = [self.controller / CERTIFICATE_FILE, self.controller / ISSUER_CERTIFICATE_FILE]
+        files += [self.learners(group) / CERTIFICATE_FILE for group in groups]
+        return min(renewal_time(read_certificates(file.read_bytes())[0]) for file in files)
 
     def _files_by_folder(self, certificates: CompleteCertificateSet) -> dict[Path, Mapping[str, bytes]]:
         """Return the files to write for a set of certificates: for each folder, their contents by name."""

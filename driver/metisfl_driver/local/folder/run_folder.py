@@ -89,6 +89,11 @@ class RunFolder:
         return self.root / "endpoints.json"
 
     @property
+    def address(self) -> Path:
+        """The file with the address for sites. It is written when the controller listens and the bundles exist."""
+        return self.root / "address.json"
+
+    @property
     def logs(self) -> Path:
         return self.root / "logs"
 

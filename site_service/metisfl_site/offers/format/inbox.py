@@ -4,6 +4,7 @@ SITE/studies        one line for each study: its id, and the SHA-256 of its file
 SITE/ID.offer       its offer, or the withdrawal of it
 SITE/index          the same for the newest study of each name; release 0.3.0 reads and writes only these
 SITE/NAME.offer
+SITE/waits          the site's studies that wait for other sites
 """
 
 from __future__ import annotations
@@ -18,12 +19,14 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import httpx
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
 from metisfl.host import locks
 from metisfl.host.extras import lacking
 from metisfl.host.files import replacing
 from metisfl.host.urls import redacted
 from metisfl_site.offers import OfferError
+from metisfl_site.offers.format.inbox_tls import trust_anchor
 from metisfl_site.offers.format.offer import MAX_BYTES, TOO_LARGE
 
 MAX_STUDIES = 1000
@@ -31,6 +34,7 @@ MAX_STUDIES = 1000
 _LINE = re.compile(r"([a-z0-9](?:[-a-z0-9]{0,61}[a-z0-9])?(?:\.[0-9a-f]{8})?) ([0-9a-f]{64})")
 _BY_NAME = "index"
 _BY_ID = "studies"
+_WAITS = "waits"
 _WEB = ("http://", "https://")
 _SILENCE_SECONDS = 15
 _DOWNLOAD_SECONDS = 120
@@ -58,6 +62,8 @@ class Inbox:
 
     location: str
     site: str
+    coordinator: Ed25519PublicKey | None = None
+    """A web server is also trusted if this key has signed its certificate."""
 
     def index(self, *, expected: bool = False) -> dict[str, str]:
         """Return the checksum of each file in the inbox, by the study's ID.
@@ -101,6 +107,12 @@ class Inbox:
             name_lists_other_study = study in by_id and by_name.get(name) != by_id[study]
             if not (withdraws and name_lists_other_study):
                 self._add(_BY_NAME, name, sealed)
+
+    def waits(self) -> bytes | None:
+        return self._read(_WAITS)
+
+    def put_waits(self, sealed: bytes) -> None:
+        self._write(_WAITS, sealed)
 
     def has(self, study: str, sealed: bytes, *, withdraws: bool = False) -> bool:
         """Return whether the inbox still has what `put` has written for this study.
@@ -211,8 +223,11 @@ class Inbox:
         content = bytearray()
         deadline = time.monotonic() + _DOWNLOAD_SECONDS
         headers = {"Accept-Encoding": "identity", "Cache-Control": "no-cache"}
+        trust = httpx.create_ssl_context()
+        if self.coordinator is not None:
+            trust.load_verify_locations(cadata=trust_anchor(self.coordinator))
         # Redirects are not followed: the inbox must not choose what is requested from inside the site's network.
-        with httpx.stream("GET", url, headers=headers, timeout=_SILENCE_SECONDS) as response:
+        with httpx.stream("GET", url, headers=headers, timeout=_SILENCE_SECONDS, verify=trust) as response:
             if response.status_code == httpx.codes.NOT_FOUND:
                 return None
             if response.status_code == httpx.codes.FORBIDDEN:

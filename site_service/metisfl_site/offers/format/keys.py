@@ -48,12 +48,12 @@ def fingerprint(key: Ed25519PublicKey | X25519PublicKey) -> str:
     return "-".join(digits[start : start + 4] for start in range(0, 24, 4))
 
 
-def new_signing_key(file: Path) -> Ed25519PublicKey:
-    """Write `file` and `file`.pub. Raises OfferError if one of them exists, and OSError."""
+def new_signing_key(file: Path, key: Ed25519PrivateKey | None = None) -> Ed25519PublicKey:
+    """Write `key` or a new key to `file` and `file`.pub. Raises OfferError if one of them exists, and OSError."""
     public_file = file.with_name(f"{file.name}.pub")
     if file.exists() or public_file.exists():
         raise OfferError(f"{file} or {public_file} exists, and sites may trust it; choose another name")
-    key = Ed25519PrivateKey.generate()
+    key = key or Ed25519PrivateKey.generate()
     write_private(file, key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption()))
     write_text(public_file, f"{public_line(key.public_key())}\n")
     return key.public_key()

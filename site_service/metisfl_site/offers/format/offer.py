@@ -26,6 +26,7 @@ from metisfl.script_command import ENTRYPOINT as SCRIPT
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec.fields import GroupName, SpecModel
 from metisfl.spec.studies import ENTRYPOINT as BUILT_IN
+from metisfl.text import plural
 from metisfl_driver.bundle import Bundle
 from metisfl_site.offers import OfferError
 from metisfl_site.offers.format.code import files_of
@@ -70,6 +71,22 @@ class Withdrawal(SpecModel):
         if site != self.site or study not in (self.study_id, self.study_id.partition(".")[0]):
             raise OfferError(f"it withdraws the study {self.study_id} from the site {self.site}")
         _check_date(self.issued, now)
+
+
+class Wait(SpecModel):
+    """A study waits for other sites. Their names are left out, as they are from an offer."""
+
+    sites: Annotated[int, Field(ge=1, le=1_000_000)]
+    since: AwareDatetime
+
+    def __str__(self) -> str:
+        return f"it has waited for {plural(self.sites, 'other site')} since {self.since:%Y-%m-%d %H:%M} UTC"
+
+
+class Waits(SpecModel):
+    """The studies of one site that wait for others, by their ids. It is only shown, and changes nothing at the site."""
+
+    studies: dict[str, Wait]
 
 
 class Offer(SpecModel):
@@ -158,8 +175,8 @@ def _check_date(issued: datetime, now: datetime) -> None:
         raise OfferError(f"it is dated {issued:%Y-%m-%d}; check this machine's clock and the coordinator's")
 
 
-def seal(offer: Offer | Withdrawal, coordinator: Ed25519PrivateKey, site: X25519PublicKey) -> bytes:
-    """Encrypt an offer or a withdrawal for the site, and sign it. Return the content of its file."""
+def seal(offer: Offer | Withdrawal | Waits, coordinator: Ed25519PrivateKey, site: X25519PublicKey) -> bytes:
+    """Encrypt a message for the site, and sign it. Return the content of its file."""
     ephemeral_key = X25519PrivateKey.generate()
     keys = (coordinator.public_key(), site, ephemeral_key.public_key())
     header = _FORMAT + b"".join(key.public_bytes_raw() for key in keys)
@@ -170,6 +187,25 @@ def seal(offer: Offer | Withdrawal, coordinator: Ed25519PrivateKey, site: X25519
 
 def unseal(sealed: bytes, coordinator: Ed25519PublicKey, site: X25519PrivateKey) -> Offer | Withdrawal:
     """Verify a file's signature, and only then decrypt and parse it. Raises OfferError."""
+    content = _opened(sealed, coordinator, site)
+    model = Withdrawal if content.startswith(b'{"withdrawn":') else Offer
+    try:
+        return model.model_validate_json(content)
+    except ValidationError as error:
+        field = ".".join(map(str, error.errors()[0]["loc"]))
+        raise OfferError(f"this release does not understand its field {field[:80]!r}; upgrade this site") from error
+
+
+def unseal_waits(sealed: bytes, coordinator: Ed25519PublicKey, site: X25519PrivateKey) -> Waits:
+    """Like `unseal`, for the list of studies that wait."""
+    try:
+        return Waits.model_validate_json(_opened(sealed, coordinator, site))
+    except ValidationError as error:
+        raise OfferError("it is not a list of studies that wait") from error
+
+
+def _opened(sealed: bytes, coordinator: Ed25519PublicKey, site: X25519PrivateKey) -> bytes:
+    """Verify a file's signature, and return its decrypted content. Raises OfferError."""
     if len(sealed) > MAX_BYTES:
         raise OfferError(TOO_LARGE)
     if not sealed.startswith(_FORMAT) or len(sealed) < _HEADER_BYTES + _SIGNATURE_BYTES:
@@ -188,16 +224,9 @@ def unseal(sealed: bytes, coordinator: Ed25519PublicKey, site: X25519PrivateKey)
         if recipient != site.public_key().public_bytes_raw():
             raise OfferError("it is encrypted for another site's key")
         cipher = _cipher(site.exchange(X25519PublicKey.from_public_bytes(ephemeral_key)), header)
-        content = cipher.decrypt(_NONCE, signed[_HEADER_BYTES:], header)
+        return cipher.decrypt(_NONCE, signed[_HEADER_BYTES:], header)
     except (InvalidSignature, InvalidTag, ValueError) as error:
         raise OfferError("it is damaged, or was changed after it was signed") from error
-
-    model = Withdrawal if content.startswith(b'{"withdrawn":') else Offer
-    try:
-        return model.model_validate_json(content)
-    except ValidationError as error:
-        field = ".".join(map(str, error.errors()[0]["loc"]))
-        raise OfferError(f"this release does not understand its field {field[:80]!r}; upgrade this site") from error
 
 
 def _cipher(secret: bytes, header: bytes) -> AESGCM:

@@ -8,6 +8,7 @@ import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime
+from pathlib import Path
 
 from metisfl.host.files import write_private
 from metisfl.sites.budget_file import RecordError
@@ -99,13 +100,13 @@ def deliver(folder: SiteFolder, site: Site) -> None:
         # Written first, so that a full disk does not make the command run again and again.
         write_private(file, "\n".join(sorted(delivered_keys)).encode())
         if site.spec.notify and (event := notice(site.metadata.name, entry, entries[number + 1 :])):
-            send(site.spec.notify, event, folder)
+            send(site.spec.notify, event, folder.root)
         delivered_keys.add(entry.key)
         write_private(file, "\n".join(sorted(delivered_keys)).encode())
 
 
-def send(command: Sequence[str], event: dict[str, str], folder: SiteFolder) -> None:
-    """Give one event to the command. Raises OfferError and OSError."""
+def send(command: Sequence[str], event: dict[str, str], directory: Path) -> None:
+    """Give one event to the command, which runs in `directory`. Raises OfferError and OSError."""
     # A file instead of a pipe, which a program that the command leaves behind would keep open.
     with tempfile.TemporaryFile() as output:
         try:
@@ -114,7 +115,7 @@ def send(command: Sequence[str], event: dict[str, str], folder: SiteFolder) -> N
                 input=f"{json.dumps(event)}\n".encode(),
                 stdout=output,
                 stderr=output,
-                cwd=folder.root,
+                cwd=directory,
                 timeout=_SECONDS,
                 check=False,
             )

@@ -1,4 +1,4 @@
-"""Tells the steward of each problem of the service that lasts, and of its end.
+"""Tells the steward or the coordinator of each problem of their service that lasts, and of its end.
 
 These events do not pass through the journal, because a damaged journal and a full disk are such problems. They name
 only the subject of a problem, because its message can quote site.yaml or an offer.
@@ -6,21 +6,25 @@ only the subject of a problem, because its message can quote site.yaml or an off
 
 from __future__ import annotations
 
+import logging
 import time
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
-from typing import NamedTuple
+from pathlib import Path
+from typing import Literal, NamedTuple
 
 from pydantic import ValidationError
 
 from metisfl.host.files import write_private
 from metisfl.spec.fields import SpecModel
 from metisfl_site.offers import OfferError
-from metisfl_site.offers.folder import SiteFolder
 from metisfl_site.offers.serving import notices
-from metisfl_site.offers.settings import Site
+from metisfl_site.offers.text.summary import escaped
 
 FILE = "problems.json"
+
+_log = logging.getLogger(__name__)
 
 _LASTING_POLLS = 3
 _MAX_WAIT_SECONDS = 300
@@ -28,7 +32,7 @@ _START = "the start of the service"
 
 
 class _Stored(SpecModel):
-    """`site` and `notify` are those of the last valid site.yaml. `lasting` has the messages by their subjects."""
+    """`site` and `notify` are from the last valid settings. `lasting` has the messages by their subjects."""
 
     site: str = ""
     notify: list[str] = []
@@ -42,20 +46,22 @@ class _Problem(NamedTuple):
 
 
 class Problems:
-    """The service's current problems. Any thread may call `note` and `clear`, but only one the other methods."""
+    """The current problems of the service in the folder `root`. Any thread may note problems, but only one deliver."""
 
-    def __init__(self, folder: SiteFolder) -> None:
-        self._folder = folder
+    def __init__(self, root: Path, service: Literal["site", "coordinator"] = "site") -> None:
+        self._root = root
+        self._service = service
+        self._said: dict[str, str] = {}
         self._began = time.monotonic()
         self._current: dict[str, _Problem] = {}
         self._stored = _Stored()
         with suppress(OSError, ValidationError):
-            self._stored = _Stored.model_validate_json((folder.root / FILE).read_bytes())
+            self._stored = _Stored.model_validate_json((root / FILE).read_bytes())
 
     def note(self, subject: str, message: str, patience: float = 0) -> None:
         """Record that a problem exists.
 
-        `patience` adds seconds to the time after which the steward is told about it.
+        `patience` adds seconds to the time after which it is reported.
         """
         earlier = self._current.get(subject)
         self._current[subject] = _Problem(message, earlier.since if earlier else time.monotonic() + patience)
@@ -63,22 +69,43 @@ class Problems:
     def clear(self, subject: str) -> None:
         self._current.pop(subject, None)
 
+    @contextmanager
+    def reporting(self, subject: str, *more: type[Exception]) -> Iterator[None]:
+        """Catch the block's errors, so that a problem with one study or file stops nothing else.
+
+        OfferError, OSError and the types in `more` are logged once, and reported if they last.
+        """
+        caught: tuple[type[Exception], ...] = (OfferError, OSError, *more)
+        try:
+            yield
+        except caught as error:
+            self.log_if_changed(subject, f"{subject}: {error}", logging.WARNING)
+            self.note(subject, str(error))
+        else:
+            self.clear(subject)
+            self._said.pop(subject, None)
+
+    def log_if_changed(self, subject: str, line: str, level: int) -> None:
+        if self._said.get(subject) != line:
+            self._said[subject] = line
+            _log.log(level, "%s", escaped(line))
+
     def lines(self) -> list[str]:
         """The lasting problems, as the service has last stored them."""
         return [f"{subject}: {message}" for subject, message in self._stored.lasting.items()]
 
-    def deliver(self, site: Site) -> None:
-        """Tell the steward of lasting problems and of their ends.
+    def deliver(self, name: str, notify: Sequence[str], poll_seconds: float) -> None:
+        """Give the command `notify` the lasting problems of the service with this name, and their ends.
 
         Raises OfferError and OSError if `spec.notify` fails. The next call then tries again.
         """
         current = self._current.copy()
-        lasting_seconds = min(_LASTING_POLLS * site.spec.poll_seconds, _MAX_WAIT_SECONDS)
+        lasting_seconds = min(_LASTING_POLLS * poll_seconds, _MAX_WAIT_SECONDS)
         threshold = time.monotonic() - lasting_seconds
         lasting = {subject: problem.message for subject, problem in current.items() if problem.since <= threshold}
-        self._store(site=site.metadata.name, notify=site.spec.notify, lasting=lasting)
+        self._store(site=name, notify=list(notify), lasting=lasting)
         for subject in lasting:
-            self._tell(subject, "metisfl site list")
+            self._tell(subject, f"metisfl {self._service} list")
         # Report problems as resolved only after the service has run long enough to meet those that still exist.
         if self._began <= threshold:
             for subject in sorted(set(self._stored.told) - current.keys()):
@@ -86,7 +113,7 @@ class Problems:
                 self._store(told=[other for other in self._stored.told if other != subject])
 
     def deliver_failed_start(self) -> None:
-        """Tell the steward that the service has failed to start.
+        """Report that the service has failed to start.
 
         This is sent once, however often systemd tries again.
         """
@@ -94,17 +121,18 @@ class Problems:
             self._tell(_START, "the service's log")
 
     def _tell(self, subject: str, source: str) -> None:
-        """Notify the steward of a problem, unless that has been done. `source` says where to find the details."""
+        """Report a problem, unless that has been done. `source` says where to find the details."""
         if self._stored.notify and subject not in self._stored.told:
             self._send("problem", subject, f"there is a lasting problem with {subject}; see: {source}")
             self._store(told=[*self._stored.told, subject])
 
     def _send(self, kind: str, subject: str, text: str) -> None:
-        site = self._stored.site
+        name = self._stored.site
+        sender: dict[str, str] = {"site": name, "dataset": ""} if self._service == "site" else {self._service: name}
         now = datetime.now(UTC).isoformat(timespec="seconds")
-        event = {"event": kind, "site": site, "dataset": "", "subject": subject, "time": now, "text": f"{site}: {text}"}
+        event = {"event": kind, **sender, "subject": subject, "time": now, "text": f"{name}: {text}"}
         if self._stored.notify:
-            notices.send(self._stored.notify, event, self._folder)
+            notices.send(self._stored.notify, event, self._root)
 
     def _store(self, **changes: object) -> None:
         """Change fields of the stored state, and write it if it differs. A failed write is ignored."""
@@ -112,4 +140,4 @@ class Problems:
         self._stored = self._stored.model_copy(update=changes)
         if self._stored != earlier:
             with suppress(OSError):
-                write_private(self._folder.root / FILE, self._stored.model_dump_json().encode())
+                write_private(self._root / FILE, self._stored.model_dump_json().encode())

@@ -5,19 +5,17 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections import Counter
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from metisfl.backoff import Backoff
 from metisfl_site.confinement.gaps import NOT_CONFINED, Gap
 from metisfl_site.confinement.supervisor import NO_RANKS
 from metisfl_site.offers import OfferError, confining, journal, limits, records, review, row_sets, weakening
 from metisfl_site.offers.folder import SiteFolder
 from metisfl_site.offers.serving import changed_columns, notices
+from metisfl_site.offers.serving.attempts import Attempts
 from metisfl_site.offers.serving.data_watch import DataWatch
 from metisfl_site.offers.serving.learners import JoinEnding, JoinProcess, Plan
 from metisfl_site.offers.serving.problems import Problems
@@ -28,11 +26,6 @@ from metisfl_site.offers.text.summary import escaped
 _log = logging.getLogger(__name__)
 
 _TICK_SECONDS = 0.5
-_RETRIES = Backoff(first=2.0, longest=300.0)
-_MAX_ATTEMPTS = 5
-_STEADY_SECONDS = 600
-"""After a learner has run for this many seconds, the count of its failed attempts is reset."""
-
 _MAX_MESSAGE = 500
 _TURN_SECONDS = 20
 """How long a learner that cannot reach its controller may keep running while another study waits for its place."""
@@ -62,7 +55,7 @@ class Service:
         self._site = _checked(folder, folder.settings())
         self._settings_read = folder.settings_file.stat().st_mtime_ns
         self._has_valid_settings = True
-        self._problems = Problems(folder)
+        self._problems = Problems(folder.root)
         self._data = DataWatch(folder)
         self._studies: dict[str, tuple[object, Study]] = {}
         self._learners: dict[str, _Started] = {}
@@ -70,10 +63,8 @@ class Service:
         self._recorded: dict[str, object] = {}
         self._answered: dict[str, float] = {}
         """When each study's learner was started or last had contact."""
-        self._failures: Counter[object] = Counter()
-        self._not_before: dict[object, float] = {}
+        self._attempts = Attempts()
         self._reviewed: set[tuple[str, int]] = set()
-        self._said: dict[str, str] = {}
         self._compared: object = None
         file, fingerprint = folder.publish(self._site)
         _log.info("serving %s; the coordinator needs %s, key %s", self._site.metadata.name, file, fingerprint)
@@ -90,25 +81,25 @@ class Service:
         while self._learners:
             time.sleep(_TICK_SECONDS / 5)
             for name in list(self._learners):
-                with self._reporting(f"study {name}"):
+                with self._problems.reporting(f"study {name}"):
                     self._collect(name)
 
     def step(self) -> None:
         """Read the site's files, and start or stop learners so that they match the settings and the steward's
         decisions.
         """
-        with self._reporting("site.yaml"):
+        with self._problems.reporting("site.yaml"):
             self._read_settings()
-        with self._reporting(weakening.FILE):
+        with self._problems.reporting(weakening.FILE):
             self._compare_settings()
-        with self._reporting(records.FILE):
+        with self._problems.reporting(records.FILE):
             records.remember(self._folder, self._site)
 
         # Collect the learners that have ended, and stop those whose study cannot be read.
         studies = {}
         now = datetime.now(UTC)
         for key in {*self._folder.names(), *self._learners}:
-            with self._reporting(f"files of {key}"):
+            with self._problems.reporting(f"files of {key}"):
                 self._collect(key)
                 studies[key] = self._study(key)
         for key in self._learners.keys() - studies.keys():
@@ -116,10 +107,10 @@ class Service:
 
         for study in sorted(studies.values(), key=self._start_order):
             line = f"{study.key}: {study.state(now)} ({study.offer.short_digest})"
-            self._log_if_changed(f"state of {study.key}", line, logging.INFO)
+            self._problems.log_if_changed(f"state of {study.key}", line, logging.INFO)
             self._note_silence(study, now)
             # Stopping comes first, because it must not depend on anything being written.
-            with self._reporting(f"study {study.key}"):
+            with self._problems.reporting(f"study {study.key}"):
                 if study.key in self._learners:
                     self._follow(study, now)
                 self._save(study.key)
@@ -248,7 +239,7 @@ class Service:
         # No learner is needed, so a stored state that says that one runs is out of date.
         if work is not Work.LEARN and progress and progress.state in (State.RUNNING, State.UNREACHABLE):
             self._unwritten[study.key] = progress.model_copy(update={"state": State.APPROVED, "message": ""})
-        if work is None or time.monotonic() < self._not_before.get(_attempt_key(study), 0):
+        if work is None or not self._attempts.is_due(_attempt_key(study)):
             return
 
         if work is Work.LEARN:
@@ -330,8 +321,7 @@ class Service:
             return
         running = self._learners.pop(key)
         study = running.study
-        if time.monotonic() - running.at > _STEADY_SECONDS:
-            del self._failures[_attempt_key(study)]
+        self._attempts.has_run(_attempt_key(study), since=running.at)
 
         # If the service has stopped the learner, its end only counts if it has finished its work.
         if not running.learner.is_stopping or ending.state is State.ENDED or ending.has_told:
@@ -352,13 +342,11 @@ class Service:
         state = ending.state
         if work is Work.TELL:
             state = study.decision.state if ending.has_told else None
-        elif state is None and ending.lasting and self._failures[attempt] + 1 >= _MAX_ATTEMPTS:
+        elif state is None and ending.lasting and self._attempts.is_last(attempt):
             state = State.FAILED
 
         if state is None:
-            self._not_before[attempt] = time.monotonic() + _RETRIES.delay(self._failures[attempt])
-            if ending.lasting or work is Work.TELL:
-                self._failures[attempt] += 1
+            self._attempts.postpone(attempt, counts=ending.lasting or work is Work.TELL)
 
         _log.info("%s", escaped(f"{study.key}: {ending.message[:_MAX_MESSAGE]}"))
         if work is Work.LEARN:
@@ -405,7 +393,7 @@ class Service:
                 site = self._site
                 self._reviewed = set()
             self.fetch(refused)
-            with self._reporting("approvals and events", Exception):
+            with self._problems.reporting("approvals and events", Exception):
                 self.attend()
             if stop.wait(site.spec.poll_seconds):
                 return
@@ -416,7 +404,7 @@ class Service:
         See `SiteFolder.fetch` for `refused`.
         """
         refused_before = {study for study, _ in refused}
-        with self._reporting("the inbox", Exception):
+        with self._problems.reporting("the inbox", Exception):
             if problems := list(self._folder.fetch(self._site, refused)):
                 raise OfferError("; ".join(problems))
         # An offer that was refused is not read again, but remains a problem until it is replaced.
@@ -431,17 +419,17 @@ class Service:
         site = self._site
         if site.spec.approval is ApprovalMode.KNOWN_CODE:
             for key in self._folder.names():
-                with self._reporting(f"approval of {key}"):
+                with self._problems.reporting(f"approval of {key}"):
                     self._approve_if_known(key)
         for dataset in site.spec.datasets:
-            with self._reporting(f"limits of {dataset}"):
+            with self._problems.reporting(f"limits of {dataset}"):
                 if entries := list(limits.nearly_spent(self._folder, site, dataset, datetime.now(UTC))):
                     self._folder.record(entries=entries)
-            with self._reporting(f"row sets of {dataset}"):
+            with self._problems.reporting(f"row sets of {dataset}"):
                 if entries := list(notices.similar_rows(self._folder, site, dataset)):
                     self._folder.record(entries=entries)
-        with self._reporting("spec.notify"):
-            self._problems.deliver(site)
+        with self._problems.reporting("spec.notify"):
+            self._problems.deliver(site.metadata.name, site.spec.notify, site.spec.poll_seconds)
             notices.deliver(self._folder, site)
 
     def _approve_if_known(self, key: str) -> None:
@@ -491,27 +479,6 @@ class Service:
 
         standing = journal.standing(self._folder.approved(), entries)
         return not journal.is_objected_to(offer, entries) and review.is_known(offer, standing)
-
-    @contextmanager
-    def _reporting(self, subject: str, *more: type[Exception]) -> Iterator[None]:
-        """Catch the block's errors, so that a problem with one study or file stops nothing else.
-
-        OfferError, OSError and the types in `more` are logged once, and reported to the steward if they last.
-        """
-        caught: tuple[type[Exception], ...] = (OfferError, OSError, *more)
-        try:
-            yield
-        except caught as error:
-            self._log_if_changed(subject, f"{subject}: {error}", logging.WARNING)
-            self._problems.note(subject, str(error))
-        else:
-            self._problems.clear(subject)
-            self._said.pop(subject, None)
-
-    def _log_if_changed(self, subject: str, line: str, level: int) -> None:
-        if self._said.get(subject) != line:
-            self._said[subject] = line
-            _log.log(level, "%s", escaped(line))
 
 
 def _checked(folder: SiteFolder, site: Site) -> Site:
