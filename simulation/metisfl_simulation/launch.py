@@ -35,10 +35,13 @@ STOP_SECONDS = 30.0
 """The time that the coordination process gets, after an interrupt, to finish a commit and to end its workers."""
 
 
-def scenario_of(definition: Definition, population: Path | Population | None, *, training: bool) -> Scenario:
+def scenario_of(
+    definition: Definition, population: Path | Population | None, *, training: bool, resumed: Path | None = None
+) -> Scenario:
     """Return the scenario of a federation, with clients drawn from the population.
 
-    Trace files are looked up beside the population's file, or else in the current folder. Raises InputError.
+    Trace files are looked up beside the population's file, or else in the current folder. `resumed` is the folder of
+    the simulation that is continued. Raises InputError.
     """
     folder = Path()
     if isinstance(population, Path):
@@ -47,7 +50,28 @@ def scenario_of(definition: Definition, population: Path | Population | None, *,
     elif population is None:
         population = Population()
     federation = definition.federation
-    return Scenario(federation, population, Clients.of(population, federation.spec, folder), training)
+
+    def scenario_with(population: Population) -> Scenario:
+        return Scenario(federation, population, Clients.of(population, federation.spec, folder), training)
+
+    seeded = population.model_copy(update={"seed": federation.spec.training.seed_unless(population.seed)})
+    if resumed is not None and seeded != population:
+        # Up to release 0.6.0, the clients did not follow training.seed. Such a simulation keeps its clients.
+        unseeded = scenario_with(population)
+        with suppress(OSError):
+            if _digest_file(RunFolder(resumed)).read_text(encoding="utf-8") == _digest(unseeded):
+                return unseeded
+    return scenario_with(seeded)
+
+
+def _digest(scenario: Scenario) -> str:
+    """Return a digest of what must not change when a simulation is resumed."""
+    settings = scenario.population.model_dump_json(exclude={"groups"})
+    return hashlib.sha256(f"{scenario.clients.digest} {settings} {scenario.training}".encode()).hexdigest()
+
+
+def _digest_file(folder: RunFolder) -> Path:
+    return folder.simulation / "population.sha256"
 
 
 def launch(
@@ -114,9 +138,8 @@ def ending_lines(ended: Ended, folder: RunFolder, resume_command: str) -> list[s
 
 def _prepare(definition: Definition, scenario: Scenario, folder: RunFolder, resume: bool) -> str:
     """Prepare the folder, and return the federation's uid. A resumed simulation must have the same clients."""
-    settings = scenario.population.model_dump_json(exclude={"groups"})
-    digest = hashlib.sha256(f"{scenario.clients.digest} {settings} {scenario.training}".encode()).hexdigest()
-    digest_file = folder.simulation / "population.sha256"
+    digest = _digest(scenario)
+    digest_file = _digest_file(folder)
     if resume and RunIdentity.of(folder.root) is not None:
         if not digest_file.exists():
             raise RunFolderError(f"{folder.root} contains a run, not a simulation; continue it with `metisfl run`")

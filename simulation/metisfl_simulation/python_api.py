@@ -64,7 +64,7 @@ def simulate(
 
     A population file describes the simulated clients. It has these fields, with their defaults in parentheses:
 
-    - `seed` (0): the seed for all random choices of the simulation.
+    - `seed` (0): the seed for the clients' speeds, availability and losses. With 0, `training.seed` is used.
     - `maxConnected` (10,000): the number of clients that are connected at once, at most 100,000. With protocol
       Asynchronous, this is also the number of clients that train at once.
     - `maxIdleRounds` (20): the number of rounds after which a client that was not selected disconnects, so that another
@@ -118,7 +118,8 @@ def simulate(
     source = federation if isinstance(federation, Mapping) else Path(federation)
     try:
         definition = definition_of(source, learner, overrides or {})
-        scenario = scenario_of(definition, _population(population), training=training)
+        resumed = Path(output) if resume and output is not None else None
+        scenario = scenario_of(definition, _population(population), training=training, resumed=resumed)
         federation_file = source if isinstance(source, Path) else None
         folder = RunFolder(Path(output or definition.new_output()).absolute(), federation_file)
         display = SimulationProgress(Console(), quiet=not progress)

@@ -723,9 +723,10 @@ spec:
                     maximum: 2147483647
                     minimum: 0
                     type: integer
-                    description: Seed of the initial weights, the order of batches and dropout. Set another one to repeat
-                      an experiment independently. It never decides the noise or the samples of differential privacy. External
-                      sites follow it fully only with `metisfl join --fixed-seeds`.
+                    description: Seed of the initial weights, the order of batches and dropout. It also replaces every seed
+                      that is 0 in selection, aggregation and a simulation's population. Set another one to repeat an experiment
+                      independently. It never decides the noise or the samples of differential privacy. External sites follow
+                      it fully only with `metisfl join --fixed-seeds`.
                 type: object
                 default:
                   batchSize: 32

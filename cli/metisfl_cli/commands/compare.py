@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 import click
@@ -18,11 +19,13 @@ import click
     show_default=True,
     help="Web page to write.",
 )
-def compare(runs: tuple[Path, ...], output: Path) -> None:
+@click.option("as_json", "--json", is_flag=True, help="Print the comparison as JSON instead of a table.")
+def compare(runs: tuple[Path, ...], output: Path, as_json: bool) -> None:
     """Print the fields of spec in which runs differ, and their results. Also write a web page with their curves over
     rounds, time and traffic.
 
-    Each RUN is an output folder of `metisfl run`.
+    Each RUN is an output folder of `metisfl run` or `metisfl simulate`. Runs that differ only in their seeds share a
+    column and a curve, with their mean and standard deviation.
 
     \b
     Examples:
@@ -41,12 +44,16 @@ def compare(runs: tuple[Path, ...], output: Path) -> None:
     except SummaryError as error:
         raise click.UsageError(str(error)) from error
     compared = comparison.compare(comparison.run_names(folders), records)
-    click.echo("\n".join(comparison.comparison_lines(compared)))
+    if as_json:
+        click.echo(compared.model_dump_json())
+    else:
+        width = shutil.get_terminal_size(fallback=(100, 24)).columns
+        click.echo("\n".join(comparison.comparison_lines(compared, width)))
     try:
         write_text(output, comparison_page(compared))
     except OSError as error:
         raise click.ClickException(f"{output} cannot be written: {error.strerror or error}") from error
-    click.echo(f"\ncurves: {output}")
+    click.echo(f"\ncurves: {output}", err=as_json)
 
 
 def _folder_of(run: Path) -> Path:

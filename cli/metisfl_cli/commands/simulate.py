@@ -93,7 +93,7 @@ def simulate(
     progress = SimulationProgress(Console(stderr=as_json), quiet=no_progress)
     try:
         definition = Definition.read(file, overrides)
-        scenario = scenario_of(definition, population, training=not no_training)
+        scenario = scenario_of(definition, population, training=not no_training, resumed=output if resume else None)
         folder = RunFolder((output or definition.new_output()).absolute(), given=definition.file)
         ended = launch(definition, scenario, folder, progress, resume=resume, workers=workers, ray=ray)
     except (DefinitionError, InputError, RunFolderError) as error:

@@ -245,6 +245,9 @@ def _create_rule(
 ) -> Rule:
     """Create the rule that aggregates uploads with this encoding."""
     aggregation = effective_aggregation(spec)
+    if (custom := aggregation.custom) is not None:
+        seeded = custom.model_copy(update={"seed": spec.training.seed_unless(custom.seed)})
+        aggregation = aggregation.model_copy(update={"custom": seeded})
     context = RuleContext(
         spec=aggregation,
         encoding=encoding,

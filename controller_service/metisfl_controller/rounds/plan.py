@@ -141,7 +141,7 @@ class Plan:
         else:
             quorum_percent = protocol.quorum_percent
 
-        selection = selection_of(spec.selection)
+        selection = selection_of(spec.selection, spec.training.seed_unless)
         awaited_learners = _awaited_learners(spec, room, departed)
         quorum = quorum_of(_participants_per_round(spec, selection, awaited_learners), quorum_percent)
         sampling_rate = None if spec.selection.poisson is None else float(spec.selection.poisson.probability)

@@ -83,9 +83,9 @@ class Aggregation(Extension, ABC):
 
     `self.parameters` holds the values of `spec.aggregation.custom.parameters` as strings, and `self.round` is the
     number of the round. `self.random` is a NumPy random generator whose seed depends only on
-    `spec.aggregation.custom.seed` and the round number. Arrays that your code creates do not count towards the
-    controller's `memoryBudget`, so leave room for them in the memory limit of its pod. An exception in your code ends
-    the federation with the reason `AggregationFailed`.
+    `spec.aggregation.custom.seed` (by default `spec.training.seed`) and the round number. Arrays that your code creates
+    do not count towards the controller's `memoryBudget`, so leave room for them in the memory limit of its pod. An
+    exception in your code ends the federation with the reason `AggregationFailed`.
     """
 
     def __init__(self, parameters: Mapping[str, str] | None = None, round: int = 1, seed: int = 0) -> None:

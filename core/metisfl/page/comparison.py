@@ -1,26 +1,59 @@
-"""The data of the page that compares runs."""
+"""The data of the page that compares runs, which is also the JSON of `metisfl compare`."""
 
 from __future__ import annotations
+
+import statistics
+from collections.abc import Sequence
 
 from pydantic import BaseModel
 
 
+class Spread(BaseModel):
+    """The values of one number in runs that differ only in their seeds."""
+
+    mean: float
+    deviation: float | None
+    """The sample standard deviation; None for a single value."""
+
+    values: list[float]
+
+    @classmethod
+    def of(cls, values: Sequence[float]) -> Spread:
+        deviation = statistics.stdev(values) if len(values) > 1 else None
+        return cls(mean=statistics.mean(values), deviation=deviation, values=list(values))
+
+
 class Point(BaseModel):
-    """A metric of one version, with the time and the traffic until the version was committed."""
+    """A metric of one version, with the time and the traffic until the version was committed.
+
+    For several runs, these are means, and `deviation` is the sample standard deviation of the metric.
+    """
 
     round: int
     seconds: float
     bytes: int
     value: float
+    deviation: float | None = None
+
+
+class RunGroup(BaseModel):
+    """Runs that differ only in their seeds, or a single run."""
+
+    runs: list[str]
+    metrics: dict[str, Spread]
+    """The metrics of the runs' results, by the names of their rows in `RunComparison.results`."""
 
 
 class RunComparison(BaseModel):
-    """The runs that are compared. Each list has an entry for each run."""
+    """The groups of runs that are compared. Each list has an entry for each group."""
 
     runs: list[str]
+    """The headings of the groups."""
+
+    groups: list[RunGroup]
     settings: dict[str, list[str]]
-    """The fields of `spec` that differ, by path."""
+    """The fields of `spec` and of the population that differ, by path."""
 
     results: dict[str, list[str]]
     curves: dict[str, list[list[Point]]]
-    """The points of each run, by the name of the metric."""
+    """The points of each group, by the name of the metric."""

@@ -24,6 +24,11 @@ def flat_fields(spec: FederationSpec) -> dict[str, str]:
     return dict(_leaves("", as_document(spec)))
 
 
+def flat_values(path: str, document: dict[str, Any]) -> dict[str, str]:
+    """Return the values of another document like `flat_fields`, with paths that begin with `path`."""
+    return dict(_leaves(path, document))
+
+
 def shown_value(path: str, value: str, hidden: re.Pattern[str] = _SECRET) -> str:
     """A field's value for others to see, without credentials in URLs.
 

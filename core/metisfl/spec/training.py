@@ -32,9 +32,14 @@ class TrainingSpec(SpecModel):
     learner's loss and keeps the weights close to the global model that training started from. 0 disables it."""
 
     seed: Annotated[int, Field(ge=0, le=2_147_483_647)] | None = None
-    """Seed of the initial weights, the order of batches and dropout. Set another one to repeat an experiment
-    independently. It never decides the noise or the samples of differential privacy. External sites follow it fully
-    only with `metisfl join --fixed-seeds`."""
+    """Seed of the initial weights, the order of batches and dropout. It also replaces every seed that is 0 in
+    selection, aggregation and a simulation's population. Set another one to repeat an experiment independently. It
+    never decides the noise or the samples of differential privacy. External sites follow it fully only with `metisfl
+    join --fixed-seeds`."""
+
+    def seed_unless(self, own_seed: int) -> int:
+        """Return the seed of another part of a run, which follows `seed` if its own has the default value."""
+        return own_seed or self.seed or 0
 
     @property
     def epochs_or_default(self) -> int:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import textwrap
 from collections.abc import Container, Sequence
+from itertools import zip_longest
 
 from rich.cells import cell_len
 
@@ -23,3 +25,27 @@ def in_columns(rows: Sequence[Sequence[str]], right: Container[int] = ()) -> lis
         cells = [padded(column, cell) for column, cell in enumerate(row)]
         lines.append("  ".join(cells).rstrip())
     return lines
+
+
+def in_blocks(rows: Sequence[Sequence[str]], width: int) -> list[str]:
+    """Return the rows as lines of at most `width` cells.
+
+    Long cells are wrapped. Columns that do not fit continue in another block below, which repeats the first column.
+    """
+    lines = in_columns(rows)
+    if max(map(cell_len, lines)) <= width:
+        return lines
+
+    longest_cell = max(1, (width - 2) // 2)
+    wrapped = [[textwrap.wrap(cell, longest_cell) or [""] for cell in row] for row in rows]
+
+    def block(columns: Sequence[int]) -> list[str]:
+        cells = ([row[column] for column in (0, *columns)] for row in wrapped)
+        return in_columns([line for row in cells for line in zip_longest(*row, fillvalue="")])
+
+    blocks: list[list[int]] = [[]]
+    for column in range(1, len(rows[0])):
+        if blocks[-1] and max(map(cell_len, block([*blocks[-1], column]))) > width:
+            blocks.append([])
+        blocks[-1].append(column)
+    return [line for columns in blocks for line in ("", *block(columns))][1:]

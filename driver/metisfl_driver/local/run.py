@@ -8,6 +8,7 @@ from contextlib import closing
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import Any
 
 from metisfl.api import FederationDocument, FederationState, MetricValue
 from metisfl.display.formatting import training_time
@@ -187,6 +188,7 @@ def conclude(
     seconds: float,
     write_report: ReportWriter,
     simulated_clients: int | None = None,
+    population: dict[str, Any] | None = None,
 ) -> Outcome:
     """Write the results, the report and the summary, and return the run's outcome. Raises OSError."""
     if findings is None:
@@ -216,6 +218,7 @@ def conclude(
         statistics=findings.statistics,
         analyses=findings.analyses,
         simulated_clients=simulated_clients,
+        population=population,
         restarts=restarts,
         seconds=seconds,
         created_at=datetime.now(UTC),

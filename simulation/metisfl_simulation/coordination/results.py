@@ -66,6 +66,7 @@ async def write_results(
         seconds=seconds,
         write_report=write_marked_report,
         simulated_clients=summary.clients,
+        population=scenario.population.model_dump(mode="json", by_alias=True, exclude_none=True),
     )
     return Ended(outcome, summary)
 

@@ -1,5 +1,11 @@
 """`training.seed` from the Federation's file to the saved model."""
 
+import pytest
+
+from metisfl_controller.rounds.plan import Plan
+from metisfl_driver.local.definition import Definition
+from metisfl_driver.local.folder.run_folder import RunFolder
+from metisfl_simulation.launch import _digest, scenario_of
 from tests.integration.simulation.commands import Project
 
 LEARNER = """
@@ -53,3 +59,23 @@ def test_the_seed_does_not_decide_private_training(tmp_path):
         project.simulate(output, "--workers", "1", "--set", "training.batchSize=40")
     pairs = zip(versions(project, "one"), versions(project, "other"), strict=True)
     assert [one == other for one, other in pairs] == [True, False, False]
+
+
+@pytest.mark.parametrize(("own_seed", "variants"), [(0, 2), (7, 1)])
+def test_selection_and_population_follow_the_seed_unless_they_have_their_own(tmp_path, own_seed, variants):
+    population = {"seed": own_seed, "groups": [{"name": "a", "batchSeconds": {"median": 1, "sigma": 1}}]}
+    Project.create(tmp_path, population, selection={"type": "Random", "random": {"fraction": "0.5", "seed": own_seed}})
+    definitions = [Definition.read(tmp_path / "federation.yaml", [f"training.seed={seed}"]) for seed in (1, 2)]
+    scenarios = [scenario_of(each, tmp_path / "population.yaml", training=True) for each in definitions]
+    assert len({scenario.clients.digest for scenario in scenarios}) == variants
+    assert len({Plan.of(each.federation.spec).selection.seed for each in definitions}) == variants
+
+
+def test_a_simulation_whose_clients_did_not_follow_the_seed_keeps_them(tmp_path):
+    Project.create(tmp_path)
+    unseeded, seeded = (Definition.read(tmp_path / "federation.yaml", sets) for sets in ([], ["training.seed=5"]))
+    folder = RunFolder(tmp_path / "out")
+    folder.simulation.mkdir(parents=True)
+    assert scenario_of(seeded, None, training=True, resumed=folder.root).population.seed == 5
+    (folder.simulation / "population.sha256").write_text(_digest(scenario_of(unseeded, None, training=True)))
+    assert scenario_of(seeded, None, training=True, resumed=folder.root).population.seed == 0

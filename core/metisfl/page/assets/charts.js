@@ -53,8 +53,9 @@ export class Chart {
 }
 
 /**
- * Curves over round numbers: {lines: [{name, kind, points}], target, unit}. The pointer, or the arrow keys, select a
- * round, whose values the legend then shows. With `continuous`, the curves are over an amount, such as seconds.
+ * Curves over round numbers: {lines: [{name, kind, points, deviations}], target, unit}. Deviations give a line a band.
+ * The pointer, or the arrow keys, select a round, whose values the legend then shows. With `continuous`, the
+ * curves are over an amount, such as seconds.
  */
 export class LineChart extends Chart {
   constructor(label) {
@@ -79,14 +80,15 @@ export class LineChart extends Chart {
   create(width) {
     const { lines, target } = this.data, points = lines.flatMap((line) => line.points);
     this.rounds = [...new Set(points.map(([round]) => round))].sort((a, b) => a - b);
-    const values = points.map(([, value]) => value).concat(target ?? []);
+    const values = [...points, ...lines.flatMap(bandOf)].map(([, value]) => value).concat(target ?? []);
     const { svg, x, y } = this.axes(width, [this.rounds[0], this.rounds.at(-1)], paddedRange(values));
     if (target !== undefined) {
       svg.append(svgElement("line", { class: "target", x1: x(this.rounds[0]), x2: width, y1: y(target), y2: y(target) }));
     }
+    const pathOf = (corners) => `M${corners.map(([round, value]) => `${x(round).toFixed(1)},${y(value).toFixed(1)}`).join("L")}`;
     for (const line of lines) {
-      const path = line.points.map(([round, value]) => `${x(round).toFixed(1)},${y(value).toFixed(1)}`).join("L");
-      svg.append(svgElement("path", { class: `curve ${line.kind}`, d: `M${path}` }));
+      if (line.deviations) svg.append(svgElement("path", { class: `deviation ${line.kind}`, d: `${pathOf(bandOf(line))}z` }));
+      svg.append(svgElement("path", { class: `curve ${line.kind}`, d: pathOf(line.points) }));
       if (line.points.length > MAX_DOTS) continue;
       for (const [round, value] of line.points) {
         svg.append(svgElement("circle", { class: `dot ${line.kind}`, cx: x(round), cy: y(value), r: 2.5 }));
@@ -181,6 +183,13 @@ export class SpreadChart extends Chart {
 }
 
 export const colourOf = (index) => `series-${(index % COLOURS) + 1}`;
+
+/** The outline of the area within one deviation of a line; empty if the line has no deviations. */
+function bandOf({ points, deviations }) {
+  if (!deviations) return [];
+  const edge = (sign) => points.map(([round, value], index) => [round, value + sign * deviations[index]]);
+  return [...edge(1), ...edge(-1).reverse()];
+}
 
 /** From the least to the largest value, and a tenth more on both sides. */
 function paddedRange(values) {

@@ -1,4 +1,4 @@
-// The page of `metisfl compare`: tables with a column for each run, and curves over rounds, time and traffic.
+// The page of `metisfl compare`: tables with a column for each group of runs, and curves over rounds, time and traffic.
 
 import { LineChart, colourOf } from "./charts.js";
 import { element, find } from "./elements.js";
@@ -26,6 +26,7 @@ function cardOf(metric, runs, curves, [title, key, units]) {
       name: runs[run],
       kind: `${colourOf(run)} dashes-${Math.floor(run / 4) % 3}`,
       points: curve.map((point) => [point[key] / scale, point.value]),
+      deviations: curve[0]?.deviation == null ? undefined : curve.map((point) => point.deviation),
     }))
     .filter(({ points }) => points.length);
   const chart = new LineChart(`${metric} over ${title}`);
@@ -33,10 +34,14 @@ function cardOf(metric, runs, curves, [title, key, units]) {
   return element("figure", { class: "card" }, element("h3", {}, `over ${title}`), chart.legend, chart.drawing);
 }
 
-function showComparison({ runs, settings, results, curves }) {
+function showComparison({ runs, groups, settings, results, curves }) {
   const same = element("p", { class: "soft" }, "All fields of spec are the same.");
   find("#settings").append(Object.keys(settings).length ? tableOf("field", runs, settings) : same);
   find("#results").append(tableOf("result", runs, results));
+  if (groups.some((group) => group.runs.length > 1)) {
+    const text = "Runs that differ only in their seeds are shown as their mean. ± and the bands are one standard deviation.";
+    find("#results").append(element("p", { class: "soft" }, text));
+  }
   for (const [metric, each] of Object.entries(curves)) {
     const cards = element("div", { class: "cards three" }, ...AXES.map((axis) => cardOf(metric, runs, each, axis)));
     find("main").append(element("section", {}, element("h2", {}, metric), cards));

@@ -1,22 +1,34 @@
-"""Compares finished runs by their summaries."""
+"""Compares finished runs by their summaries. Runs that differ only in their seeds are combined."""
 
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from datetime import timedelta
 from pathlib import Path
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
+import numpy as np
+from numpy.typing import NDArray
+
+from metisfl.api import MetricValue
 from metisfl.display.formatting import best_text, duration, number, size, training_time
-from metisfl.page.comparison import Point, RunComparison
-from metisfl.spec.flat import flat_fields, shown_value
-from metisfl_driver.display.columns import in_columns
+from metisfl.page.comparison import Point, RunComparison, RunGroup, Spread
+from metisfl.spec.flat import flat_fields, flat_values, shown_value
+from metisfl_driver.display.columns import in_blocks
 from metisfl_driver.local.results.metrics import by_shown_name, metrics_by_round
 from metisfl_driver.local.results.record import RunRecord
 
 T = TypeVar("T")
 
 _NONE = "–"
+
+
+class _Run(NamedTuple):
+    name: str
+    record: RunRecord
+    fields: Mapping[str, str]
+    """The values of the spec and of the population, by path."""
 
 
 def run_names(folders: Sequence[Path]) -> list[str]:
@@ -28,23 +40,68 @@ def run_names(folders: Sequence[Path]) -> list[str]:
 
 def compare(names: Sequence[str], records: Sequence[RunRecord]) -> RunComparison:
     """Return the settings that differ between the runs, their results and their curves. Raises SpecError."""
-    settings = _differing_settings(records)
-    curves = _by_name([_curves(record) for record in records], missing=[])
-    totals = _by_name([_totals(record) for record in records], missing=_NONE)
-    metrics = _by_name([_metric_cells(record) for record in records], missing=_NONE)
-    return RunComparison(runs=list(names), settings=settings, results=totals | metrics, curves=curves)
+    groups = _grouped([_Run(name, record, _fields(record)) for name, record in zip(names, records, strict=True)])
+    records_by_group = [[run.record for run in group] for group in groups]
+
+    counts = {}
+    if len(groups) < len(records):
+        counts["runs"] = [str(len(group)) for group in groups]
+    totals = _by_name(list(map(_totals, records_by_group)), missing=_NONE)
+    metrics = _by_name(list(map(_metric_cells, records_by_group)), missing=_NONE)
+    return RunComparison(
+        runs=[first.name + (f" +{len(others)}" if others else "") for first, *others in groups],
+        groups=[
+            RunGroup(runs=[run.name for run in group], metrics=_metrics([run.record for run in group]))
+            for group in groups
+        ],
+        settings=_differing_settings(groups),
+        results=counts | totals | metrics,
+        curves=_by_name(list(map(_mean_curves, records_by_group)), missing=[]),
+    )
 
 
-def comparison_lines(comparison: RunComparison) -> list[str]:
-    """A table with a column for each run."""
+def comparison_lines(comparison: RunComparison, width: int) -> list[str]:
+    """A table with a column for each group of runs, for a terminal of this width."""
     rows = [["", *comparison.runs]]
     rows += [[name, *cells] for name, cells in comparison.settings.items()]
     rows.append([""] * len(rows[0]))
     rows += [[name, *cells] for name, cells in comparison.results.items()]
-    lines = in_columns(rows)
+    lines = in_blocks(rows, width)
     if not comparison.settings:
-        lines.insert(1, "all fields of spec are the same")
+        lines.insert(0, "all fields of spec are the same")
+    if any(len(group.runs) > 1 for group in comparison.groups):
+        lines += ["", "± is the standard deviation of runs that differ only in their seeds"]
     return lines
+
+
+def _fields(record: RunRecord) -> dict[str, str]:
+    fields = flat_fields(record.federation.spec) | flat_values("population", record.population or {})
+    if fields.get("population.seed") == fields.get("training.seed", "0"):
+        del fields["population.seed"]  # It only follows training.seed.
+    return fields
+
+
+def _grouped(runs: Sequence[_Run]) -> list[list[_Run]]:
+    """Group the runs that differ only in their seeds, in the order of the groups' first runs."""
+    alike: dict[Hashable, list[_Run]] = {}
+    for run in runs:
+        record = run.record
+        settings = frozenset((path, value) for path, value in run.fields.items() if not _is_seed(path))
+        code = frozenset(learner.code_sha256 for learner in record.document.learners)
+        # The mean of complete and interrupted runs would describe neither.
+        key = settings, code, record.simulated_clients, record.final, record.document.state
+        alike.setdefault(key, []).append(run)
+
+    groups = []
+    for group in alike.values():
+        # Runs with the same seeds are compared because something else differs, such as their data.
+        has_different_seeds = len({frozenset(run.fields.items()) for run in group}) == len(group)
+        groups += [group] if has_different_seeds else [[run] for run in group]
+    return groups
+
+
+def _is_seed(path: str) -> bool:
+    return path.endswith(".seed")
 
 
 def _by_name(runs: Sequence[Mapping[str, T]], missing: T) -> dict[str, list[T]]:
@@ -56,13 +113,15 @@ def _by_name(runs: Sequence[Mapping[str, T]], missing: T) -> dict[str, list[T]]:
     return table
 
 
-def _differing_settings(records: Sequence[RunRecord]) -> dict[str, list[str]]:
-    """Return each run's value for the fields of spec in which the runs differ, by the field's path."""
-    fields = _by_name([flat_fields(record.federation.spec) for record in records], missing=_NONE)
+def _differing_settings(groups: Sequence[Sequence[_Run]]) -> dict[str, list[str]]:
+    """Return each group's values for the fields in which any runs differ, by the field's path."""
+    fields = _by_name([run.fields for group in groups for run in group], missing=_NONE)
     settings = {}
     for path, values in sorted(fields.items()):
         if len(set(values)) > 1:
-            settings[_printable(path)] = [_setting_text(path, value) for value in values]
+            settings[_printable(path)] = [
+                _distinct(_setting_text(path, run.fields.get(path, _NONE)) for run in group) for group in groups
+            ]
     return settings
 
 
@@ -70,36 +129,116 @@ def _setting_text(path: str, value: str) -> str:
     return value if value == _NONE else _printable(shown_value(path, value))
 
 
-def _totals(record: RunRecord) -> dict[str, str]:
-    """Return the cells that summarise a run, by row: its ending, rounds, time, traffic, warnings and best version."""
-    document = record.document
+def _distinct(texts: Iterable[str]) -> str:
+    return ", ".join(dict.fromkeys(texts))
+
+
+def _spread_text(values: Sequence[float], text: Callable[[float], str]) -> str:
+    """Format the mean of some values, with their standard deviation unless they are all shown alike."""
+    spread = Spread.of(values)
+    if spread.deviation is None or len(set(map(text, values))) == 1:
+        return text(spread.mean)
+    return f"{text(spread.mean)} ± {text(spread.deviation)}"
+
+
+def _totals(records: Sequence[RunRecord]) -> dict[str, str]:
+    """Return the cells that summarise a group, by row: its ending, rounds, time, traffic, warnings and best version."""
+    first = records[0]
+    documents = [record.document for record in records]
+    reasons = _distinct(document.reason for document in documents)
+    seconds = [training_time(record.document, record.created_at).total_seconds() for record in records]
     totals = {
-        "ending": f"{document.state}: {document.reason}" if record.final else "Unfinished",
-        "rounds": str(document.committed_rounds),
-        "time": duration(training_time(document, record.created_at)),
+        "ending": f"{first.document.state}: {reasons}" if first.final else "Unfinished",
+        "rounds": _spread_text([each.committed_rounds for each in documents], lambda count: f"{round(count, 1):.10g}"),
+        "time": _spread_text(seconds, lambda each: duration(timedelta(seconds=each))),
     }
-    if record.simulated_clients:
+    if first.simulated_clients:
         totals["time"] += ", simulated"
-        totals["simulated clients"] = f"{record.simulated_clients:,}"
+        totals["simulated clients"] = f"{first.simulated_clients:,}"
     # The document only counts since the last start of the controller.
-    totals["traffic in rounds"] = size(sum(entry.bytes_sent + entry.bytes_received for entry in record.rounds))
-    totals["warnings"] = ", ".join(sorted({warning.reason for warning in record.warnings})) or "none"
-    if document.best:
-        totals["best"] = best_text(document.best)
+    traffic = [sum(entry.bytes_sent + entry.bytes_received for entry in record.rounds) for record in records]
+    totals["traffic in rounds"] = _spread_text(traffic, lambda count: size(round(count)))
+    warnings = {warning.reason for record in records for warning in record.warnings}
+    totals["warnings"] = ", ".join(sorted(warnings)) or "none"
+    if len(records) == 1 and first.document.best:
+        totals["best"] = best_text(first.document.best)
+    elif best_versions := [str(document.best.version) for document in documents if document.best]:
+        totals["best"] = f"versions {', '.join(best_versions)}"
     return totals
 
 
-def _metric_cells(record: RunRecord) -> dict[str, str]:
+def _result_metrics(record: RunRecord) -> dict[str, MetricValue]:
     """Return the result's metrics. Means and pooled metrics of the same name cannot be compared, so both get a row."""
-    last_model = record.document.global_model
+    return {
+        f"{name} ({'pooled' if metric.pooled else 'mean over sites'})": metric
+        for name, metric in by_shown_name(record.result).items()
+    }
+
+
+def _metrics(records: Sequence[RunRecord]) -> dict[str, Spread]:
+    """Return the values of each metric in those of a group's runs that have it."""
+    by_name = _by_name(list(map(_result_metrics, records)), missing=None)
+    return {name: Spread.of([metric.value for metric in metrics if metric]) for name, metrics in by_name.items()}
+
+
+def _metric_cells(records: Sequence[RunRecord]) -> dict[str, str]:
+    """Return the cells with a group's metrics, by row."""
+    if len(records) == 1:
+        last_model = records[0].document.global_model
+        return {
+            name: number(metric.value)
+            + ("" if last_model is None or metric.version == last_model.version else f" (version {metric.version})")
+            for name, metric in _result_metrics(records[0]).items()
+        }
+
     cells = {}
-    for name, metric in by_shown_name(record.result).items():
-        kind = "pooled" if metric.pooled else "mean over sites"
-        version_remark = (
-            "" if last_model is None or metric.version == last_model.version else f" (version {metric.version})"
-        )
-        cells[f"{name} ({kind})"] = number(metric.value) + version_remark
+    for name, spread in _metrics(records).items():
+        cells[name] = number(spread.mean)
+        if spread.deviation is not None:
+            cells[name] += f" ± {spread.deviation:.2g}"
+        if len(spread.values) < len(records):
+            cells[name] += f" ({len(spread.values)} of {len(records)} runs)"
     return cells
+
+
+def _mean_curves(records: Sequence[RunRecord]) -> dict[str, list[Point]]:
+    """Return the mean curve of each metric that a group's runs have."""
+    by_name = _by_name(list(map(_curves, records)), missing=[])
+    return {name: _mean_curve([curve for curve in curves if curve]) for name, curves in by_name.items()}
+
+
+def _mean_curve(curves: Sequence[list[Point]]) -> list[Point]:
+    """Return the mean of some curves, for the rounds that all of them span.
+
+    Beyond these, the mean would jump whenever a run ends. A curve is interpolated at versions that only other runs have
+    evaluated, as is usual with protocol Asynchronous.
+    """
+    if len(curves) < 2:
+        return curves[0] if curves else []
+    first = max(curve[0].round for curve in curves)
+    last = min(curve[-1].round for curve in curves)
+    rounds = sorted({point.round for curve in curves for point in curve if first <= point.round <= last})
+
+    def at_rounds(field: str) -> NDArray[np.float64]:
+        """Return a field of the points, with a row for each round and a column for each curve."""
+        columns = [
+            np.interp(rounds, [point.round for point in curve], [getattr(point, field) for point in curve])
+            for curve in curves
+        ]
+        return np.column_stack(columns)
+
+    return [
+        Point(
+            round=round_number,
+            seconds=seconds.mean(),
+            bytes=round(traffic.mean()),
+            value=values.mean(),
+            deviation=values.std(ddof=1),
+        )
+        for round_number, seconds, traffic, values in zip(
+            rounds, at_rounds("seconds"), at_rounds("bytes"), at_rounds("value"), strict=True
+        )
+    ]
 
 
 def _curves(record: RunRecord) -> dict[str, list[Point]]:

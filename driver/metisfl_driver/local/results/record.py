@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from datetime import datetime
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
+from typing import Any
 
 import yaml
 from pydantic import BaseModel, ConfigDict, ValidationError
@@ -55,6 +56,9 @@ class RunRecord(BaseModel):
     analyses: AnalysesDocument | None = None
     simulated_clients: int | None = None
     """Set for a simulation, whose rounds have simulated times."""
+
+    population: dict[str, Any] | None = None
+    """The content of a simulation's population file, with its defaults. Releases up to 0.6.0 did not record it."""
 
     restarts: dict[str, int]
     seconds: float

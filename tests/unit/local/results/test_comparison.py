@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import statistics
 
 import pytest
 from click.testing import CliRunner
@@ -14,7 +15,8 @@ from tests.support.written_runs import MARKUP, write_run
 
 
 @pytest.fixture
-def compare(tmp_path):
+def compare(tmp_path, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "100")
     return lambda *runs: CliRunner().invoke(main, ["compare", *map(str, runs), "-o", str(tmp_path / "page.html")])
 
 
@@ -48,3 +50,57 @@ def test_a_folder_that_is_not_a_run_is_named(tmp_path, compare, content, message
     result = compare(tmp_path)
     assert result.exit_code == 2
     assert message in result.output
+
+
+def seeded_run(folder, seed, rounds=3, codec="Float32", edit=lambda summary: None):
+    """A run whose accuracy is seed / 10 in every version."""
+    file = write_run(folder, rounds, training={"seed": seed}, transport={"codec": codec}) / "summary.json"
+    summary = json.loads(file.read_text(encoding="utf-8-sig"))
+    for holder in (summary["document"], *summary["models"], *summary["rounds"]):
+        for metric in holder["metrics"]:
+            metric["value"] = seed / 10
+    edit(summary)
+    file.write_text(json.dumps(summary))
+    return folder
+
+
+def test_runs_that_differ_only_in_their_seeds_have_a_mean_and_a_spread(tmp_path, compare):
+    runs = [seeded_run(tmp_path / f"plain-{seed}", seed, rounds=2 + seed) for seed in (1, 2, 6)]
+    runs.insert(1, seeded_run(tmp_path / "int8", 1, codec="Int8"))
+    rows = [re.split(r"\s{2,}", line.strip()) for line in compare(*runs).output.splitlines()]
+    assert rows[0] == ["plain-1 +2", "int8"]
+    assert ["training.seed", "1, 2, 6", "1"] in rows
+    assert ["runs", "3", "1"] in rows
+    assert ["rounds", "5 ± 2.6", "3"] in rows
+    assert ["accuracy (mean over sites)", "0.3 ± 0.26", "0.1"] in rows
+
+    data = json.loads(compare(*runs, "--json").stdout)
+    deviation = pytest.approx(statistics.stdev([0.1, 0.2, 0.6]))
+    assert [group["runs"] for group in data["groups"]] == [["plain-1", "plain-2", "plain-6"], ["int8"]]
+    accuracy = data["groups"][0]["metrics"]["accuracy (mean over sites)"]
+    assert accuracy == {"mean": pytest.approx(0.3), "deviation": deviation, "values": [0.1, 0.2, 0.6]}
+    curve = [(point["round"], point["value"], point["deviation"]) for point in data["curves"]["accuracy"][0]]
+    assert curve == [(number, pytest.approx(0.3), deviation) for number in range(4)]
+
+
+@pytest.mark.parametrize(
+    ("seed", "edit"),
+    [
+        (1, lambda summary: None),
+        (2, lambda summary: summary.update(final=False)),
+        (2, lambda summary: summary.update(population={"maxConnected": 5})),
+        (2, lambda summary: summary["document"]["learners"][0].update(codeSha256="other")),
+    ],
+    ids=["same seed", "interrupted", "population", "code"],
+)
+def test_runs_that_may_differ_in_more_than_their_seeds_stay_apart(tmp_path, compare, seed, edit):
+    runs = seeded_run(tmp_path / "a", 1), seeded_run(tmp_path / "b", seed, edit=edit)
+    assert json.loads(compare(*runs, "--json").stdout)["runs"] == ["a", "b"]
+
+
+def test_the_table_of_many_runs_fits_the_terminal(tmp_path, compare):
+    names = [f"variant-{number:02}" for number in range(12)]
+    runs = [write_run(tmp_path / name, 3, learner={"parameters": {"text": f"{name} " * 12}}) for name in names]
+    table = compare(*runs).output.partition("curves:")[0]
+    assert max(map(len, table.splitlines())) <= 100
+    assert [table.count(name) for name in names] == [13] * 12
