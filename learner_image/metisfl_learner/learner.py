@@ -133,6 +133,12 @@ class LearnerContext:
     federation_uid: str = ""
     """Distinguishes this federation from others with the same name."""
 
+    state: dict[str, Any] = field(default_factory=dict, repr=False, compare=False, kw_only=True)
+    """Numbers and NumPy arrays that your code keeps from round to round, such as FedDyn's correction. They never leave
+    the site. Entries that the constructor sets are the values before the first training. What `train` changes is
+    stored, and rolled back if the training fails or its round is repeated. Changes in `evaluate` are not kept. The
+    entries are replaced before each of these calls, so look them up there. Numbers return as arrays with shape ()."""
+
     private_training: bool = field(default=False, kw_only=True)
     """Whether the learner must train with differential privacy: see `TrainingTask.privacy`."""
 
@@ -594,9 +600,10 @@ class Learner(ABC):
 
     The time limit for running your constructor and `initial_weights` is one hour.
 
-    Framework adapters, the codecs that compress updates, and the SCAFFOLD algorithm keep state at the learner between
-    rounds. The learner's state directory holds two checkpoints of this state: one from after the latest round, and one
-    from before that round. With the Asynchronous protocol, the directory holds three checkpoints.
+    Your code (in `context.state`), framework adapters, the codecs that compress updates, and the SCAFFOLD algorithm
+    keep state at the learner between rounds. The learner's state directory holds two checkpoints of this state: one
+    from after the latest round, and one from before that round. With the Asynchronous protocol, the directory holds
+    three checkpoints.
 
     - If a model update reaches the controller late or not at all, the learner still keeps the state that resulted from
       that training, such as its optimiser's state. Two parts of the state are exceptions, and change only if the
@@ -605,9 +612,9 @@ class Learner(ABC):
     - If the federation is restored from an archive, a learner that still has its state directory continues with a copy
       of the state that it saved there. SCAFFOLD's control variates, however, are reset to zero.
     - If the federation is rolled back to a round before the learner's oldest checkpoint, the learner has no saved state
-      for that round. It then restores only two things from its oldest checkpoint: its personal tensors (those that stay
-      at the site) and its local baseline (a model for comparison, trained on the site's data alone). The learner resets
-      all other state, and warns with `LearnerStateAhead`.
+      for that round. It then restores only `context.state`, its personal tensors (those that stay at the site)
+      and its local baseline (a model for comparison, trained on the site's data alone) from its oldest checkpoint. It
+      resets all other state, and warns with `LearnerStateAhead`.
     """
 
     framework: ClassVar[str] = "numpy"
@@ -636,9 +643,10 @@ class Learner(ABC):
     """The names of the model's inputs and outputs, listed in the order in which the model uses them, such as
     {"columns": ["age", "weight"], "classes": ["benign", "malignant"], "vocabulary": tokens}. The controller refuses a
     learner whose list differs from the federation's. The controller receives columns and classes as text, and other
-    lists only as hashes. TorchLearner and LightningLearner declare the class names of a torchvision or Hugging Face
-    data set, unless some tensors are personal (trained but never sent). TransformersLearner declares the model's labels
-    and the tokenizer's vocabulary. JaxLearner and KerasLearner declare the columns of data frames. KerasLearner also
+    lists only as hashes. The adapters for PyTorch, Lightning and Transformers declare the class names of a torchvision
+    or Hugging Face data set, or else the model's `id2label`. They also declare the vocabulary of a tokenizer that the
+    collator, the data set or the model refers to. They declare nothing if layers other than normalisation layers are
+    personal (trained but never sent). JaxLearner and KerasLearner declare the columns of data frames. KerasLearner also
     declares a data set's `class_names` and the vocabularies of its layers. For SklearnLearner, see its description."""
 
     has_untrained_weights: bool = True

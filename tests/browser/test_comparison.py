@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from click.testing import CliRunner
 
-from metisfl.api import BestVersion, ConfusionMatrix, MetricValue
+from metisfl.api import BestVersion, ComparedNames, ConfusionMatrix, MetricValue
 from metisfl.display.formatting import duration, training_time
 from metisfl_cli.main import main
 from metisfl_driver.local.results.report import write_report
@@ -26,6 +26,33 @@ def test_each_run_has_a_curve_over_rounds_time_and_traffic(browser, tmp_path, wi
     assert browser.run("return [document.images.length, document.documentElement.scrollWidth]")[0] == 0
     assert browser.run("return document.documentElement.scrollWidth") <= width
     assert browser.complaints() == []
+
+
+def test_runs_with_other_seeds_share_a_curve_with_a_band(browser, tmp_path):
+    runs = [write_run(tmp_path / f"seed-{seed}", 3, training={"seed": seed}) for seed in (1, 2)]
+    runs.append(write_run(tmp_path / "int8", 3, transport={"codec": "Int8"}))
+    assert CliRunner().invoke(main, ["compare", *map(str, runs), "-o", str(tmp_path / "page.html")]).exit_code == 0
+    browser.show(tmp_path / "page.html")
+    paths = (
+        "return ['.curve', '.deviation'].map(kind => document.querySelector('figure').querySelectorAll(kind).length)"
+    )
+    browser.until(lambda: browser.run(paths) == [2, 1], "two curves and a band")
+    assert "one standard deviation" in browser.text("#results")
+
+
+@pytest.mark.parametrize(
+    ("names", "text"),
+    [
+        ([], "No names were compared"),
+        ([ComparedNames(kind="classes", count=2, unchecked=["a-0"], unchecked_count=1)], "classes (2, not at a-0)"),
+    ],
+)
+def test_a_report_says_which_names_were_compared(browser, tmp_path, names, text):
+    made = record(1)
+    document = made.document.model_copy(update={"compared_names": names})
+    write_report(made.model_copy(update={"document": document}), tmp_path / "report.html")
+    browser.show(tmp_path / "report.html")
+    assert text in browser.text("#names")
 
 
 def test_a_phone_shows_the_values_of_all_runs_with_their_names(browser, tmp_path):

@@ -48,9 +48,12 @@ async def run(folder, kinds, **spec):
 @pytest.mark.parametrize("first", [NAMES, {}], ids=["names in version 0", "an older learner makes version 0"])
 async def test_the_first_learner_with_names_sets_them(tmp_path, first, base):
     kinds = [named(first, base), named(NAMES, base), named(REORDERED, base, step=100), base]
-    ends, _, model = await run(tmp_path, kinds, protocol={"synchronous": {"quorumPercent": 75}})
+    ends, status, model = await run(tmp_path, kinds, protocol={"synchronous": {"quorumPercent": 75}})
     assert [end is None for end in ends] == [True, True, False, True]
     assert DIFFERENCE in str(ends[2])
+    unchecked = ["site-3"] if first else ["site-0", "site-3"]
+    compared = {each["kind"]: (each["count"], each["unchecked"]) for each in status["comparedNames"]}
+    assert compared == {kind: (len(names), unchecked) for kind, names in NAMES.items()}
     assert (model["w"][0], model.input_names) == (2, InputNames.of(NAMES))
 
 

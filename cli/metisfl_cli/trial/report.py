@@ -198,13 +198,18 @@ def _placement_lines(placement: Placement, layout: Layout, *, script: bool) -> I
 
 
 def _size_lines(learner: PreparedLearner) -> Iterator[str]:
-    """Yield lines on the sizes of the learner's data and model."""
+    """Yield lines on the learner's data, its input names and the size of its model."""
     description = learner.description
     tensors = description.layout.tensors
     training = plural(description.train_examples, "training example")
     if (persons := description.persons) is not None:
         training = f"{plural(len(persons.train), 'training person')} with {plural(persons.train.rows, 'row')}"
     yield _row("data", f"{training}, {description.test_examples} held out")
+    kinds = ", ".join(f"{kind} ({names.count:,})" for kind, names in description.input_names.lists.items())
+    if kinds:
+        yield _row("names", f"{kinds}; a run compares them with those of the other learners")
+    else:
+        yield _row("names", "none, so a run cannot tell if sites order classes, columns or tokens differently")
     yield _row("model", f"{description.layout.parameters:,} parameters in {plural(len(tensors), 'tensor')}")
 
 

@@ -14,6 +14,7 @@ from metisfl.api import (
     BestVersion,
     CalibrationBin,
     CalibrationCurve,
+    ComparedNames,
     ConfusionMatrix,
     EvaluationDocument,
     EvaluatorDocument,
@@ -257,6 +258,7 @@ def _federation_document(
         global_model=_global_model(published_version or committed.latest),
         best=committed.best,
         has_personal_tensors=committed.has_personal_tensors,
+        compared_names=_compared_names(conductor) if committed.latest else None,
         compiling=KernelProgress(ready=compiling.ready, needed=compiling.needed) if compiling else None,
         output=conductor.delivery.document,
         privacy=conductor.privacy.document,
@@ -269,6 +271,22 @@ def _federation_document(
         start_time=_time(machine.started_at),
         completion_time=_time(outcome.completed_at) if outcome else None,
     )
+
+
+def _compared_names(conductor: Conductor) -> list[ComparedNames]:
+    """Return the federation's lists of input names, each with the learners for which it could not be compared."""
+    learners = conductor.registry.learners.values()
+    compared = []
+    for kind, names in conductor.committed.input_names.lists.items():
+        unchecked = by_number(
+            learner.id
+            for learner in learners
+            if learner.compared_kinds is not None and kind not in learner.compared_kinds
+        )
+        compared.append(
+            ComparedNames(kind=kind, count=names.count, unchecked=unchecked[:5], unchecked_count=len(unchecked))
+        )
+    return compared
 
 
 def _global_model(version: StoredVersion | None) -> GlobalModel | None:

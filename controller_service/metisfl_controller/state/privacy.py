@@ -87,6 +87,13 @@ class PrivacyTable:
         epsilon, divergences_json, order = row
         return Spent(float(epsilon), as_divergences(json.loads(str(divergences_json))), order)
 
+    def noise_range(self) -> tuple[float, ...]:
+        """Read the lowest and the highest noise multiplier, or nothing if none has been recorded."""
+        return tuple(self._database.execute("SELECT lowest, highest FROM privacy_noise").fetchone() or ())
+
+    def write_noise_range(self, lowest: float, highest: float) -> None:
+        self._database.execute("INSERT OR REPLACE INTO privacy_noise VALUES (1, ?, ?)", (lowest, highest))
+
     def shared_cost(self) -> SharedCost:
         """Read the cost of all sums with shared noise. Raises ValueError if the row is damaged."""
         row = self._database.execute("SELECT with_masks, divergences FROM privacy_without_masks").fetchone()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import secrets
 from collections import Counter
-from collections.abc import Mapping, Set
+from collections.abc import Collection, Mapping, Set
 from dataclasses import dataclass, field
 from typing import NoReturn
 
@@ -85,6 +85,8 @@ class Learner:
     offers_earlier_layout: bool = False
     """Whether it can declare its model as release 0.3 did, and the spec tolerates that."""
     input_names: InputNames = NO_NAMES
+    compared_kinds: Collection[str] | None = None
+    """The kinds of input names with which it was last accepted, even if it has left; None if it never was."""
     partial_models: bool = False
     """Whether its release supports unsent tensors."""
     attachments: bool = False

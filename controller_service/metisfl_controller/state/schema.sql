@@ -250,6 +250,13 @@ CREATE TABLE IF NOT EXISTS privacy_spenders (
   PRIMARY KEY (uid, learner)
 );
 
+-- The range of the noise multipliers of all trainings. It has one row. `lowest` is 0 if some are not known.
+CREATE TABLE IF NOT EXISTS privacy_noise (
+  id      INTEGER PRIMARY KEY CHECK (id = 1),
+  lowest  REAL NOT NULL,
+  highest REAL NOT NULL
+);
+
 -- With shared noise: the Rényi divergences of single updates, and of the sums that this counts, as JSON. It has one row.
 CREATE TABLE IF NOT EXISTS privacy_without_masks (
   id          INTEGER PRIMARY KEY CHECK (id = 1),

@@ -95,6 +95,8 @@ def check_report(report: pb.TrainingReport, kind: Kind) -> None:
 def _check_privacy(spent: pb.PrivacySpent) -> None:
     if not 0 <= spent.epsilon < math.inf:
         raise UploadError(f"the report says that ε = {spent.epsilon} was spent; give a finite number from 0")
+    if not all(0 < multiplier < math.inf for multiplier in spent.noise_multipliers):
+        raise UploadError("the report has a noise multiplier that is not a finite number above 0")
     if spent.order and spent.order not in ORDERS:
         raise UploadError(f"the report has the Rényi order {spent.order}, which the accountant does not use")
     try:

@@ -293,6 +293,17 @@ class PrivacyDocument(_Document):
     epsilon_without_masks: float | None = Field(
         default=None, description="With sharedNoise: the epsilon that remains if single updates are read"
     )
+    noise_multipliers: tuple[float, float] | None = Field(
+        default=None, description="The lowest and the highest noise multiplier of any training, if all are known"
+    )
+
+    @property
+    def noise(self) -> str:
+        """The noise multiplier or its range, in words; empty if it is not known."""
+        if self.noise_multipliers is None:
+            return ""
+        lowest, highest = (f"{multiplier:.3g}" for multiplier in self.noise_multipliers)
+        return f"noise multiplier {lowest}" + ("" if lowest == highest else f" to {highest}")
 
     @property
     def scope(self) -> str:
@@ -311,6 +322,15 @@ class PrivacyDocument(_Document):
         if self.unknown:
             return f"ε at least {spent}; the total is unknown: {self.unknown}"
         return f"ε {spent}"
+
+
+class ComparedNames(_Document):
+    """A list of input names that the controller compares between the learners."""
+
+    kind: str = Field(description="Such as classes, columns or vocabulary")
+    count: int = Field(description="Number of names")
+    unchecked: list[str] = Field(default=[], description="Up to five learners that have declared no such list")
+    unchecked_count: int = Field(default=0, description="Number of all such learners")
 
 
 class FederationDocument(_Document):
@@ -364,6 +384,9 @@ class FederationDocument(_Document):
     best: BestVersion | None = Field(default=None, description="The best version so far, if one is kept")
     has_personal_tensors: bool = Field(
         default=False, description="Whether learners have reported personal tensors, which the global model lacks"
+    )
+    compared_names: list[ComparedNames] | None = Field(
+        default=None, description="The input names that are compared; null until there is a model"
     )
     compiling: KernelProgress | None = Field(
         default=None, description="Numbers of compiled and required kernels, during a machine's first run"

@@ -79,6 +79,7 @@ class TrainingSummary(_Document):
     used_examples: int = Field(default=0, description="Different examples in their steps; 0 unless all have sent it")
     epsilon: float | None = Field(default=None, description="With differential privacy: the largest of any learner")
     divergences: list[float] = Field(default=[], description="Likewise, for each order of the accountant")
+    noise_multipliers: list[float] = Field(default=[], description="The lowest and the highest so far, if known")
 
 
 class RequestedRoundDocument(_Document):

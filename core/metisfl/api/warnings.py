@@ -180,8 +180,8 @@ class WarningReason(StrEnum):
     """The federation was rolled back, and a learner no longer has its own state from that round, only state from later
     rounds."""
     EVALUATION_STATE_LOST = "EvaluationStateLost"
-    """With overlap: an evaluation has changed the state that the learner keeps between rounds. The change is lost,
-    because training for the next round had already begun."""
+    """An evaluation has changed `context.state` or, with overlap, other state that the learner keeps between rounds.
+    The change is lost."""
     OVERLAP_DECLINED = "OverlapDeclined"
     """With overlap, learners train while models are transferred. This learner does not, for example because it has
     identity keys, so rounds wait for it."""

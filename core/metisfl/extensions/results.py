@@ -11,6 +11,7 @@ from metisfl.extensions.interfaces import Aggregation, Candidate, Selection, Upd
 from metisfl.extensions.loading import ExtensionError, call, described
 from metisfl.wire.layout import is_float
 from metisfl.wire.narrowing import first_not_finite
+from metisfl.wire.own_state import check_state
 
 
 def aggregate_into(out: Weights, rule: Aggregation, model: Weights, updates: Sequence[Update]) -> None:
@@ -22,7 +23,7 @@ def aggregate_into(out: Weights, rule: Aggregation, model: Weights, updates: Seq
     result = call(rule, "aggregate", lambda: rule.aggregate(dict(model), updates))
     try:
         _check_and_write(result, model, out)
-        _check_state(rule.state)
+        check_state(rule.state, "self.state")
     except ValueError as error:
         raise ExtensionError(f"{described(rule, 'aggregate')} {error}") from error
 
@@ -60,19 +61,6 @@ def _check_and_write(result: object, model: Weights, out: Weights) -> None:
             target[...] = values
         if first_not_finite(target.reshape(-1)) is not None:
             raise ValueError(f"returned tensor '{name}' with NaN, or values outside the range of {target.dtype}")
-
-
-def _check_state(state: object) -> None:
-    """Raise ValueError unless a rule's state is a dictionary of numbers and arrays, which can be stored."""
-    if not isinstance(state, Mapping):
-        raise ValueError(f"set self.state to {type(state).__name__}; it must be a dictionary")
-    for name, value in state.items():
-        is_array = isinstance(value, np.ndarray | np.generic | int | float) and np.asarray(value).dtype.kind in "biufc"
-        if not (isinstance(name, str) and is_array):
-            raise ValueError(
-                f"set self.state[{name!r}] to {type(value).__name__}; keys must be strings, and values must be numbers "
-                "or NumPy arrays of numbers"
-            )
 
 
 def _as_list(result: Iterable[Candidate]) -> list[Candidate]:

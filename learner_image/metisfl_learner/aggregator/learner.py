@@ -157,7 +157,9 @@ class Aggregator(Learner):
 
         privacy_spent = None
         if result.epsilon is not None:
-            privacy_spent = pb.PrivacySpent(epsilon=result.epsilon, divergences=result.divergences)
+            privacy_spent = pb.PrivacySpent(
+                epsilon=result.epsilon, divergences=result.divergences, noise_multipliers=result.noise_multipliers
+            )
         return TrainingResult(
             self._weights(result.version),
             examples=result.examples,

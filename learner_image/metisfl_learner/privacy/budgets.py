@@ -288,6 +288,7 @@ class Budgets:
 
         order = 0.0 if steps.shared is None else budget_after.order
         spent = pb.PrivacySpent(epsilon=budget_after.spent_epsilon, divergences=budget_after.spent, order=order)
+        spent.noise_multipliers.append(noise)
         return Charge(noise, spent)
 
     def _compare_with_dataset(self, terms: Terms, steps: ChargedSteps, noise: float, own: Budget, warn: Warn) -> None:

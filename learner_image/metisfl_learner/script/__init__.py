@@ -65,10 +65,9 @@ def rounds(
       pass objects with `state_dict()`, generators of random numbers, and dictionaries. If you pass `keep`, a restart
       also restores personal tensors (those that are trained but never sent), any tensors outside `model` that the
       listed optimisers train, and the global random generators of the CPU and the model's devices.
-    - `input_names`: lists of names that must be equal at all sites, as in `Learner.input_names`. Unless some tensors
-      are personal, the script declares the class names of a data set, or else the `id2label` of the model's
-      configuration, by itself. Your lists are added to these, and replace those of the same kind. Pass `{}` to declare
-      no names at all, or `{"classes": []}` to leave out one kind.
+    - `input_names`: lists of names that must be equal at all sites, as in `Learner.input_names`. The script finds the
+      same classes and vocabulary as a `TorchLearner`. Your lists are added to these, and replace those of the same
+      kind. Pass `{}` to declare no names at all, or `{"classes": []}` to leave out one kind.
 
     Each rank saves the objects in `keep` after each round. If a round crashes, diverges, is cancelled or is repeated,
     the changes that it made to these objects are discarded. After a restart, an optimiser in `keep` uses its saved
@@ -120,7 +119,7 @@ def federate(
       restarted script continues with them.
     - `send`: which tensors are sent in each round, as for `rounds`. Pass `send="all"` if the trainer unfreezes layers
       during training.
-    - `input_names`: as for `rounds`. A Trainer of Transformers also declares the vocabulary of its tokenizer.
+    - `input_names`: as for `rounds`. The tokenizer may also be in the trainer's processor, collator or data module.
 
     With Transformers, the learner reports the metrics of `trainer.evaluate()` without the prefix `eval_`, so
     `eval_loss` becomes `loss`. With Lightning, it reports the metrics that the LightningModule logs during validation.

@@ -9,6 +9,7 @@
     RANK.warnings   JSON: messages by reason
     RANK.parameters JSON: the names of the parameters that the script has asked for
     examples        see `LearnerExamples`
+    *.state         see `StateFile`
     *.safetensors   see `Tensors`
 
 JSON files are renamed into place after the tensors that they refer to. The next request is only written when all ranks
@@ -27,10 +28,12 @@ from pathlib import Path
 from typing import Any, TypeAlias
 
 import numpy as np
+import xxhash
 
 from metisfl.host.files import renaming
 from metisfl.variables import LearnerVariable
 from metisfl.wire.layout import TensorSpec, numpy_dtype
+from metisfl.wire.own_state import decode_into, encode_state
 from metisfl.wire.tensor_files import header, mapped, pieces, read_header, widest_first
 from metisfl_learner.context.parameters import Parameters
 from metisfl_learner.learner import Array, PartitionPlace, Weights
@@ -42,6 +45,9 @@ PROTOCOL = 1
 
 ASKED_PARAMETERS: set[str] = set()
 """The names that this process has looked up in the parameters of any `script.context()`."""
+
+OWN_STATE: dict[str, Any] = {}
+"""The `state` of every `script.context()` in this process."""
 
 _CONTEXT = "context.json"
 _SETTINGS = "settings.json"
@@ -58,6 +64,13 @@ class Tensors(StrEnum):
     GLOBAL_FROZEN = "global-frozen"
 
 
+class StateFile(StrEnum):
+    """The files with `context.state`. A message refers to one by its digest, which is empty if the state is."""
+
+    FOR_SCRIPT = "given.state"
+    FROM_SCRIPT = "returned.state"
+
+
 @dataclass(frozen=True)
 class ScriptContext:
     """The name, settings and data partition of the learner that runs the script. Each attribute has the same meaning as
@@ -70,6 +83,12 @@ class ScriptContext:
     partition: PartitionPlace = field(default_factory=lambda: PartitionPlace(0, 1))
     state_dir: Path | None = None
     evaluator: bool = False
+
+    @property
+    def state(self) -> dict[str, Any]:
+        """As `LearnerContext.state`. Set the initial values before the rounds begin. All ranks must have the same
+        state after a round; pass what differs between them in `keep`."""
+        return OWN_STATE
 
 
 @dataclass(frozen=True)
@@ -157,6 +176,19 @@ class Exchange:
     def read(self, name: str) -> Message:
         message: Message = json.loads((self.folder / name).read_bytes())
         return message
+
+    def write_state(self, file: StateFile | None, state: Mapping[str, Any]) -> str:
+        """Write a state that `check_state` accepts, unless `file` is None, and return its digest."""
+        content = encode_state(state)
+        if not content:
+            return ""
+        if file is not None:
+            (self.folder / file).write_bytes(content)
+        return xxhash.xxh3_64_hexdigest(content)
+
+    def read_state(self, file: StateFile, digest: str, into: dict[str, Any]) -> None:
+        """Replace the entries of a state by those for which `write_state` has returned this digest."""
+        decode_into(into, (self.folder / file).read_bytes() if digest else b"")
 
     def write_tensors(self, kind: Tensors, weights: Weights) -> None:
         specs = widest_first(TensorSpec(name, array.dtype.name, array.shape) for name, array in weights.items())

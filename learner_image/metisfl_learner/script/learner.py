@@ -29,7 +29,7 @@ from metisfl_learner.learner import (
     TrainingTask,
     Weights,
 )
-from metisfl_learner.script.exchange import PROTOCOL, Message, Tensors
+from metisfl_learner.script.exchange import PROTOCOL, Message, StateFile, Tensors
 from metisfl_learner.script.job import Job, ScriptError, described_status
 from metisfl_learner.script.kept_states import KeptStates
 from metisfl_learner.script.ranks import site_evaluation, training_metrics
@@ -76,6 +76,7 @@ class ScriptLearner(Learner):
         self.test_examples = described["test_examples"]
         self._examples = self._job.examples()
         self._declare_layout(described)
+        self._take_state(described)
         self._keeps: bool = described.get("keeps", False)
         if self._keeps:
             self._states.require()
@@ -162,6 +163,12 @@ class ScriptLearner(Learner):
                 "would count; train the model through DistributedDataParallel"
             )
 
+        if any(reply.get("state") != rank_0_reply.get("state") for reply in other_replies):
+            raise self._job.refusal(
+                "the ranks of the script have different values in context().state after training, and only one state "
+                "is stored; pass a dictionary in keep=[…] for values that differ between ranks"
+            )
+
         if self._trained_marker:
             self._trained_marker.write_text(self.context.federation_uid)
         self._warn_of_ignored(task, rank_0_reply)
@@ -208,6 +215,7 @@ class ScriptLearner(Learner):
 
     def evaluate_without_training(self, weights: Weights, progress: Progress) -> Evaluation:
         replies = self._ask({"kind": "evaluate"}, weights, "in an evaluation", progress)
+        replies = [{name: value for name, value in reply.items() if name != "state"} for reply in replies]
         result = site_evaluation(replies, self.test_examples, self.context.warn)
         if not result.get("metric_examples"):
             result["metrics"] = metric_names(result["metrics"], self.context.warn)
@@ -246,7 +254,12 @@ class ScriptLearner(Learner):
         replies = self._job.ask(request, when, progress)
         if progress.cancelled:
             raise TaskCancelled
+        self._take_state(replies[0])
         return replies
+
+    def _take_state(self, reply: Message) -> None:
+        """Make the script's `context().state` this learner's. A script of an earlier release has none."""
+        self._job.exchange.read_state(StateFile.FROM_SCRIPT, reply.get("state", ""), into=self.context.state)
 
     def _provide_model(self, weights: Weights, progress: Progress) -> Message:
         """Write the model for the next request, and return the fields of the request that describe it.
@@ -266,7 +279,8 @@ class ScriptLearner(Learner):
         self._frozen_pending = False
         if sends_frozen:
             self._write(Tensors.GLOBAL_FROZEN, self._frozen)
-        return {"frozen": sends_frozen, "restore": self._state_to_restore()}
+        state = self._job.exchange.write_state(StateFile.FOR_SCRIPT, self.context.state)
+        return {"frozen": sends_frozen, "restore": self._state_to_restore(), "state": state}
 
     def _state_to_restore(self) -> str:
         return self._states.current() if self._keeps else ""
@@ -299,9 +313,10 @@ class ScriptLearner(Learner):
         self._start()
         self._warn_of_restart()
 
-        # The number of ranks may change with a restart, so it is masked in the comparison.
+        # The number of ranks may change with a restart, and the initial state is not used again.
         description = self._job.description(progress)
-        if description | {"ranks": 0} != self._described | {"ranks": 0}:
+        may_change = {"ranks": 0, "state": ""}
+        if description | may_change != self._described | may_change:
             raise self._job.refusal(
                 "the restarted script has other tensors, examples or names; start the learner again"
             )

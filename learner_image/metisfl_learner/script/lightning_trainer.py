@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib
 from collections.abc import Sized
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -63,7 +64,7 @@ class _Rounds:
 
         # Join the federation, and wait for the first round. A kept position means that the script was restarted.
         evaluate = partial(self._evaluate, trainer) if count_examples(held_out) else None
-        self._loop = Loop(self._exchange, evaluate, kept, self._names)
+        self._loop = Loop(self._exchange, evaluate, kept, replace(self._names, holders=(trainer.datamodule,)))
         self._epochs = self._loop.run(module, self._send, loader, held_out, step_size, smallest_step_size)
         self._advance(trainer)
         if self._position and not self._ended:

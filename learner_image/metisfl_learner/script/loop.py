@@ -18,6 +18,7 @@ from typing import Any, Self, TypeAlias
 
 import numpy as np
 
+from metisfl.wire.own_state import check_state
 from metisfl.wire.tensor_files import widest_first
 from metisfl_learner.checks.example_sets.description import ExampleSet, LearnerExamples
 from metisfl_learner.checks.example_sets.fingerprints import count_examples
@@ -27,10 +28,12 @@ from metisfl_learner.script.exchange import (
     ASKED_PARAMETERS,
     CRASHED,
     DATA_ERROR,
+    OWN_STATE,
     PROTOCOL,
     REFUSAL,
     Exchange,
     Message,
+    StateFile,
     Tensors,
     cancelled_name,
     parameters_name,
@@ -180,7 +183,9 @@ class Loop:
 
             size = None if batch_size is None else _checked_count("batch_size", batch_size, least=1)
             self._model = model = model_of(trained, send, not_trainable, self._settings)
-            self._join(model, described, {**counts, "batch_size": size, "smallest_batch": smallest_batch or size})
+            names = self._names.declared(model, examples, test_examples).to_json()
+            sizes = {**counts, "batch_size": size, "smallest_batch": smallest_batch or size}
+            self._join(model, described, {**sizes, "input_names": names})
 
         if self._watches_checkpoints:
             model.watch_checkpoints()
@@ -222,9 +227,11 @@ class Loop:
                     metrics = self._evaluate()
                 with refusals(self._exchange):
                     reply = _evaluation(metrics) if self._rank == 0 else _optional_evaluation(metrics)
+                    if "state" in request:  # A learner of an earlier release accepts no further field.
+                        reply["state"] = self._send_state()
                     self._reply(number, reply)
 
-    def _join(self, model: ScriptModel, examples: LearnerExamples, counts: Message) -> None:
+    def _join(self, model: ScriptModel, examples: LearnerExamples, of_data: Message) -> None:
         """Claim this process's rank, begin to watch the learner, and send it the initial model and its description."""
         self._rank, ranks = place_of(model)
         try:
@@ -244,7 +251,7 @@ class Loop:
         description = {
             "protocol": PROTOCOL,
             "ranks": ranks,
-            **counts,
+            **of_data,
             "sent": model.sent,
             "frozen": model.frozen,
             "not_trainable": model.not_trainable,
@@ -252,13 +259,12 @@ class Loop:
             "has_earlier_layout": model.has_earlier_layout,
             "can_mix_layouts": model.can_mix_layouts,
             "personal": model.personal,
-            "input_names": self._names.declared(model, examples).to_json(),
             "keeps": self._kept is not None,
             "rewinds": self._kept is None or self._kept.rewinds,
         }
         if self._kept is not None:
             self._kept.begin(model, self._rank, ranks)
-        self._reply(0, description)
+        self._reply(0, {**description, "state": self._send_state()})
 
     def _receive(self, number: int, model: ScriptModel) -> Message:
         """Wait for request `number`, load the state and the model that belong to it, and return it."""
@@ -272,6 +278,8 @@ class Loop:
         with refusals(self._exchange):
             if self._kept is not None:
                 self._kept.restore(request["restore"], trains=request["kind"] == "train")
+            if "state" in request:
+                self._exchange.read_state(StateFile.FOR_SCRIPT, request["state"], into=OWN_STATE)
             if request["kind"] == "personal":
                 return request
             if request["frozen"]:
@@ -297,11 +305,14 @@ class Loop:
         with refusals(self._exchange):
             steps, digest = model.end_training()
             self._send(Tensors.TRAINED, model, model.sent)
+            state = self._send_state()
+            if state and "state" not in request:
+                raise ValueError("the learner's release does not store context().state; upgrade it")
         if self._kept is not None:
             self._kept.save(request["save"])
         self._send_warnings(model)
         report = {"steps": shared.steps or steps, "metrics": shared.metrics, "read": sorted(shared.read)}
-        self._reply(number, {**report, "digest": digest})
+        self._reply(number, {**report, "digest": digest, "state": state})
 
     def _load(self, model: ScriptModel, kind: Tensors) -> None:
         model.load(self._exchange.read_each(kind) if model.sharded else self._exchange.read_tensors(kind))
@@ -314,6 +325,14 @@ class Loop:
             self._exchange.write_each(kind, specs, arrays)
         elif model.sharded:
             deque(arrays, maxlen=0)  # Gathering a tensor takes all ranks.
+
+    def _send_state(self) -> str:
+        """Write `context().state` for the learner if this is rank 0, and return its digest. Raises ValueError."""
+        try:
+            check_state(OWN_STATE, "context().state")
+        except ValueError as error:
+            raise ValueError(f"the script has {error}") from None
+        return self._exchange.write_state(StateFile.FROM_SCRIPT if self._rank == 0 else None, OWN_STATE)
 
     def _send_warnings(self, model: ScriptModel) -> None:
         if model.warnings:

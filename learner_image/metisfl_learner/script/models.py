@@ -12,6 +12,7 @@ import numpy as np
 from metisfl.wire.frames import array_checksum
 from metisfl.wire.layout import TensorSpec
 from metisfl_learner.adapters.buffers import buffers
+from metisfl_learner.adapters.found_names import found_names
 from metisfl_learner.checks.training_checks import has_large_integers
 from metisfl_learner.learner import Array, Weights
 from metisfl_learner.script.exchange import LoopSettings
@@ -25,8 +26,6 @@ class ScriptModel(Protocol):
     personal: Sequence[str]
     not_trainable: Sequence[str]
     ties: Mapping[str, str]
-    labels: Sequence[str]
-    """The names of the classes, if the model has them."""
     sharded: bool
     """Whether each rank has only a part of some tensors."""
     has_earlier_layout: bool
@@ -35,6 +34,9 @@ class ScriptModel(Protocol):
     """See `Layouts.can_mix`."""
     warnings: dict[str, str]
     """The messages of the warnings so far, by reason."""
+
+    def input_names(self, train: Any, test: Any, holders: Iterable[Any], /) -> dict[str, list[str]]:
+        """Return the names that must be equal at all sites. The arguments are those of `found_names`."""
 
     def specs(self, names: Collection[str]) -> list[TensorSpec]: ...
 
@@ -117,7 +119,6 @@ class Arrays:
     """
 
     personal: Sequence[str] = ()
-    labels: Sequence[str] = ()
     sharded = False
     can_mix_layouts = False
 
@@ -148,6 +149,9 @@ class Arrays:
         self.ties: Mapping[str, str] = _ties(arrays)
         self.warnings: dict[str, str] = {}
         self._frozen_checksums = self._checksums(self.frozen)
+
+    def input_names(self, train: Any, test: Any, holders: Iterable[Any], /) -> dict[str, list[str]]:
+        return found_names(None, train, test, holders)
 
     def specs(self, names: Collection[str]) -> list[TensorSpec]:
         arrays = zip(names, self.arrays(names), strict=True)

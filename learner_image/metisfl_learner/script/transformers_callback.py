@@ -67,7 +67,7 @@ class Rounds(TrainerCallback):
 
         # Join the federation, and wait for the first round.
         kept = _KeptTrainer(trainer, loader, self._settings) if self._keeps else None
-        names = ScriptNames(self._input_names, _tokenizer(trainer))
+        names = ScriptNames(self._input_names, (getattr(trainer, "processing_class", None), trainer.data_collator))
         self._loop = Loop(self._exchange, self._evaluate if test_examples else None, kept, names)
         self._epochs = self._loop.run(trainer.model, self._send, train, test, step_size, smallest_step_size)
         self._advance(state, control)
@@ -195,13 +195,6 @@ def _wrap_in_loader(dataset: Any, args: Any) -> Any:
     if isinstance(dataset, dict) and all(isinstance(name, str) for name in dataset):
         return {name: _wrap_in_loader(part, args) for name, part in dataset.items()}
     return DataLoader(dataset, num_workers=min(1, args.dataloader_num_workers))
-
-
-def _tokenizer(trainer: Any) -> Any:
-    """Return the tokenizer of the Trainer, of its processor, or of its collator; None if there is none."""
-    processor = getattr(trainer, "processing_class", None)
-    candidates = (processor, getattr(processor, "tokenizer", None), getattr(trainer.data_collator, "tokenizer", None))
-    return next((candidate for candidate in candidates if hasattr(candidate, "get_vocab")), None)
 
 
 def _resume(trainer: Any, folder: Path) -> None:

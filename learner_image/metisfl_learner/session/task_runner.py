@@ -235,6 +235,7 @@ class TaskRunner:
         learner.published = True
         try:
             async with asyncio.timeout(PUBLISH_FACTOR * self._prepared.context.cancel_seconds):
+                await self._worker.run(self._prepared.own_state.restore)
                 await self._worker.run(lambda: learner.publish(file))
         except Exception as error:  # noqa: BLE001 - the federation has ended, and the model is stored
             self._log.error("the script did not get the final model, which is in %s: %s", file, explain(error))

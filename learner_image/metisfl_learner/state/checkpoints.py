@@ -77,6 +77,10 @@ class Checkpoints(ArrayStore):
             self._stores.update(stores)
             self._has_earlier_state |= any(map(files.is_trained, self._stores))
 
+    @property
+    def is_empty(self) -> bool:
+        return not self._stores
+
     def load(self, elements: int | None) -> Flat | None:
         label = self._current(self._context.timeline.now)
         if label is None:

@@ -52,6 +52,7 @@ from metisfl_learner.learner import (
 from metisfl_learner.private_training import PrivateTraining
 from metisfl_learner.script.job import ScriptRefusedError
 from metisfl_learner.state.checkpoints import Checkpoints
+from metisfl_learner.state.own_state import OwnState
 from metisfl_learner.state.seeds import seed_task
 from metisfl_learner.tables.access import TableAccess
 from metisfl_learner.tasks import private_results
@@ -76,6 +77,7 @@ class PreparedLearner:
     learner: Learner
     context: LearnerContext
     description: Description
+    own_state: OwnState
     encoder_for: Callable[[Layout], UpdateEncoder]
     create_baseline: Callable[[PreparedLearner], LocalBaseline]
     without_ties: bool = False
@@ -237,6 +239,7 @@ def prepare(
         # in the learner's thread.
         if first:
             threadpoolctl.threadpool_limits(limits=context.threads)
+        own_state = _with_state("the constructor", lambda: OwnState(context))
         weights = _call("initial_weights()", learner.initial_weights, learner)
         # An aggregator has no rows. Its learners report their persons.
         person_ids = None if learner.framework == AGGREGATOR else context.person_ids
@@ -257,6 +260,7 @@ def prepare(
             learner=learner,
             context=context,
             description=description,
+            own_state=own_state,
             encoder_for=lambda layout: UpdateEncoder(transport, layout, _encoder_stores(context, layout)),
             create_baseline=lambda prepared: _create_baseline(prepared, entrypoint, learner_class, context),
             untrained=untrained,
@@ -301,13 +305,13 @@ def _create_baseline(
 ) -> LocalBaseline:
     """Return the local baseline, which has its own state folder and creates its own learner when it needs one."""
     folder = None if context.state_dir is None else context.state_dir / "local-baseline"
-    context = replace(context, state_dir=folder)
+    context = replace(context, state_dir=folder, state={})
 
-    def create() -> Learner:
+    def create() -> tuple[Learner, OwnState]:
         learner = construct(entrypoint, learner_class, context)
         if prepared.description.unsent.frozen is not None:
             documented(learner).load_frozen_weights(documented(prepared.learner).frozen_weights())
-        return learner
+        return learner, OwnState(context)
 
     return LocalBaseline(
         create=create,
@@ -361,6 +365,7 @@ def personal_weights(prepared: PreparedLearner) -> Weights:
     """Return the learner's personal tensors, as the task in progress would start with them. Raises LearnerError."""
     if not prepared.learner.has_personal_weights:
         return {}
+    prepared.own_state.restore()
     weights = _call("personal_weights()", documented(prepared.learner).personal_weights)
     return checks.copy_of("personal_weights()", weights)
 
@@ -405,6 +410,7 @@ def _call_evaluate(prepared: PreparedLearner, task: pb.Task, model: Buffer, prog
     _seed(prepared, task)
     members = documented(prepared.learner)
     weights = prepared.weights(model)
+    restored_state = prepared.own_state.restore()
 
     if progress is None or task.kind != pb.TASK_KIND_TRAIN:
         outcome = _call(
@@ -415,6 +421,7 @@ def _call_evaluate(prepared: PreparedLearner, task: pb.Task, model: Buffer, prog
         outcome = _call("evaluate()", lambda: members.evaluate_before_training(weights, training), prepared.learner)
 
     checks.require_type("evaluate()", outcome, Evaluation)
+    _with_state("evaluate()", lambda: prepared.own_state.warn_if_changed(restored_state))
     prepared.parameter_check.after_evaluation()
     return outcome
 
@@ -444,6 +451,7 @@ def fit(
 
     _seed(prepared, task)
     members = documented(prepared.learner)
+    prepared.own_state.restore()
     started_at = clock()
     with observed_task(prepared.context, training) as observed:
         outcome = _call(
@@ -461,6 +469,8 @@ def fit(
     if prepared.context.private_training:
         private_results.check(prepared.layout, privacy, outcome, prepared.weights(model), prepared.weights(trained))
         private_results.restrict(report, training, outcome)
+    # Only now is it known that the training has not diverged, which would spoil the state of all later rounds.
+    _with_state("train()", prepared.own_state.save)
     if privacy is None or privacy.shared is None:
         return Trained(trained, report)
 
@@ -539,6 +549,14 @@ def _training(prepared: PreparedLearner, task: pb.Task, progress: Progress) -> T
         privacy_plan=task.privacy if task.HasField("privacy") else None,
         **settings.arguments(epochs=epochs, steps=settings.steps or None),
     )
+
+
+def _with_state(source: str, call: Callable[[], T]) -> T:
+    """Call a method of OwnState. Raises LearnerError if `source` has left a state that cannot be stored."""
+    try:
+        return call()
+    except ValueError as error:
+        raise LearnerError(f"{source} has {error}") from error
 
 
 def _call(source: str, call: Callable[[], T], learner: Learner | None = None) -> T:

@@ -12,6 +12,7 @@ from metisfl.wire.layout import Buffer
 from metisfl_learner.learner import Evaluation, Learner, TaskCancelled, TrainingTask, Weights
 from metisfl_learner.privacy.rules import PolicyError
 from metisfl_learner.state.array_stores import ArrayStore
+from metisfl_learner.state.own_state import OwnState
 from metisfl_learner.user_code import checks
 from metisfl_learner.user_code.loading import explain
 from metisfl_learner.warnings.pending_warnings import Warn
@@ -31,27 +32,29 @@ class LocalBaseline:
     """
 
     def __init__(
-        self, create: Callable[[], Learner], pack: Pack, unpack: Unpack, store: ArrayStore, warn: Warn
+        self, create: Callable[[], tuple[Learner, OwnState]], pack: Pack, unpack: Unpack, store: ArrayStore, warn: Warn
     ) -> None:
         self._create = create
         self._pack = pack
         self._unpack = unpack
         self._store = store
         self._warn = warn
-        self._learner: Learner | None = None
+        self._created: tuple[Learner, OwnState] | None = None
 
     def train(self, received: Buffer, version: int, task: TrainingTask, check: Callable[[], object]) -> None:
         """Train for one round. Training starts from `received` if that is version 0, and for learners that join later
         from the initial weights of their class. Raises TaskCancelled, and the PolicyError with which `check` refuses
         the trained model."""
         try:
-            learner = self._instance()
+            learner, own_state = self._instance()
+            own_state.restore()
             model = self._store.load(None)
             if model is None:
                 model = received if version == 0 else self._pack("initial_weights()", learner.initial_weights())
             plain_task = replace(task, proximal_mu=0.0, correction=None)
             trained = self._pack("train()", learner.train(self._unpack(model), plain_task).weights)
             check()
+            own_state.save()
             self._store.save(trained)
         except (TaskCancelled, PolicyError):
             raise
@@ -65,7 +68,9 @@ class LocalBaseline:
         if model is None:
             return []
         try:
-            result = self._instance().evaluate(self._unpack(model))
+            learner, own_state = self._instance()
+            own_state.restore()
+            result = learner.evaluate(self._unpack(model))
             checks.require_type("evaluate()", result, Evaluation)
             message = checks.evaluation(result, "", 0)
             metrics, _ = checks.metrics("evaluate()", checks.own_metrics(message))
@@ -77,7 +82,7 @@ class LocalBaseline:
             self._warn("LocalBaselineFailed", "the local baseline was not evaluated", private=explain(error))
             return []
 
-    def _instance(self) -> Learner:
-        if self._learner is None:
-            self._learner = self._create()
-        return self._learner
+    def _instance(self) -> tuple[Learner, OwnState]:
+        if self._created is None:
+            self._created = self._create()
+        return self._created

@@ -13,6 +13,7 @@ _MOUNTS = Path("/proc/self/mountinfo")
 _DESCRIPTIONS = {
     "model": "local baseline",
     "optimizer-kind": "optimizer state",
+    "own-state": "context.state",
     "residual": "residual of TopK",
     "variate": "control variate",
 }

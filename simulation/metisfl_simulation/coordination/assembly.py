@@ -62,7 +62,7 @@ _OBJECTS_PER_CLIENT = 50
 _SLOW_SETUP = "creating learners takes longer than training them; load the data in a function with @functools.cache"
 _NOT_REPEATABLE = (
     "a new instance of the learner trains differently from one that has trained before. A simulation creates one for "
-    "each task, so attributes of self are lost: keep state in context.state_dir, and seed random numbers with task.seed"
+    "each task, so attributes of self are lost: keep state in context.state, and seed random numbers with task.seed"
 )
 
 

@@ -34,6 +34,9 @@ async def test_the_model_has_the_noise_that_the_reported_epsilon_needs(tmp_path,
     # Each version is the mean of three sums of four draws.
     noise = status["metrics"][0]["value"] / 2
     assert epsilon(noise * 1.07, 3) < 3 < epsilon(noise * 0.93, 3)
+    lowest, highest = status["privacy"]["noiseMultipliers"]
+    assert epsilon(highest * 1.001, 3) < 3 < epsilon(lowest * 0.999, 3)
+    assert highest == pytest.approx(lowest, rel=0.01)
     assert "secret" not in json.dumps(rounds)
     assert 'metisfl_privacy_epsilon{federation="test",kind="spent"} 2.99' in metrics
     (lineage,) = (json.loads(file.read_text()) for file in (tmp_path / "models").glob("*/lineage.json"))
@@ -128,3 +131,5 @@ async def test_the_budget_holds_behind_an_aggregator(tmp_path, noise, reason):
     assert (status["state"], status["reason"]) == ("Complete", reason)
     expected = epsilon(2, status["committedRounds"]) if noise else 3
     assert status["privacy"]["epsilon"] == pytest.approx(expected, abs=1e-4)
+    _, noise_of_smallest = status["privacy"]["noiseMultipliers"]
+    assert epsilon(noise_of_smallest, status["committedRounds"]) == pytest.approx(expected, rel=0.01)

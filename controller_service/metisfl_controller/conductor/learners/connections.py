@@ -422,6 +422,7 @@ class Connections:
             self.committed.input_names = before.extended_by(learner.input_names)
         if learner.input_names == self.committed.input_names:
             learner.input_names = self.committed.input_names  # one object for all, as for layouts
+        learner.compared_kinds = learner.input_names.lists.keys()
         return self.committed.input_names is not before
 
     def _note_declared(self, learner: Learner) -> None:

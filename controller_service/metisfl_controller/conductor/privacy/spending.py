@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass
+from typing import Any
 
 import numpy as np
 
@@ -63,6 +64,8 @@ class PrivacyAccount:
         self._private_statistics = spec.table is not None and spec.table.is_private
         self.shared = SharedSteps(spec, committed, background) if self.noise.facts.shared else None
         self._planned: PlannedRound | None = None
+        self._noise_range: tuple[float, ...] = ()
+        """The lowest and the highest noise multiplier so far. The lowest is 0 if some are not known."""
         self._saving = False
         self.spent = committed.store.spent_before
         self._update_gauges()
@@ -71,10 +74,16 @@ class PrivacyAccount:
     def document(self) -> PrivacyDocument | None:
         if self._guarantee is None:
             return None
-        spent_fields = {"epsilon": self._epsilon, "unknown": self._committed.unknown_privacy}
+        spent_fields: dict[str, Any] = {"epsilon": self._epsilon, "unknown": self._committed.unknown_privacy}
+        spent_fields["noise_multipliers"] = self.noise_multipliers or None
         if self.shared is not None:
             spent_fields["epsilon_without_masks"] = max(self._epsilon, self.shared.epsilon_without_masks)
         return self._guarantee.model_copy(update=spent_fields)
+
+    @property
+    def noise_multipliers(self) -> tuple[float, ...]:
+        """The lowest and the highest noise multiplier of all trainings; empty unless all are known."""
+        return self._noise_range if all(self._noise_range) else ()
 
     @property
     def _epsilon(self) -> float:
@@ -101,11 +110,14 @@ class PrivacyAccount:
         committed = self._committed
         if self.noise.facts.at_learners:
             await self._spenders.start()
+        self._noise_range = await committed.in_store(committed.store.privacy.noise_range)
+        has_trained_version = committed.latest is not None and committed.latest.version > 0
+        if has_trained_version and not self._noise_range:
+            self._noise_range = (0.0, 0.0)  # An earlier release did not record them.
 
         # A group does not warn, because its parent also continues an earlier federation, and reports that.
         continues_earlier_federation = bool(committed.store.earlier_uids)
         if continues_earlier_federation and not is_group and not committed.unknown_privacy:
-            has_trained_version = committed.latest is not None and committed.latest.version > 0
             if has_trained_version and not self.spent.divergences.any():
                 self.cannot_know("the versions before this federation were trained without differential privacy")
             else:
@@ -228,6 +240,8 @@ class PrivacyAccount:
         if not self.noise.facts.at_learners:
             return
         self._spenders.reported(learner, report.privacy.epsilon)
+        if report.HasField("privacy"):  # The initial model has no noise.
+            self._note_noise(report.privacy.noise_multipliers or [0.0])
         spent = Spent(report.privacy.epsilon, as_divergences(report.privacy.divergences), report.privacy.order or None)
         if self.shared is not None:
             self.shared.reported(spent)
@@ -266,8 +280,18 @@ class PrivacyAccount:
         self._planned = None
         assert planned is not None
         self._set_spent(Spent(planned.after.spent_epsilon, planned.after.spent, planned.after.order))
+        self._note_noise([planned.noise_multiplier])
         await self._committed.in_store(self._save)
         return planned
+
+    def _note_noise(self, multipliers: Collection[float]) -> None:
+        """Extend the range of the noise multipliers, and begin to store it if it has changed."""
+        known = [*self._noise_range, *multipliers]
+        noise_range = min(known), max(known)
+        if noise_range != self._noise_range:
+            self._noise_range = noise_range
+            store = self._committed.store
+            self._background.start(self._committed.in_store(lambda: store.privacy.write_noise_range(*noise_range)))
 
     def _set_spent(self, spent: Spent) -> None:
         self.spent = spent

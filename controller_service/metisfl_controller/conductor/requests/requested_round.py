@@ -46,6 +46,7 @@ class RequestedRound:
     budget_spent: bool = False
     spent: Spent | None = None
     """With differential privacy: what the group had spent when the round ended."""
+    noise_range: tuple[float, ...] = ()
     record: RoundRecord | None = None
     """The round that was made from the model."""
 
@@ -101,6 +102,7 @@ class RequestedRound:
             self.record = records[0]
             if self.asked.planned_rounds is not None:
                 self.spent = await committed.in_store(committed.store.privacy.newest)
+                self.noise_range = await committed.in_store(committed.store.privacy.noise_range)
 
         # The parent shows the message, so it gets the parent's round number. Each of those rounds is two versions here.
         self.failure = re.sub(r"^round [0-9]+:", f"round {self.asked.round}:", ended.failure)
@@ -122,7 +124,7 @@ class RequestedRound:
             evaluate=self.asked.evaluate,
             evaluation=_evaluation_summary(metrics, totals) if metrics or totals else None,
             warnings=list(committed.warnings) if self.ended else [],
-            result=_training_summary(self.record, self.spent) if self.record else None,
+            result=_training_summary(self.record, self.spent, self.noise_range) if self.record else None,
             budget_spent=self.budget_spent and bool(self.failure),
         )
 
@@ -141,7 +143,7 @@ def _evaluation_summary(metrics: Mapping[str, Mean], totals: Mapping[str, Total]
     )
 
 
-def _training_summary(record: RoundRecord, spent: Spent | None) -> TrainingSummary:
+def _training_summary(record: RoundRecord, spent: Spent | None, noise_range: tuple[float, ...]) -> TrainingSummary:
     """Summarise a committed round of the group, and the privacy that it has spent, for the aggregator."""
     reports = record.contributed.values()
     means = record.training_means
@@ -157,6 +159,7 @@ def _training_summary(record: RoundRecord, spent: Spent | None) -> TrainingSumma
         used_examples=sum(used_counts) if all(used_counts) else 0,
         epsilon=spent.epsilon if spent is not None and spent.divergences.any() else None,
         divergences=[] if spent is None else spent.divergences.tolist(),
+        noise_multipliers=list(noise_range) if all(noise_range) else [],
     )
 
 

@@ -53,7 +53,19 @@ export function showSummary(state) {
   find("#progress").className = colour;
   document.title = `${name}: ${run || state.final || !reached ? label.toLowerCase() : reached}`;
   showFigures(state);
+  showComparedNames(federation);
   showTimes(state);
+}
+
+function showComparedNames({ comparedNames }) {
+  show(find("#names"), Boolean(comparedNames));
+  if (!comparedNames) return;
+  const lists = comparedNames.map(({ kind, count, unchecked = [], uncheckedCount = 0 }) => {
+    const others = uncheckedCount > unchecked.length ? ` and ${uncheckedCount - unchecked.length} more` : "";
+    return `${kind} (${count}${uncheckedCount ? `, not at ${unchecked.join(", ")}${others}` : ""})`;
+  });
+  const none = "No names were compared, so nothing shows whether sites order classes, columns and tokens alike.";
+  setText(find("#names"), lists.length ? `Names compared between the learners: ${lists.join("; ")}.` : none);
 }
 
 /** What changes with time alone. */

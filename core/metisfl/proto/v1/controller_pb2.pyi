@@ -866,6 +866,7 @@ class PrivacySpent(_message.Message):
     EPSILON_FIELD_NUMBER: _builtins.int
     DIVERGENCES_FIELD_NUMBER: _builtins.int
     ORDER_FIELD_NUMBER: _builtins.int
+    NOISE_MULTIPLIERS_FIELD_NUMBER: _builtins.int
     epsilon: _builtins.float
     order: _builtins.float
     """With shared noise: the order at which the learner enforces its budget."""
@@ -873,16 +874,21 @@ class PrivacySpent(_message.Message):
     def divergences(self) -> _containers.RepeatedScalarFieldContainer[_builtins.float]:
         """One for each order in metisfl.differential_privacy.accountant."""
 
+    @_builtins.property
+    def noise_multipliers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.float]:
+        """The noise multiplier of this training. An aggregator sends the lowest and the highest of its group, if it knows them."""
+
     def __init__(
         self,
         *,
         epsilon: _builtins.float = ...,
         divergences: _abc.Iterable[_builtins.float] | None = ...,
         order: _builtins.float = ...,
+        noise_multipliers: _abc.Iterable[_builtins.float] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["divergences", b"divergences", "epsilon", b"epsilon", "order", b"order"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["divergences", b"divergences", "epsilon", b"epsilon", "noise_multipliers", b"noise_multipliers", "order", b"order"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -152,6 +152,8 @@ def result_lines(outcome: Outcome, folder: RunFolder, resume_command: str) -> li
     lines += [f"  {label:<8} {text}" for label, text in rows_facts(outcome.rows)]
     if outcome.privacy:
         lines.append(f"  privacy  {outcome.privacy}")
+        if outcome.privacy.noise:
+            lines.append(f"           {outcome.privacy.noise}")
         if outcome.privacy.scope:
             lines.append(f"           {outcome.privacy.scope}")
     lines += _file_lines(outcome, folder)

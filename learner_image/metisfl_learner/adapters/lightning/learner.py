@@ -109,6 +109,7 @@ class LightningLearner(ModuleLearner):
             raise TypeError(f"{type(model).__name__} has no validation_step() for the held-out examples: define it")
 
         super().__init__(context, model, send)
+        self._tokenizer_holders = (datamodule,)
         self._begin_with(train, test, collate)
         self._progress = KeptProgress(context, keep_optimizer)
         self._best_values = BestValues()

@@ -19,6 +19,7 @@ from metisfl_learner.adapters.torch.batches import Collate, Examples, LoaderBatc
 from metisfl_learner.adapters.torch.export import export_module
 from metisfl_learner.adapters.torch.generators import seeded
 from metisfl_learner.adapters.torch.gradients import Correction, ProximalTerm, TorchStepTerms
+from metisfl_learner.adapters.torch.names import module_names
 from metisfl_learner.adapters.torch.prediction import predictor_of_earlier_project
 from metisfl_learner.adapters.torch.tensors import quantized
 from metisfl_learner.adapters.torch.tensors import weights as state
@@ -35,7 +36,6 @@ from metisfl_learner.adapters.torch.tensors.sending import (
     warn_of_other_values,
 )
 from metisfl_learner.adapters.torch.tensors.wrappers import SentNames, own_patterns, plain_names
-from metisfl_learner.checks.example_sets.description import class_names
 from metisfl_learner.checks.ignored_settings import warn_if_given
 from metisfl_learner.checks.training_checks import warn_of_earlier_layout
 from metisfl_learner.compat.members import declare
@@ -51,6 +51,9 @@ class ModuleLearner(Learner):
     Subclasses call `_begin_with` after the constructor."""
 
     supports: ClassVar[Collection[Capability]] = (Capability.PROXIMAL_TERM, Capability.CONTROL_VARIATES)
+
+    _tokenizer_holders: tuple[Any, ...] = ()
+    """The objects in which a tokenizer is looked for first. An adapter sets them before it calls `_begin_with`."""
 
     def __init__(
         self,
@@ -94,7 +97,9 @@ class ModuleLearner(Learner):
         self._personal = self._personal_tensors()
         if self._personal is not None:
             self.has_personal_weights = True
-        self._declare_names("classes", class_names(self._train.dataset) or class_names(self._test.dataset))
+        names = module_names(self.model, self._roles.personal, train, test, (*self._tokenizer_holders, collate))
+        if names:
+            declare(self, "input_names", names)
 
     def initial_weights(self) -> Weights:
         return self._weights()
@@ -187,14 +192,6 @@ class ModuleLearner(Learner):
         self._load(weights)
         with seeded(self.context.partition.index, self.model.parameters()):
             yield
-
-    def _declare_names(self, kind: str, names: list[str]) -> None:
-        """Declare names of this `kind` in `input_names`, unless some are declared already.
-
-        Nothing is declared for a model with personal layers, whose sites may differ on purpose.
-        """
-        if names and not self._roles.personal:
-            declare(self, "input_names", {kind: names})
 
     def _terms(self, parameters: Iterable[nn.Parameter], task: TrainingTask) -> TorchStepTerms:
         """Return the task's FedProx and SCAFFOLD terms for these parameters.

@@ -13,9 +13,9 @@ from torch import nn
 from torch.optim.optimizer import register_optimizer_step_post_hook
 
 from metisfl.wire.layout import TensorSpec
-from metisfl_learner.adapters.pretrained_names import label_names
 from metisfl_learner.adapters.stepped import trained_by, warn_of_unsent
 from metisfl_learner.adapters.torch.generators import DeviceGenerator, accelerators_of
+from metisfl_learner.adapters.torch.names import module_names
 from metisfl_learner.adapters.torch.saving import observe_saving
 from metisfl_learner.adapters.torch.tensors import quantized, shards
 from metisfl_learner.adapters.torch.tensors import weights as state
@@ -74,7 +74,6 @@ class ScriptModule:
         self.personal: Sequence[str] = [names.of(name) for name in chosen.personal]
         self.not_trainable: Sequence[str] = [names.of(name) for name in chosen.not_trainable]
         self.ties: Mapping[str, str] = {names.of(name): names.of(first) for name, first in chosen.ties.items()}
-        self.labels: Sequence[str] = label_names(module)
         self.sharded = bool(self._sharded_tensors())
         self.warnings: dict[str, str] = {}
         warn_of_missing_parameters(module, self.warnings.setdefault)
@@ -90,6 +89,9 @@ class ScriptModule:
         """For each optimiser with copies of the weights, their offsets at the end of the last training."""
         self._hook: Any = None
         """The hook that counts the optimisers' steps during a round. It is None between rounds."""
+
+    def input_names(self, train: Any, test: Any, holders: Iterable[Any], /) -> dict[str, list[str]]:
+        return module_names(self._module, self._roles.personal, train, test, holders)
 
     def specs(self, names: Collection[str]) -> list[TensorSpec]:
         return [

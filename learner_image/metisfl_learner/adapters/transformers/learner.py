@@ -12,7 +12,7 @@ import torch
 from torch import Tensor, nn
 from torch.utils.data import Dataset
 
-from metisfl_learner.adapters.pretrained_names import label_names, vocabulary
+from metisfl_learner.adapters.found_names import tokenizer_in
 from metisfl_learner.adapters.torch import TorchLearner, pooling
 from metisfl_learner.adapters.torch.classification import binary_accuracy, label_accuracy
 from metisfl_learner.adapters.torch.labels import IGNORED
@@ -78,11 +78,9 @@ class TransformersLearner(TorchLearner):
 
         collator = options.pop("collate", collator) or _default_collator(base_model, context)
         collate = without_unused_columns(collator, self._columns)
+        self._tokenizer: Any = tokenizer or getattr(collator, "tokenizer", None) or tokenizer_in(collator)
+        self._tokenizer_holders = (self._tokenizer,)
         super().__init__(context, model, train, test, collate=collate, **{**defaults, **options})
-
-        self._declare_names("classes", label_names(base_model))
-        self._tokenizer: Any = tokenizer or getattr(collator, "tokenizer", None)
-        self._declare_names("vocabulary", vocabulary(self._tokenizer))
 
     def export_model(self, weights: Weights, folder: Path, *, merge: bool = False) -> None:
         super().export_model(weights, folder, merge=merge)

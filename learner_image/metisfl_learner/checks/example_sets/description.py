@@ -42,8 +42,7 @@ class ExampleSet:
             return data
         described = cls(count)
         try:
-            keras_classes = getattr(data, "class_names", None) or ()
-            described = replace(described, classes=tuple(map(str, class_names(data) or keras_classes)))
+            described = replace(described, classes=tuple(map(str, class_names(data))))
             # If the counts differ, the learner uses an unknown part of the data, or the items are batches.
             if count_examples(data) == count:
                 described = replace(described, fingerprints=fingerprints_of(data))
@@ -87,8 +86,8 @@ class LearnerExamples:
 
 
 def class_names(dataset: Any) -> list[str]:
-    """Return the names of the classes in the order of their indices, where a data set of torchvision or Hugging Face
-    has them; otherwise empty."""
+    """Return the names of the classes in the order of their indices, where a data set of torchvision, Hugging Face or
+    Keras has them; otherwise empty."""
     if is_torch(dataset, "Subset") or is_torch(dataset, "DataLoader"):
         return class_names(dataset.dataset)
     if is_torch(dataset, "ConcatDataset"):
@@ -103,4 +102,5 @@ def class_names(dataset: Any) -> list[str]:
         label = next((features[name] for name in TARGETS if name in features), None)
         class_label = getattr(label, "feature", label)  # With a label for each token, the column is a list of labels.
         return list(getattr(class_label, "names", ()))
-    return []
+    names = getattr(dataset, "class_names", None)
+    return [str(name) for name in names] if isinstance(names, list | tuple) else []

@@ -120,9 +120,10 @@ def test_one_batch_is_trained_beside_the_federations_file(folder: Path, options:
     trained = 0.5 + 0.1 * (x * (slope - 0.5) * x).mean()
     losses = [f"{((x * (slope - w)) ** 2).mean():.4g}" for w in (0.5, trained)]
     index = slope - 2
-    assert result.stdout.splitlines()[:6] == [
+    assert result.stdout.splitlines()[:7] == [
         f"lines:Line as site-{index} (context.partition: index {index}, count 2)",
         "  data        8 training examples, 8 held out",
+        "  names       none, so a run cannot tell if sites order classes, columns or tokens differently",
         "  model       1 parameters in 1 tensor",
         "              w  float32[1]",
         "  transfer    4 B to the learner and 4 B back, each round",

@@ -139,9 +139,14 @@ def test_the_loss_scale_survives_restarts(tmp_path_factory):
 def test_class_names_are_compared_unless_layers_are_personal(make_context):
     folder = TensorDataset(*DATA)
     folder.class_to_idx = {"dog": 1, "cat": 0, "fox": 2}
-    for data in (Subset(folder, range(9)), DataLoader(Subset(folder, range(9)))):
+    for data in (folder, Subset(folder, range(9)), DataLoader(Subset(folder, range(9)))):
         assert TorchLearner(make_context(), network(), data, None).input_names == {"classes": ["cat", "dog", "fox"]}
     assert not TorchLearner(make_context(), network(), data, None, send=["0.*"]).input_names
+
+    model = torch.nn.Sequential(network(), torch.nn.BatchNorm1d(3))
+    fed_bn = TorchLearner(make_context(), model, data, None, send=["0.*"])
+    assert fed_bn.has_personal_weights
+    assert fed_bn.input_names == {"classes": ["cat", "dog", "fox"]}
 
 
 @pytest.mark.parametrize(
