@@ -751,7 +751,10 @@ class Learner(ABC):
         """Build the trained model without any training data, for `metisfl predict` and `metisfl evaluate`. You do not
         have to implement this method. If your constructor transforms the inputs, the predictor must do the same."""
         del trained
-        raise NotImplementedError(f"{cls.__name__} does not define the class method create_predictor(trained)")
+        raise NotImplementedError(
+            f"{cls.__name__} does not define the class method create_predictor(trained); "
+            "docs/learners/prediction.md shows how to add it"
+        )
 
     def federation_ended(self, reason: str) -> None:  # noqa: B027 - there is nothing to do by default
         """This method is called after the federation has ended, and before the process exits. The string `reason` says
