@@ -77,7 +77,7 @@ class _Options:
     metavar="DIR",
     type=click.Path(path_type=Path, file_okay=False),
     help="When the federation is complete, store its final model as DIR/model.safetensors, and its best version, "
-    "if it keeps one, as DIR/best.safetensors.",
+    "if it keeps one, as DIR/best.safetensors. That is then the result.",
 )
 @click.option(
     "--decline", is_flag=True, hidden=True, help="Only tell the controller that this site does not take part."

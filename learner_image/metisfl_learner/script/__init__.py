@@ -6,7 +6,7 @@ connection. The script and the learner communicate only through a shared folder 
 
 The folder through which the script and the learner exchange models is in the learner's state directory. It needs room
 for three copies of the trained tensors, one copy of the frozen tensors (those that training never changes), and the
-final model.
+final model, and with `version="result"` for the best one.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Any
 
 from metisfl_learner.script.exchange import Exchange, ScriptContext
 from metisfl_learner.script.keeping import Kept
-from metisfl_learner.script.loop import Epoch, Evaluate, Loop, refusals, report_data_error
+from metisfl_learner.script.loop import Epoch, Evaluate, Loop, Version, refusals, report_data_error
 from metisfl_learner.script.names import ScriptNames
 
 __all__ = ["Epoch", "ScriptContext", "context", "federate", "rounds"]
@@ -38,10 +38,11 @@ def rounds(
     not_trainable: Collection[str] = (),
     keep: Iterable[Any] | None = None,
     input_names: Mapping[str, Iterable[Any]] | None = None,
+    version: Version = "final",
 ) -> Iterator[Epoch]:
     """Use this function in place of `range(epochs)` in a training loop. In each round, the function loads the global
     model into `model`, lets the loop's body run `training.epochs` times, and sends the trained weights to the
-    controller. After the loop, `model` holds the final global model.
+    controller. After the loop, `model` holds the `version` of the global model.
 
     - `model`: a torch module, which may be wrapped in DistributedDataParallel, sharded by FSDP2, or compiled. You can
       also pass a dictionary of NumPy arrays, which are changed in place; read-only arrays are treated as frozen
@@ -68,6 +69,8 @@ def rounds(
     - `input_names`: lists of names that must be equal at all sites, as in `Learner.input_names`. The script finds the
       same classes and vocabulary as a `TorchLearner`. Your lists are added to these, and replace those of the same
       kind. Pass `{}` to declare no names at all, or `{"classes": []}` to leave out one kind.
+    - `version`: "final", or "result" for the run's result, which is the best version if the federation keeps one. The
+      objects in `keep` are those of the last round in both cases.
 
     Each rank saves the objects in `keep` after each round. If a round crashes, diverges, is cancelled or is repeated,
     the changes that it made to these objects are discarded. After a restart, an optimiser in `keep` uses its saved
@@ -100,7 +103,7 @@ def rounds(
         return (Epoch(index, index + 1) for index in range(alone))
     with refusals(exchange):
         kept = None if keep is None else Kept(keep, exchange.read_settings())
-    loop = Loop(exchange, evaluate, kept, ScriptNames(input_names), watches_checkpoints=True)
+    loop = Loop(exchange, evaluate, kept, ScriptNames(input_names), version, watches_checkpoints=True)
     return loop.run(model, send, examples, test_examples, batch_size=batch_size, not_trainable=not_trainable)
 
 
@@ -110,6 +113,7 @@ def federate(
     keep: bool = True,
     send: str | Collection[str] = "trainable",
     input_names: Mapping[str, Iterable[Any]] | None = None,
+    version: Version = "final",
 ) -> None:
     """Connect a trainer to the federation, so that a single call of `trainer.train()` (Transformers or TRL) or
     `trainer.fit()` (Lightning) runs all rounds. The trainer's optimiser, schedule and data order continue from round to
@@ -120,6 +124,7 @@ def federate(
     - `send`: which tensors are sent in each round, as for `rounds`. Pass `send="all"` if the trainer unfreezes layers
       during training.
     - `input_names`: as for `rounds`. The tokenizer may also be in the trainer's processor, collator or data module.
+    - `version`: the version that the trainer's model holds after training, as for `rounds`.
 
     With Transformers, the learner reports the metrics of `trainer.evaluate()` without the prefix `eval_`, so
     `eval_loss` becomes `loss`. With Lightning, it reports the metrics that the LightningModule logs during validation.
@@ -147,11 +152,11 @@ def federate(
     if hasattr(trainer, "fit_loop"):
         from metisfl_learner.script.lightning_trainer import add_rounds
 
-        add_rounds(trainer, exchange, keep=keep, send=send, input_names=input_names)
+        add_rounds(trainer, exchange, keep=keep, send=send, input_names=input_names, version=version)
     else:
         from metisfl_learner.script.transformers_callback import Rounds
 
-        trainer.add_callback(Rounds(trainer, exchange, keep=keep, send=send, input_names=input_names))
+        trainer.add_callback(Rounds(trainer, exchange, keep=keep, send=send, input_names=input_names, version=version))
 
 
 def context() -> ScriptContext:

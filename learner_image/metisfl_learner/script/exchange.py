@@ -102,6 +102,8 @@ class LoopSettings:
     evaluator: bool = False
     all_trainable: bool = False
     earlier_layout: bool = True
+    gives_result: bool = False
+    """Whether the learner can end the loop with the run's result instead of the final version."""
     states: str = ""
     """The folder of the script's kept states; empty if it cannot keep any."""
     initial_state: str = ""

@@ -45,6 +45,7 @@ from metisfl_learner.script.kept_states import KeptStates
 _STATUS_SECONDS = 10.0
 """How long a script that has left its loop may take to exit. Its status shows whether it has crashed."""
 _LOG_SECONDS = 60.0
+_NO_EARLY_STOPPING = "remove any break or early stopping, and set termination.plateau to stop all sites together"
 
 _HANG_LIMIT_SHARE = 0.8
 """The time that a script has for a cancelled request, as a share of the learner's own limit for code that hangs. It is
@@ -210,10 +211,19 @@ class Job:
 
     def _check_running(self, replies: dict[str, Message], status: int | None, when: str) -> None:
         """Raise ScriptError if a rank has left its loop, or if the command has ended."""
-        if any("left" in reply for reply in replies.values()):
-            raise self.failure(self._why_left(when))
+        has_left = any("left" in reply for reply in replies.values())
+        if has_left:
+            status = self.wait(_STATUS_SECONDS)
+        if status == 0 and self._request_number > 0:
+            # The script has not crashed, so another attempt would only stop early again.
+            raise self.refusal(
+                f"the script left its loop {when}, before the federation ended, so any model that it has saved is only "
+                f"this site's; {_NO_EARLY_STOPPING}"
+            )
         if status is not None:
-            raise self.failure(_describe_ending(status, when, began=self._request_number > 0))
+            raise self.failure(_describe_ending(status, when))
+        if has_left:
+            raise self.failure(self._why_left(when))
 
     def _hang_error(self, silent_ranks: list[int], when: str, waited: float) -> ScriptError:
         """Warn of ranks that have not replied to a cancelled request, stop the job, and return the error."""
@@ -238,13 +248,14 @@ class Job:
                 parameters.asked.update(self.exchange.read(file)["asked"] if file in files else parameters.keys())
 
     def _why_left(self, when: str) -> str:
-        """Wait briefly for a script that has left its loop to exit, and return a message that says what happened."""
-        if (status := self.wait(_STATUS_SECONDS)) is not None:
-            return _describe_ending(status, when, began=True)
+        """Return the error message for a script that has left its loop, and has not exited yet."""
         # `sbatch --wait` asks for the status of its job only every 32 s.
         if (self.exchange.folder / CRASHED).exists():
             return f"the script or one of its ranks crashed {when}, with an exception; see the output of its job"
-        return f"the script left its loop {when}, by an exception or a break, and has not exited yet; see its output"
+        return (
+            f"the script left its loop {when}, by an exception or a break, and has not exited yet; see its output, and "
+            f"{_NO_EARLY_STOPPING}"
+        )
 
     def wait(self, seconds: float) -> int | None:
         """Return the exit status, if the command ends in this time."""
@@ -268,7 +279,10 @@ def _script_context(context: LearnerContext) -> ScriptContext:
 def _settings(context: LearnerContext, states: KeptStates | None) -> LoopSettings:
     """Return the settings for the script, including where it keeps its state if it can keep any."""
     settings = LoopSettings(
-        evaluator=context.evaluator, all_trainable=context.all_trainable, earlier_layout=context.earlier_layout
+        evaluator=context.evaluator,
+        all_trainable=context.all_trainable,
+        earlier_layout=context.earlier_layout,
+        gives_result=True,
     )
     if states is None or states.root is None or context.evaluator:
         return settings
@@ -282,13 +296,11 @@ def described_status(status: int) -> str:
     return f"exit status {status}" if status > 0 else f"signal {-status} ({signal.strsignal(-status)})"
 
 
-def _describe_ending(status: int | None, when: str, *, began: bool) -> str:
-    """Return the error message for a command that ended too early. `began` says whether it had begun its loop."""
+def _describe_ending(status: int, when: str) -> str:
+    """Return the error message for a command that has crashed, or has ended without beginning its loop."""
     if status:
         how = described_status(status)
         return f"the script or one of its ranks crashed {when}, with {how}; its output is in the learner's log"
-    if began:
-        return f"the script left its loop {when}, before the federation ended; remove any break or early stopping"
     return (
         "the script's command ended without taking part: it must iterate over script.rounds() or call "
         f"script.federate(), keep {LearnerVariable.EXCHANGE_DIR}, and stay in the foreground, as with sbatch --wait"

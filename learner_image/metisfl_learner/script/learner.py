@@ -77,6 +77,8 @@ class ScriptLearner(Learner):
         self._examples = self._job.examples()
         self._declare_layout(described)
         self._take_state(described)
+        self.wants_result: bool = described.get("wants_result", False)
+        """Whether the script's loop ends with the run's result, and not with the final version."""
         self._keeps: bool = described.get("keeps", False)
         if self._keeps:
             self._states.require()
@@ -225,7 +227,7 @@ class ScriptLearner(Learner):
         raise ScriptError("a script has no export: save the model after its loop, where it is the final one")
 
     def publish(self, file: Path) -> None:
-        """End the script's loop with the final model. It then has parameter `saveSeconds` to finish."""
+        """End the script's loop with the model in `file`. It then has parameter `saveSeconds` to finish."""
         with file.open("rb") as opened:
             model = mapped(opened)
         weights = {name: model[name] for name in self._described["sent"] if name not in self.ties}

@@ -14,7 +14,7 @@ from metisfl_learner.checks.example_sets.fingerprints import count_examples
 from metisfl_learner.script.exchange import Exchange
 from metisfl_learner.script.hooks import run_early
 from metisfl_learner.script.keeping import Kept, generators_of
-from metisfl_learner.script.loop import Loop, refusals
+from metisfl_learner.script.loop import Loop, Version, refusals
 from metisfl_learner.script.names import GivenNames, ScriptNames
 
 _REFUSED_CALLBACKS = {
@@ -24,21 +24,24 @@ _REFUSED_CALLBACKS = {
 }
 
 
-def add_rounds(trainer: Any, exchange: Exchange, *, keep: bool, send: Any, input_names: GivenNames) -> None:
+def add_rounds(
+    trainer: Any, exchange: Exchange, *, keep: bool, send: Any, input_names: GivenNames, version: Version
+) -> None:
     """Add the callback that runs the rounds to a trainer. Raises ValueError for a trainer that cannot be federated."""
     with refusals(exchange):
         _require_supported(trainer)
     # Lightning has two packages, each of which only accepts its own callbacks.
     package = type(trainer.fit_loop).__module__.partition(".loops.")[0]
     callback_class = type("Rounds", (_Rounds, importlib.import_module(package).Callback), {})
-    trainer.callbacks.insert(0, callback_class(exchange, keep, send, ScriptNames(input_names)))
+    trainer.callbacks.insert(0, callback_class(exchange, keep, send, ScriptNames(input_names), version))
 
 
 class _Rounds:
-    def __init__(self, exchange: Exchange, keep: bool, send: Any, names: ScriptNames) -> None:
+    def __init__(self, exchange: Exchange, keep: bool, send: Any, names: ScriptNames, version: Version) -> None:
         self._exchange = exchange
         self._names = names
         self._keep = keep
+        self._version = version
         self._send = send
         self._ended = False
         self._steps_left: int | None = None
@@ -64,7 +67,8 @@ class _Rounds:
 
         # Join the federation, and wait for the first round. A kept position means that the script was restarted.
         evaluate = partial(self._evaluate, trainer) if count_examples(held_out) else None
-        self._loop = Loop(self._exchange, evaluate, kept, replace(self._names, holders=(trainer.datamodule,)))
+        names = replace(self._names, holders=(trainer.datamodule,))
+        self._loop = Loop(self._exchange, evaluate, kept, names, self._version)
         self._epochs = self._loop.run(module, self._send, loader, held_out, step_size, smallest_step_size)
         self._advance(trainer)
         if self._position and not self._ended:

@@ -14,7 +14,7 @@ from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from itertools import count
 from numbers import Integral
-from typing import Any, Self, TypeAlias
+from typing import Any, Literal, Self, TypeAlias, get_args
 
 import numpy as np
 
@@ -47,6 +47,7 @@ from metisfl_learner.script.models import ScriptModel, complete, model_of, place
 from metisfl_learner.script.names import ScriptNames
 
 Evaluate: TypeAlias = Callable[[], Mapping[str, Any] | Evaluation]
+Version: TypeAlias = Literal["final", "result"]
 
 ORPHAN_SECONDS = 300.0
 """A script ends if its learner has shown no sign of life for this long, for example because its machine is down."""
@@ -141,6 +142,7 @@ class Loop:
         evaluate: Evaluate | None,
         kept: Kept | None,
         names: ScriptNames,
+        version: Version = "final",
         *,
         watches_checkpoints: bool = False,
     ) -> None:
@@ -150,6 +152,7 @@ class Loop:
         write checkpoints without being asked to.
         """
         self._names = names
+        self._version = version
         self._watches_checkpoints = watches_checkpoints
         self._exchange = exchange
         self._evaluate = evaluate
@@ -172,6 +175,7 @@ class Loop:
         continue over the ends of epochs, `smallest_batch` is the size of an epoch's last step."""
         complete(trained, self._evaluate)
         with refusals(self._exchange):
+            self._check_version()
             described = LearnerExamples(
                 _describe_examples("examples", examples), _describe_examples("test_examples", test_examples)
             )
@@ -209,6 +213,12 @@ class Loop:
         if self._model is not None:
             self._model.warnings[reason] = message
             self._send_warnings(self._model)
+
+    def _check_version(self) -> None:
+        if self._version not in get_args(Version):
+            raise ValueError('version must be "final" or "result"')
+        if self._version == "result" and not self._settings.gives_result:
+            raise ValueError("the learner's release cannot give version=\"result\"; install the script's release there")
 
     def _serve(self, model: ScriptModel) -> Iterator[Epoch]:
         """Answer the learner's requests until the last one, and yield the epochs of its training requests."""
@@ -259,6 +269,7 @@ class Loop:
             "has_earlier_layout": model.has_earlier_layout,
             "can_mix_layouts": model.can_mix_layouts,
             "personal": model.personal,
+            "wants_result": self._version == "result",
             "keeps": self._kept is not None,
             "rewinds": self._kept is None or self._kept.rewinds,
         }

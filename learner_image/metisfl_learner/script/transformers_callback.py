@@ -15,7 +15,7 @@ from metisfl_learner.checks.example_sets.fingerprints import count_examples
 from metisfl_learner.script.exchange import Exchange, LoopSettings
 from metisfl_learner.script.hooks import run_early
 from metisfl_learner.script.keeping import Kept, generators_of
-from metisfl_learner.script.loop import Loop, refusals
+from metisfl_learner.script.loop import Loop, Version, refusals
 from metisfl_learner.script.names import GivenNames, ScriptNames
 
 _NOT_METRICS = ("runtime", "per_second", "preparation_time", "num_tokens")
@@ -33,8 +33,10 @@ class Rounds(TrainerCallback):
         keep: bool = True,
         send: Any = "trainable",
         input_names: GivenNames = None,
+        version: Version = "final",
     ) -> None:
         self._input_names = input_names
+        self._version = version
         self._trainer = trainer
         self._send = send
         self._exchange = exchange
@@ -68,7 +70,7 @@ class Rounds(TrainerCallback):
         # Join the federation, and wait for the first round.
         kept = _KeptTrainer(trainer, loader, self._settings) if self._keeps else None
         names = ScriptNames(self._input_names, (getattr(trainer, "processing_class", None), trainer.data_collator))
-        self._loop = Loop(self._exchange, self._evaluate if test_examples else None, kept, names)
+        self._loop = Loop(self._exchange, self._evaluate if test_examples else None, kept, names, self._version)
         self._epochs = self._loop.run(trainer.model, self._send, train, test, step_size, smallest_step_size)
         self._advance(state, control)
         is_resumed = kept and self._settings.current_state and state.global_step
@@ -92,7 +94,7 @@ class Rounds(TrainerCallback):
             with refusals(self._exchange):
                 raise ValueError(
                     f"the Trainer stopped at step {state.global_step}, before the federation ended; remove early "
-                    "stopping, and set termination.targetMetric instead"
+                    "stopping, and set termination.plateau instead"
                 )
         self._loop.load_published_again()
 
@@ -218,7 +220,10 @@ def _require_supported(trainer: Any) -> None:
             "FSDP1 and DeepSpeed keep their own copies of the weights, which would ignore the global model; use FSDP2"
         )
     if trainer.args.load_best_model_at_end:
-        raise ValueError("load_best_model_at_end would replace the final model; use evaluation.best in the spec")
+        raise ValueError(
+            "load_best_model_at_end would replace the final model; use evaluation.best in the spec, "
+            'and pass version="result" to federate'
+        )
     if trainer.args.auto_find_batch_size:
         raise ValueError("auto_find_batch_size starts training again in the middle of a round; set the batch size")
     if isinstance(trainer.eval_dataset, dict):

@@ -170,7 +170,7 @@ class Session:
                 await runner.store_personal_model(output.stored, output.version, output.personal_file)
                 output.note_personal_model()
         finally:
-            await runner.publish(output.stored)
+            await runner.publish(output)
 
     def _add_personal_output(self) -> None:
         """Create an output for a learner that has personal tensors, unless it has one. Raises FatalError."""
@@ -214,6 +214,7 @@ class Session:
         if self.output is not None:
             # If this is interrupted, the controller sends STOP again on the next stream.
             runner.cancel_all()
+            self.output.with_best |= runner.wants_result
             await self.output.receive(self._client, lease.id, stop.task)
         return stop.reason
 

@@ -64,7 +64,8 @@ class ModelOutput:
         federation ends.
         """
         self._file = folder / MODEL_FILE
-        self._best_file = folder / BEST_FILE if with_best else None
+        self._best_file = folder / BEST_FILE
+        self.with_best = with_best
         self.personal_file = folder / PERSONAL_FILE
         self._link = link
         self._key = key
@@ -79,13 +80,15 @@ class ModelOutput:
         """The file, once it has the final model."""
         self.version: int | None = None
         """The version of that model; None if the site's aggregator has received it."""
+        self.earlier_result: int | None = None
+        """The version that is the run's result, if that is not the final one."""
         self.result = ""
         """A message that says what has become of the model, once the federation has ended."""
         try:
             folder.mkdir(parents=True, exist_ok=True)
             tempfile.TemporaryFile(dir=folder).close()
             remove_left_overs(self._file)
-            remove_left_overs(folder / BEST_FILE)
+            remove_left_overs(self._best_file)
         except OSError as error:
             raise self._unwritable(error) from error
 
@@ -115,9 +118,9 @@ class ModelOutput:
             if self._link is not None:
                 self._link.unlink(missing_ok=True)
                 self._link.symlink_to(self._file.absolute())
-            if self._best_file is not None and stop.HasField("best"):
+            if self.with_best and stop.HasField("best"):
                 await self._fetch(client, lease_id, stop.best, self._best_file)
-            elif self._best_file is not None:
+            else:
                 # `metisfl.find_model` would prefer the best version of an earlier study to this model.
                 self._best_file.unlink(missing_ok=True)
         except OSError as error:
@@ -126,6 +129,10 @@ class ModelOutput:
         self.stored = self._file
         self.version = stop.published.version
         self.result = "; ".join(result for _, result in self._fetched.values())
+        if stop.HasField("best") and stop.best.version != self.version:
+            self.earlier_result = stop.best.version
+            where = f"in {self._best_file}" if self.with_best else "which the coordinator has"
+            self.result += f"; the run's result is version {self.earlier_result}, {where}"
 
     async def _fetch(self, client: GrpcClient, lease_id: str, published: pb.PublishedModel, file: Path) -> None:
         """Download a version into a file, unless an earlier attempt has done so. Also raises OSError."""

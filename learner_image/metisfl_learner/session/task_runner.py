@@ -19,6 +19,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.script_command import PUBLISH_FACTOR
 from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS
+from metisfl.wire.model_files import find_model
 from metisfl_learner.compat.members import documented
 from metisfl_learner.connection.client import GrpcClient
 from metisfl_learner.connection.lease import Lease
@@ -34,6 +35,7 @@ from metisfl_learner.session.handlers import RunningTask
 from metisfl_learner.session.hangs import HangWatch
 from metisfl_learner.session.outbox import Outbox
 from metisfl_learner.session.overlap import OverlappingHandlers
+from metisfl_learner.session.published import ModelOutput
 from metisfl_learner.session.task_tracker import (
     Accepted,
     Action,
@@ -118,6 +120,12 @@ class TaskRunner:
     def has_personal_tensors(self) -> bool:
         """Whether the learner has personal tensors now. It may only get them during a training."""
         return self._prepared.learner.has_personal_weights is True
+
+    @property
+    def wants_result(self) -> bool:
+        """Whether the learner is a script that asks for the run's result."""
+        learner = self._prepared.learner
+        return isinstance(learner, ScriptLearner) and learner.wants_result
 
     def ready(self, lease_id: str) -> pb.LearnerMessage:
         """Return the first message of a new Tasks stream. From now on, results are sent as soon as they are
@@ -227,12 +235,21 @@ class TaskRunner:
         except (LearnerError, OSError) as error:
             raise FatalError(ExitCode.LEARNER_FAILED, f"{target} was not written: {explain(error)}") from error
 
-    async def publish(self, file: Path) -> None:
-        """Give a script the final model. It may first have to finish a cancelled task, or start again."""
+    async def publish(self, output: ModelOutput) -> None:
+        """Give a script the final model or the result. It may first have to finish a cancelled task, or start again."""
         learner = self._prepared.learner
-        if not isinstance(learner, ScriptLearner):
+        if not isinstance(learner, ScriptLearner) or output.stored is None:
             return
         learner.published = True
+        file = output.stored
+        if learner.wants_result and not self.has_personal_tensors:
+            # Behind an aggregator, the stored file is a link into the aggregator's folder.
+            file = find_model(file.resolve().parent)
+        elif output.earlier_result is not None:
+            self._log.warning(
+                'the script gets the final version, but the result is version %d; to get that, pass version="result"',
+                output.earlier_result,
+            )
         try:
             async with asyncio.timeout(PUBLISH_FACTOR * self._prepared.context.cancel_seconds):
                 await self._worker.run(self._prepared.own_state.restore)

@@ -28,7 +28,8 @@ if fault == "frozen":
     model["base"].flags.writeable = False
 size = int(script.context().parameters.get("batch", 0)) or None
 evaluate = lambda: {"first": model["mean"][0]}  # noqa: E731
-for epoch in script.rounds(model, examples=10 * site, test_examples=5, evaluate=evaluate, batch_size=size, alone=3):
+options = {"batch_size": size, **({"version": "result"} if fault == "result" else {})}
+for epoch in script.rounds(model, examples=10 * site, test_examples=5, evaluate=evaluate, alone=3, **options):
     model["mean"] += site
     epoch.report({"index": epoch}, steps=-(-10 * site // (size or 10)))
     if epoch.number == 2:

@@ -20,7 +20,7 @@ from metisfl_learner.context.usage import Usage
 from metisfl_learner.exits import is_about_data
 from metisfl_learner.privacy.rules import PolicyError, PolicyRules
 from metisfl_learner.script.exchange import Exchange
-from metisfl_learner.script.job import ScriptError
+from metisfl_learner.script.job import ScriptError, ScriptRefusedError
 from metisfl_learner.script.learner import DEFAULT_BATCH_SIZE, DEFAULT_LEARNING_RATE
 from metisfl_learner.script.loop import Loop
 from metisfl_learner.script.names import ScriptNames
@@ -99,7 +99,6 @@ def test_a_script_without_any_task_ends_with_the_published_frozen_tensors(start,
     ("fault", "message"),
     [
         ("crash", "crashed in round 2, with exit status 1"),
-        ("break", "left its loop in round 2"),
         ("ranks-killed", "one of its ranks crashed in round 2"),
         ("ranks-differ", "ranks of the script have different weights"),
     ],
@@ -113,6 +112,11 @@ def test_a_fault_fails_one_task(start, tmp_path, fault, message):
     assert learner.train(ZEROS, task(3)).weights["mean"].tolist() == [1, 1, 1]
     assert "ScriptRestarted" in learner.context.warnings.messages
     assert not any(map(alive, first))
+
+
+def test_a_break_is_refused_and_not_taken_for_a_crash(start):
+    with pytest.raises(ScriptRefusedError, match=r"left its loop in round 2.*termination\.plateau"):
+        start(sys.executable, SCRIPT, "break").train(ZEROS, task(2))
 
 
 def test_a_cancelled_round_is_discarded_and_a_script_that_hangs_is_stopped(start, tmp_path, monkeypatch):

@@ -13,6 +13,7 @@ from safetensors.numpy import load_file, save_file
 
 from metisfl.script_command import ENTRYPOINT
 from tests.integration.script.started_scripts import SCRIPT, pids
+from tests.support import commands
 from tests.support.local_runs import alive
 
 # No site may run this command.
@@ -113,3 +114,38 @@ def test_a_metric_ends_the_loop_with_the_published_model(study, reason, conditio
     assert reason in study.log()
     published = load_file(study.output / "model.safetensors")["mean"]
     assert np.load(study.root / "a" / "final.npy").tolist() == published.tolist() == [2, 2, 2]
+
+
+@pytest.mark.slow
+def test_a_script_ends_with_the_result_if_it_asks_for_it(study):
+    """The value of the model grows with each round, so the initial version is the best one."""
+    run = study.run("abc", learner=LEARNER, evaluation={"best": {"metric": "first", "goal": "Minimise"}})
+    sites = [
+        study.join("a", "--", sys.executable, SCRIPT, "result"),
+        study.join("b", "--aggregate", "1", "--", sys.executable, SCRIPT, "result"),
+        study.join("c", "--", sys.executable, SCRIPT),
+    ]
+    assert [each.wait(240) for each in (run, *sites)] == [0] * 4, study.log()
+    final = load_file(study.output / "model.safetensors")["mean"][0]
+    assert [np.load(study.root / site / "final.npy")[0] for site in "abc"] == [0, 0, final]
+    assert final > 0
+    assert 'the result is version 0; to get that, pass version="result"' in study.log("c")
+
+
+def test_a_local_script_gets_the_result_and_one_that_breaks_is_not_started_again(tmp_path):
+    def run(fault):
+        spec = {
+            "learner": {"command": [sys.executable, str(SCRIPT), fault]},
+            "learnerGroups": [{"name": "a"}],
+            "evaluation": {"best": {"metric": "first", "goal": "Minimise"}},
+            "termination": {"maxRounds": 3},
+        }
+        document = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "s"}, "spec": spec}
+        (tmp_path / "federation.yaml").write_text(json.dumps(document))
+        return commands.run(["run", "federation.yaml", "--output", fault], tmp_path)
+
+    broken = run("break")
+    assert (broken.returncode, len(pids(tmp_path))) == (1, 1), broken.stdout
+    assert "termination.plateau" in broken.stdout
+    assert run("result").returncode == 0
+    assert np.load(tmp_path / "final.npy").tolist() == [0, 0, 0]
