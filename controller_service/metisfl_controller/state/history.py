@@ -14,12 +14,12 @@ from metisfl.spec.best import BestSpec
 from metisfl.spec.termination import Goal, MetricSource
 from metisfl_controller.rounds.bookkeeping.termination import Observed
 from metisfl_controller.rounds.values.evaluation import Mean, Total, private_means
-from metisfl_controller.rounds.values.panels import LASTING_ABSENCE, Comparison
+from metisfl_controller.rounds.values.panels import LASTING_ABSENCE
 from metisfl_controller.rounds.values.training_report import TrainingReport
 from metisfl_controller.state.data_sizes import ReportedSize, read_data_sizes
 from metisfl_controller.state.learner_code import LearnerCode, read_learner_code
 from metisfl_controller.state.members import Member, read_members
-from metisfl_controller.state.panels import read_panels
+from metisfl_controller.state.panels import StoredComparison, read_evaluators, read_panels
 from metisfl_controller.state.records import LearnerEvaluation, MetricRow, RoundRecord, StoredVersion, TaskWeight
 from metisfl_controller.state.sources import CodeEdition, read_sources
 from metisfl_controller.state.version_table import read_versions
@@ -31,6 +31,7 @@ class HistoryReader:
 
     def __init__(self, database: sqlite3.Connection) -> None:
         self._database = database
+        self.comparisons = {source: StoredComparison(database, source) for source in MetricSource}
 
     # ---- versions
 
@@ -87,7 +88,7 @@ class HistoryReader:
         With `stored`, only versions whose file is kept count. Returns None if no version has that metric.
         """
         ranking = self._ranking(by, stored=stored)
-        comparable = set(self._comparison(by.source).versions())
+        comparable = self.comparisons[by.source].current().versions()
         for version, value in ranking:
             if version in comparable:
                 return BestVersion(version=version, metric=by.metric, source=by.source, value=value)
@@ -97,10 +98,10 @@ class HistoryReader:
         """Return the best stored version, those that become the best if an absent site returns or stays away, and the
         best one from before the sites changed."""
         ranking = self._ranking(by, stored=True)
-        comparison = self._comparison(by.source)
-        earlier = range(min(comparison.versions(), default=0))
+        comparison = self.comparisons[by.source].current()
+        earlier = range(next(iter(comparison.versions()), 0))
         winners: set[int] = set()
-        for versions in map(set, [*comparison.alternatives(), earlier]):
+        for versions in [*comparison.alternatives(), earlier]:
             winners.update(islice((version for version, _ in ranking if version in versions), 1))
         return winners
 
@@ -111,7 +112,7 @@ class HistoryReader:
         or begin with their best one.
         """
         ranking = [version for version, _ in self._ranking(by, stored=False)]
-        compared = set(self._comparison(by.source).versions()).intersection(ranking)
+        compared = set(self.comparisons[by.source].current().versions()).intersection(ranking)
         first = min(compared, default=0)
         earlier = [version for version in ranking if version < first]
         if not earlier or earlier[0] == max(earlier):
@@ -128,12 +129,6 @@ class HistoryReader:
             "WHERE stored >= ? AND source = ? AND name = ? AND conclusive ORDER BY value * ?, version",
             (stored, by.source, by.metric, sign),
         ).fetchall()
-
-    def _comparison(self, source: MetricSource) -> Comparison:
-        comparison = Comparison()
-        for version, panel in read_panels(self._database, source).items():
-            comparison.add(version, panel)
-        return comparison
 
     def metric_rows(self, source: MetricSource, versions: range) -> list[MetricRow]:
         """The metrics of these versions, oldest first. A private one is followed by its error, as `error/NAME`."""
@@ -282,6 +277,9 @@ class HistoryReader:
 
     def data_sizes(self) -> dict[str, ReportedSize]:
         return read_data_sizes(self._database)
+
+    def evaluators(self) -> dict[str, dict[int, int]]:
+        return read_evaluators(self._database)
 
     def has_personal_tensors(self) -> bool:
         return self._database.execute("SELECT 1 FROM personal_tensors").fetchone() is not None

@@ -349,6 +349,7 @@ class Store:
             insert_reports(self._database, version, reports)
             if panel is not None:
                 write_panel(self._database, version, source, panel)
+        self.history.comparisons[source].forget_from(version)
 
     def record_learner_code(self, entries: Sequence[LearnerCode]) -> None:
         with transaction(self._database):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from metisfl.spec.termination import MetricSource
@@ -29,6 +29,15 @@ class Observed:
     panel: Panel = field(default_factory=Panel)
 
 
+@dataclass
+class _Judgement:
+    """A criterion that depends on a metric, with the comparable versions and how many of them it has received."""
+
+    watch: TargetMetric | PlateauWatch
+    versions: Sequence[int]
+    received: int = 0
+
+
 class Termination:
     """Applies the criteria for the end of a federation. `observed` are the metrics that earlier controllers recorded,
     oldest first. They do not include the version with which this controller started, because it is evaluated again."""
@@ -52,6 +61,7 @@ class Termination:
         self._active = MaxActiveTime(plan.max_active)
         self._too_few = TooFewLearners(plan.min_learners, plan.too_few_learners)
         self._plan = plan
+        self._judgements: dict[type, _Judgement] = {}
 
     def by_rounds(self, version: int) -> Conclusion | None:
         """Return a conclusion if the newest version is the last one."""
@@ -120,13 +130,21 @@ class Termination:
         return watches
 
     def _judge(self, watch: TargetMetric | PlateauWatch, newest: int) -> Conclusion | None:
-        """Pass the comparable versions to a new watch, and return its conclusion if the newest is one of them."""
+        """Return a criterion's conclusion if the newest version is one of the comparable ones.
+
+        The new `watch` takes over whenever other versions are compared than the last time.
+        """
         versions = self._comparisons[watch.source].versions()
-        if newest not in versions:
+        if versions[-1] != newest:
             return None
+        judgement = self._judgements.get(type(watch))
+        if judgement is None or judgement.versions is not versions:
+            judgement = self._judgements[type(watch)] = _Judgement(watch, versions)
+
         conclusion = None
-        for version in versions:
+        for version in versions[judgement.received :]:
             values = self._seen[watch.source][version].values
             if watch.metric in values:
-                conclusion = watch.observe(version, values[watch.metric])
+                conclusion = judgement.watch.observe(version, values[watch.metric])
+        judgement.received = len(versions)
         return conclusion

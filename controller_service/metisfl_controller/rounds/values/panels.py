@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import TypeAlias
 
 from metisfl_controller.rounds.values.evaluation import EvaluationReport
 
@@ -31,55 +32,91 @@ class Panel:
         return cls({name: examples for name, examples in sizes.items() if examples > 0}, gone=gone - sizes.keys())
 
 
+_Sizes: TypeAlias = frozenset[tuple[str, int]]
+"""The items of `Panel.sizes`, in a form that can be the key of a dictionary."""
+
+
+@dataclass(frozen=True)
+class _Period:
+    """Consecutive versions between two beginnings of the comparison."""
+
+    full: _Sizes
+    """The largest size of each site that is not gone."""
+
+    versions: list[int] = field(default_factory=list)
+    sizes: list[_Sizes] = field(default_factory=list)
+    """The panel of each of `versions`."""
+
+    evaluated_by: dict[_Sizes, list[int]] = field(default_factory=dict)
+    """The versions of each panel."""
+
+
 class Comparison:
     """Finds the comparable versions among those that one source has evaluated.
 
     The comparison begins again when a site evaluates for the first time or on more examples, or is gone. Fewer examples
     count as an absence, because an aggregator reports those of its learners that are present.
+
+    No method takes longer as the run grows. The sequences of versions that they return grow with `add`.
     """
 
     def __init__(self) -> None:
-        self._full: dict[str, int] = {}
-        """The largest size of each site that is not gone."""
-        self._sizes: dict[int, Mapping[str, int]] = {}
-        """The panel of each version since the comparison began."""
+        self._periods = [_Period(frozenset())]
+
+    @property
+    def newest(self) -> int:
+        """The last version that was added, or -1."""
+        versions = self._periods[-1].versions
+        return versions[-1] if versions else -1
 
     def add(self, version: int, panel: Panel) -> None:
         """Record who has evaluated a version, which must be newer than the previous ones."""
-        staying = {name: size for name, size in self._full.items() if name not in panel.gone}
-        full = _largest([staying, panel.sizes])
-        if full != self._full:
-            self._full = full
-            self._sizes = {}
-        self._sizes[version] = panel.sizes
+        period = self._periods[-1]
+        sizes = frozenset(panel.sizes.items())
+        staying = [(name, size) for name, size in period.full if name not in panel.gone]
+        full = _largest([staying, sizes])
+        if full != period.full:
+            period = _Period(full)
+            self._periods.append(period)
+        period.versions.append(version)
+        period.sizes.append(period.full if sizes == period.full else sizes)  # Most versions share one object.
+        period.evaluated_by.setdefault(sizes, []).append(version)
 
-    def versions(self) -> list[int]:
+    def forget_from(self, version: int) -> None:
+        """Undo the calls of `add` for this version and all later ones."""
+        while self.newest >= version:
+            period = self._periods[-1]
+            period.versions.pop()
+            period.evaluated_by[period.sizes.pop()].pop()
+            if not period.versions and len(self._periods) > 1:
+                self._periods.pop()
+
+    def versions(self) -> Sequence[int]:
         """Return the versions that are compared now, oldest first.
 
         These were evaluated by exactly the sites that have evaluated recently. If sites come and go so often that there
         are no such versions to go by, all count, as with sampled rounds.
         """
-        recent = list(self._sizes.values())[-LASTING_ABSENCE:]
+        period = self._periods[-1]
+        recent = period.sizes[-LASTING_ABSENCE:]
         present = _largest(recent)
         # A smaller panel has to repeat, because the size of an aggregator's sample can change with every version.
-        needed = 1 if present == self._full else 2
+        needed = 1 if present == period.full else 2
         if recent.count(present) < needed:
-            return list(self._sizes)
-        return self._evaluated_by(present)
+            return period.versions
+        return period.evaluated_by[present]
 
-    def alternatives(self) -> list[list[int]]:
+    def alternatives(self) -> list[Sequence[int]]:
         """Return the sets of versions that are compared now, or will be if an absence ends, lasts or recurs."""
-        newest = next(reversed(self._sizes.values()), {})
-        return [self.versions(), self._evaluated_by(self._full), self._evaluated_by(newest), list(self._sizes)]
-
-    def _evaluated_by(self, sizes: Mapping[str, int]) -> list[int]:
-        return [version for version, own_sizes in self._sizes.items() if own_sizes == sizes]
+        period = self._periods[-1]
+        panels = [period.full, *period.sizes[-1:]]
+        return [self.versions(), *(period.evaluated_by.get(sizes, []) for sizes in panels), period.versions]
 
 
-def _largest(panels: Iterable[Mapping[str, int]]) -> dict[str, int]:
+def _largest(panels: Iterable[Iterable[tuple[str, int]]]) -> _Sizes:
     """Return all sites of these panels, each with its largest size."""
     largest: dict[str, int] = {}
     for sizes in panels:
-        for name, size in sizes.items():
+        for name, size in sizes:
             largest[name] = max(size, largest.get(name, 0))
-    return largest
+    return frozenset(largest.items())

@@ -1,5 +1,6 @@
 """The best version and the plateau when the evaluating sites change, for histories that are written down."""
 
+import random
 from contextlib import closing
 from dataclasses import replace
 
@@ -12,6 +13,8 @@ from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.policies.selection.round_robin import RoundRobin
 from metisfl_controller.rounds.policies.termination.plateau import Plateau
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean
+from metisfl_controller.rounds.values.panels import Comparison, Panel
+from metisfl_controller.state.history import HistoryReader
 from metisfl_controller.state.records import RoundRecord
 from metisfl_controller.state.store import Store
 from tests.support.committed_versions import LAYOUT, model
@@ -26,6 +29,7 @@ def run(folder, history, plan=PLAN, *, departs_at=None, upgraded_at=0):
     Each word of `history` is a version: a letter for every ten examples of a site, and the loss.
     """
     ends = []
+    uninterrupted = Termination(plan)
     with closing(Store(folder, "uid", "study", keep_versions=1)) as store:
         store.best_by = BestSpec(metric="loss", goal=Goal.MINIMISE)
         store.commit_initial(LAYOUT, model(0))
@@ -35,6 +39,7 @@ def run(folder, history, plan=PLAN, *, departs_at=None, upgraded_at=0):
                 store.commit_round(store.write_model(version, LAYOUT, model(version)), record)
             if version == departs_at:
                 plan = replace(plan, departed=frozenset({"c-0"}))
+                uninterrupted.adopt(plan)
             sites, loss = word[:-1], float(word[-1])
             reports = {f"{site}-0": EvaluationReport(10 * sites.count(site), {"loss": loss}) for site in sites}
 
@@ -42,8 +47,10 @@ def run(folder, history, plan=PLAN, *, departs_at=None, upgraded_at=0):
             panel = termination.panel_of(reports)
             stored_panel = panel if version >= upgraded_at else None
             store.record_metrics(version, {"loss": Mean(loss, 10 * len(sites))}, panel=stored_panel)
-            if termination.observe(Observed(MetricSource.LEARNERS, version, {"loss": loss}, panel)):
+            observed = Observed(MetricSource.LEARNERS, version, {"loss": loss}, panel)
+            if conclusion := termination.observe(observed):
                 ends.append(version)
+            assert upgraded_at or uninterrupted.observe(observed) == conclusion
         assert store.best() == store.best(stored=False), "the file of the best version was deleted"
         return store.best().version, min(ends, default=None)
 
@@ -102,3 +109,28 @@ def test_all_versions_of_sampled_rounds_count(tmp_path):
 )
 def test_the_versions_of_an_earlier_release_count_if_they_have_as_many_examples(tmp_path, history, plan, best):
     assert run(tmp_path, history, plan, upgraded_at=2)[0] == best
+
+
+def test_each_panel_is_read_once_and_late_reports_give_what_a_new_reader_finds(tmp_path, monkeypatch):
+    chance = random.Random(0)
+    by = BestSpec(metric="loss", goal=Goal.MINIMISE)
+    added = []
+    add = Comparison.add
+    monkeypatch.setattr(Comparison, "add", lambda self, *arguments: (added.append(self), add(self, *arguments)))
+
+    with closing(Store(tmp_path, "uid", "study", checkpoints=False)) as store:
+        store.best_by = by
+        store.commit_initial(LAYOUT, model(0))
+        for newest in range(1, 60):
+            record = RoundRecord(newest, newest, 0, 0, 1, 0, 0, 0, 0, 0, {})
+            store.commit_round(store.write_model(newest, LAYOUT, model(newest)), record)
+            for version in (newest, max(0, newest - chance.randrange(4))):
+                sites = chance.choice(["ab", "ab", "a", "abc", f"ab{newest // 20}"])
+                panel = Panel(dict.fromkeys(sites, 10), gone=frozenset(chance.choice(["", "", "c"])) - set(sites))
+                means = {"loss": Mean(chance.random(), 10)}
+                store.record_metrics(version, means, conclusive=chance.random() < 0.9, panel=panel)
+                new_reader = HistoryReader(store._database)
+                assert store.best(stored=False) == new_reader.best(by, stored=False)
+                assert store.history.earlier_peak(by) == new_reader.earlier_peak(by)
+        own = store.history.comparisons[MetricSource.LEARNERS].current()
+    assert added.count(own) <= 5 * newest
