@@ -6,7 +6,7 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 
-from metisfl.api import FederationState
+from metisfl.api import FederationDocument, FederationState
 from metisfl.archive.manifest import HISTORY
 from metisfl.spec.termination import MetricSource
 from metisfl.spec.tracking import MlflowSpec, TensorBoardSpec
@@ -14,7 +14,7 @@ from metisfl_controller.state.database import temporary_copy
 from metisfl_controller.state.history import HistoryReader
 from metisfl_controller.state.privacy import PrivacyTable
 from metisfl_controller.state.records import Outcome
-from metisfl_controller.tracking.points import PointReader
+from metisfl_controller.tracking.points import PointReader, result_points
 from metisfl_controller.tracking.tracker import Point, TrackingError, write_missing
 from metisfl_controller.tracking.trackers import tracker_of
 from metisfl_driver.local.results.record import RunRecord
@@ -30,7 +30,7 @@ async def send_run(folder: Path, record: RunRecord, spec: MlflowSpec | TensorBoa
     started_at = document.start_time.timestamp() if document.start_time else ended_at
     outcome = Outcome(document.state, document.reason, document.message, ended_at, published_version)
 
-    points = _all_points(folder, document.committed_rounds, private=document.privacy is not None)
+    points = _all_points(folder, document, ended_at)
     tracker = tracker_of(spec, federation.metadata.name, document.uid, folder)
     try:
         known_points = await tracker.open(federation.spec, started_at)
@@ -42,15 +42,18 @@ async def send_run(folder: Path, record: RunRecord, spec: MlflowSpec | TensorBoa
     return len(known_points) - known_before
 
 
-def _all_points(folder: Path, last_version: int, *, private: bool) -> list[Point]:
-    """Read all metric points up to `last_version` from a run's history. `private` adds those of the privacy spent."""
-    version_limits = dict.fromkeys(MetricSource, last_version + 1)
+def _all_points(folder: Path, document: FederationDocument, ended_at: float) -> list[Point]:
+    """Read all points of the run that `document` describes from its history."""
+    version_limits = dict.fromkeys(MetricSource, document.committed_rounds + 1)
     points = []
     try:
         with closing(temporary_copy(folder)) as database:
-            reader = PointReader(PrivacyTable(database) if private else None)
-            while batch := reader.read(HistoryReader(database), version_limits, ended=True):
+            reader = PointReader(PrivacyTable(database) if document.privacy else None)
+            history = HistoryReader(database)
+            while batch := reader.read(history, version_limits, ended=True):
                 points += batch
+            if document.state is FederationState.COMPLETE:
+                points += result_points(history, document.result_version, ended_at)
     except sqlite3.Error as error:
         raise TrackingError(f"{folder / HISTORY} cannot be read: {error}") from error
     return points

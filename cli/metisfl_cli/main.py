@@ -37,6 +37,7 @@ _SECTIONS = {
         "model": "model",
         "predict": "predict",
         "evaluate": "predict",
+        "report": "report",
         "results": "results",
         "statistics": "statistics",
         "export": "archives",
@@ -86,4 +87,5 @@ def main() -> None:
       metisfl watch digits                  follow the progress
       metisfl describe digits               find out why it does not run
       metisfl model get digits              fetch the trained model
+      metisfl report digits                 save its report
     """

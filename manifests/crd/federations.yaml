@@ -35,7 +35,7 @@ spec:
       jsonPath: .status.learners.summary
     - name: Metric
       type: string
-      jsonPath: .status.metrics[0].value
+      jsonPath: .status.result.metrics[0].value
     - name: Reason
       type: string
       jsonPath: .status.conditions[?(@.type=="Progressing")].reason
@@ -53,6 +53,10 @@ spec:
     - name: Rule
       type: string
       jsonPath: .spec.aggregation.rule
+      priority: 1
+    - name: Result
+      type: integer
+      jsonPath: .status.result.version
       priority: 1
     schema:
       openAPIV3Schema:
@@ -3493,8 +3497,7 @@ spec:
                     description: Means over the evaluators' held-out examples. The metric that termination.targetMetric names
                       comes first.
                     items:
-                      description: One metric of the newest evaluated model version or, once the federation is complete, of
-                        the final model.
+                      description: One metric of a model version.
                       properties:
                         name:
                           description: Name of the metric, as reported by the learners' `evaluate`.
@@ -3524,10 +3527,10 @@ spec:
                     description: Problems of the evaluators, and the versions that they have missed.
                 type: object
               metrics:
-                description: Latest metrics. The metric that termination.targetMetric names comes first.
+                description: Metrics of the newest evaluated version or, once the federation is complete, of the final one.
+                  The metric that termination.targetMetric names comes first.
                 items:
-                  description: One metric of the newest evaluated model version or, once the federation is complete, of the
-                    final model.
+                  description: One metric of a model version.
                   properties:
                     name:
                       description: Name of the metric, as reported by the learners' `evaluate`.
@@ -3549,8 +3552,80 @@ spec:
                 x-kubernetes-list-map-keys:
                 - name
                 x-kubernetes-list-type: map
+              result:
+                description: 'The result of the run: the best version if one is kept and no tensors are personal, and otherwise
+                  the final one. Until there is such a version, this is the newest evaluated one.'
+                properties:
+                  version:
+                    description: Number of the round that created it.
+                    maximum: 1000000000
+                    minimum: 0
+                    type: integer
+                  sha256:
+                    maxLength: 64
+                    type: string
+                    description: SHA-256 digest of its safetensors file, if it is the best or the final version.
+                  metrics:
+                    description: Its metrics on the learners' held-out examples. The metric that termination.targetMetric
+                      names comes first.
+                    items:
+                      description: One metric of a model version.
+                      properties:
+                        name:
+                          description: Name of the metric, as reported by the learners' `evaluate`.
+                          maxLength: 63
+                          minLength: 1
+                          type: string
+                        value:
+                          description: Value of the metric over all held-out examples, as a decimal string.
+                          maxLength: 32
+                          type: string
+                        error:
+                          maxLength: 32
+                          type: string
+                          description: 'With private metrics: the standard error that the noise causes, as a decimal string.'
+                      required: *id007
+                      type: object
+                    maxItems: 64
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
+                  evaluatorMetrics:
+                    description: Its metrics as measured by evaluators, if they have evaluated this version.
+                    items:
+                      description: One metric of a model version.
+                      properties:
+                        name:
+                          description: Name of the metric, as reported by the learners' `evaluate`.
+                          maxLength: 63
+                          minLength: 1
+                          type: string
+                        value:
+                          description: Value of the metric over all held-out examples, as a decimal string.
+                          maxLength: 32
+                          type: string
+                        error:
+                          maxLength: 32
+                          type: string
+                          description: 'With private metrics: the standard error that the noise causes, as a decimal string.'
+                      required: *id007
+                      type: object
+                    maxItems: 64
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
+                  trainedOn:
+                    maxLength: 1000
+                    type: string
+                    description: How many examples at how many sites are behind it, and which sites have no part in it.
+                required:
+                - version
+                type: object
               rows:
-                description: How many rows the learners hold and use, as far as they report it.
+                description: How many rows the learners hold and use, as far as they report it. After the end, learners that
+                  have no part in the result are left out.
                 properties:
                   sources:
                     description: The sources with the most unused rows come first.

@@ -145,6 +145,9 @@ def test_the_figures_are_those_of_the_best_version(browser: Browser, show: Shown
     show(overfitted())
     remark = "version 2, mean over sites"
     assert browser.text("#figures").splitlines()[:6] == ["accuracy", "0.97", remark, "loss", "0.25", remark]
+    assert browser.text("#about").startswith("Result\nversion 2 of 4, which has the best loss.")
+    assert "and 0.25 for the result" in browser.text("#curves")
+    assert browser.run("return document.querySelectorAll('#curves line.result').length") == 2
 
 
 def test_with_personal_tensors_the_figures_are_those_of_the_last_version(browser: Browser, show: Shown) -> None:

@@ -1,6 +1,7 @@
 """Statistics and ROC curves in a report."""
 
 import numpy as np
+import yaml
 
 from metisfl.api import RocCurve
 from metisfl.spec.table import TableSpec
@@ -33,4 +34,38 @@ def test_a_report_draws_histograms_categories_and_the_roc_curve(browser, tmp_pat
     np.testing.assert_allclose(np.divide(areas, sum(areas)), np.divide(counts, 2000), atol=1e-3)
     assert browser.text("#statistics .categories").split("\n") == [MARKUP, "1985", "b or c", "15"]
     assert browser.text("#roc figcaption").startswith("AUC 0.8000: version 4")
+    assert browser.complaints() == []
+
+
+def test_a_report_says_what_is_predicted_and_folds_long_lists(browser, tmp_path):
+    values = [f"ward {number}" for number in range(30)]
+    wards = {"name": "n", "type": "Category", "values": values}
+    target = {"name": "y", "label": "relapse", "type": "Category", "values": ["0", "1"], "valueLabels": {"1": MARKUP}}
+    table = {"columns": [wards, *({"name": f"x{number}"} for number in range(20)), target], "target": "y"}
+    made = record(2)
+    federation = yaml.safe_load(made.federation_yaml)
+    federation["spec"]["table"] = table
+    # The last ten wards are so small that they are merged.
+    rows = np.repeat(np.arange(30, dtype=np.int32), [*range(100, 120), *[2] * 10])
+    counted = statistics(TableSpec.model_validate({"columns": [wards]}), rows)
+    changes = {"federation_yaml": yaml.safe_dump(federation), "statistics": counted}
+    write_report(made.model_copy(update=changes), tmp_path / "report.html")
+    browser.show(tmp_path / "report.html", 400)
+
+    assert browser.text("#about").splitlines()[:4] == [
+        "Predicts",
+        f"relapse, as one of 2 classes: 0, {MARKUP}",
+        "Positive class",
+        MARKUP,
+    ]
+    assert "21 columns" in browser.text("#about")
+    assert "x19" not in browser.text("#about")
+    assert browser.text("#statistics .categories").splitlines()[::2] == values[12:20]
+    assert browser.text("#audience") == ""
+    assert "These exact statistics" in browser.text("#statistics")
+
+    browser.run("document.querySelectorAll('details').forEach(details => details.open = true)")
+    assert "x19" in browser.text("#about")
+    assert all(value in browser.text("#statistics") for value in values)
+    assert browser.run("return document.documentElement.scrollWidth") <= 400
     assert browser.complaints() == []

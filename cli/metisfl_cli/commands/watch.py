@@ -51,7 +51,7 @@ def follow(cluster: Cluster, name: str) -> int:
     from rich.console import Console
 
     from metisfl.spec import SpecError
-    from metisfl_driver.cluster.formatting import holds, main_condition, rows_lines
+    from metisfl_driver.cluster.formatting import holds, main_condition, result_lines
     from metisfl_driver.cluster.watching import ClusterSource, Watch
     from metisfl_driver.display.choice import display_for
 
@@ -63,5 +63,5 @@ def follow(cluster: Cluster, name: str) -> int:
             raise click.ClickException(f"Federation '{name}' is not valid: {error}") from error
         except KeyboardInterrupt:
             return 130
-    click.echo("\n".join([*rows_lines(resource), main_condition(resource), *watch.remaining_warnings(resource)]))
+    click.echo("\n".join([*result_lines(resource), main_condition(resource), *watch.remaining_warnings(resource)]))
     return 1 if holds(resource, "Failed") else 0

@@ -98,10 +98,14 @@ def details(run: LocalRun, status: RunStatus) -> list[str]:
     if spec.kind.facts.has_rounds:
         facts.append(("round", f"{status.rounds}/{spec.termination.max_rounds}"))
     if (document := status.document) is not None:
-        for name, metric in by_shown_name(document).items():
+        for name, metric in by_shown_name(document.of_result()).items():
             error = f" ± {metric.error:.2g}" if metric.error else ""
             facts.append((name, f"{number(metric.value)}{error} (version {metric.version})"))
-        facts += rows_facts(rows_status(document))
+        if document.result and document.global_model and document.result.version != document.global_model.version:
+            facts.append(("result", f"version {document.result.version}, the best one"))
+        if document.trained_on:
+            facts.append(("data", str(document.trained_on)))
+        facts += rows_facts(rows_status(document, has_stopped=not run.is_running))
         if document.privacy:
             facts.append(("privacy", "; ".join(filter(None, [str(document.privacy), document.privacy.scope]))))
         warnings = [f"warning: {line}" for line in warning_lines(document.warnings)]

@@ -55,11 +55,11 @@ class Handover:
 
     @property
     def offered(self) -> list[StoredVersion]:
-        """The version that sites may download, followed by the best one if the federation keeps it."""
+        """The version that sites may download, followed by the best one if that is the run's result."""
         if self.version is None:
             return []
         best = self.committed.best_version
-        return [self.version] if best is None else [self.version, best]
+        return [self.version, best] if best is not None and best is self.committed.result else [self.version]
 
     @property
     def awaited(self) -> list[str]:

@@ -2,20 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, BinaryIO, TypeVar
-
-import numpy as np
+from typing import Any, BinaryIO, NamedTuple, TypeVar
 
 from metisfl.api import (
     ActivityDocument,
     BestVersion,
-    CalibrationBin,
-    CalibrationCurve,
     ComparedNames,
-    ConfusionMatrix,
     EvaluationDocument,
     EvaluatorDocument,
     FederationDocument,
@@ -25,8 +20,7 @@ from metisfl.api import (
     LearnerDocument,
     MetricValue,
     ModelDocument,
-    PartialConfusionMatrix,
-    RocCurve,
+    ResultDocument,
     RoundDocument,
     RoundProgress,
     TrainedOn,
@@ -37,20 +31,14 @@ from metisfl.api.changes import Action
 from metisfl.api.documents import LearnerState
 from metisfl.api.reasons import RunReason
 from metisfl.api.statistics import StatisticsDocument
-from metisfl.api.warnings import WarningReason
-from metisfl.disclosure.counts import hidden_cells
-from metisfl.metrics import calibration, roc
-from metisfl.metrics.pooled import AUC, CALIBRATION, CONFUSION_MATRIX, Sums
 from metisfl.spec import Federation
-from metisfl.spec.termination import MetricSource
 from metisfl.text import listed
-from metisfl.wire.input_names import CLASSES
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.conductor.monitoring.final_version.account import Account
-from metisfl_controller.rounds.evaluation.evaluators import Evaluator
+from metisfl_controller.conductor.pooled_figures import pooled_figures
 from metisfl_controller.rounds.phases import Phase
 from metisfl_controller.rounds.training.interface import RoundStatus
-from metisfl_controller.rounds.values.evaluation import Mean, Total, noisy_counts
+from metisfl_controller.rounds.values.evaluation import Mean
 from metisfl_controller.rounds.values.names import by_number, group_of
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.state.committed import CommittedState
@@ -72,10 +60,16 @@ _STATES = {
 }
 _DECISIONS = (LearnerState.PAUSED, LearnerState.DECLINED)
 _MAX_NAMES = 5
-_MAX_CURVES = 8
 
 _State = tuple[FederationState, str, str]
 """The state of a federation, its reason, and a message for users."""
+
+
+class _Accounts(NamedTuple):
+    """The account that the table of learners shows, and that of the run's result. After the end, they are the same."""
+
+    shown: Account | None
+    result: Account | None
 
 
 class ConductorView:
@@ -111,6 +105,10 @@ class ConductorView:
     @property
     def outcome(self) -> Outcome | None:
         return self._committed.outcome
+
+    @property
+    def result(self) -> StoredVersion | None:
+        return self._committed.result
 
     @property
     def possible_actions(self) -> list[Action]:
@@ -216,7 +214,8 @@ def _federation_document(
     if conductor.committed.outcome is None and conductor.committed.best is not None:
         # While the run goes on, the table of learners shows who takes part now.
         account = conductor.monitor.account(conductor.machine.plan, of_result=False)
-    not_returned = _not_returned(conductor, account) if listed is None else []
+    accounts = _Accounts(account, result_account)
+    not_returned = _not_returned(conductor, accounts) if listed is None else []
     earlier_evaluators = _earlier_evaluators(conductor) if listed is None else []
     if listed is None:
         listed = conductor.registry.learners.values()
@@ -229,8 +228,6 @@ def _federation_document(
     committed_rounds = committed.latest.version if committed.latest else 0
     state, reason, message = _state(conductor)
     compiling = conductor.compilation.progress
-    named_matrices = [_with_classes(matrix, committed) for matrix in _confusion_matrices(committed)]
-    matrices, partial_matrices = _without_small_cells(named_matrices, _min_count(conductor))
     return FederationDocument(
         name=conductor.federation.metadata.name,
         uid=conductor.uid,
@@ -244,17 +241,15 @@ def _federation_document(
         max_rounds=spec.termination.max_rounds if spec.kind.facts.has_rounds and not spec.parent else 0,
         committed_rounds=committed_rounds,
         round=_round_progress(machine.round, conductor) if machine.round else None,
-        learners=_learners(conductor, learners, account) + not_returned,
+        learners=_learners(conductor, learners, accounts) + not_returned,
         trained_on=_trained_on(result_account) if result_account else None,
         desired_learners=conductor.registry.desired,
         evaluators=_evaluators(conductor, learners) + earlier_evaluators,
         desired_evaluators=conductor.registry.desired_evaluators,
         metrics=_newest(committed.version_metrics, published),
         evaluator_metrics=_newest(committed.evaluator_metrics, published),
-        confusion_matrices=matrices,
-        partial_confusion_matrices=partial_matrices,
-        roc_curves=_roc_curves(committed),
-        calibration_curves=_calibration_curves(committed, spec.table.min_count if spec.table else 1),
+        **pooled_figures(conductor, committed.totals),
+        result=_result(conductor),
         global_model=_global_model(published_version or committed.latest),
         best=committed.best,
         has_personal_tensors=committed.has_personal_tensors,
@@ -289,21 +284,26 @@ def _compared_names(conductor: Conductor) -> list[ComparedNames]:
     return compared
 
 
+def _result(conductor: Conductor) -> ResultDocument | None:
+    """Describe the run's result. Returns None while that is only the newest version, which is not evaluated yet."""
+    committed = conductor.committed
+    result = committed.result
+    if result is None or not (result is committed.best_version or committed.published_version):
+        return None
+    return ResultDocument(
+        version=result.version,
+        sha256=result.published.sha256,
+        metrics=_values(committed.version_metrics, result.version),
+        evaluator_metrics=_values(committed.evaluator_metrics, result.version),
+        **pooled_figures(conductor, committed.totals_of(result.version)),
+    )
+
+
 def _global_model(version: StoredVersion | None) -> GlobalModel | None:
     if version is None:
         return None
     file = version.published
     return GlobalModel(version=version.version, sha256=file.sha256, location=f"models/{version.file}", bytes=file.bytes)
-
-
-def _min_count(conductor: Conductor) -> int:
-    """Return the smallest count that may be shown. That of the statistics is larger if persons have several rows."""
-    table = conductor.federation.spec.table
-    statistics = conductor.tables.statistics
-    min_count = table.min_count if table else 1
-    if statistics is not None and statistics.document is not None:
-        return max(min_count, statistics.document.min_count)
-    return min_count
 
 
 def _state(conductor: Conductor) -> _State:
@@ -477,8 +477,9 @@ def _round_progress(status: RoundStatus, conductor: Conductor) -> RoundProgress:
     )
 
 
-def _learners(conductor: Conductor, listed: list[Learner], account: Account | None) -> list[LearnerDocument]:
+def _learners(conductor: Conductor, listed: list[Learner], accounts: _Accounts) -> list[LearnerDocument]:
     """Return documents for the training learners among `listed`, followed by those of refused learners."""
+    account = accounts.shown
     contributions = conductor.committed.contributions
     # An aggregator sees from the examples of its group's learners which of them are ready.
     account_entries = account.entries if account and conductor.federation.spec.parent is None else {}
@@ -487,18 +488,20 @@ def _learners(conductor: Conductor, listed: list[Learner], account: Account | No
     for learner in listed:
         if learner.evaluator:
             continue
-        fields = _seen(conductor, learner) | _shares(conductor.committed, account, learner.id)
+        fields = _seen(conductor, learner) | _shares(conductor.committed, accounts, learner.id)
         if not learner.train_examples and learner.id in account_entries:
             fields["train_examples"] = account_entries[learner.id].examples
         documents.append(LearnerDocument(**fields, contributions=contributions.get(learner.id, 0)))
     return documents + [LearnerDocument(**refusal) for refusal in _refusals(conductor, evaluators=False)]
 
 
-def _not_returned(conductor: Conductor, account: Account | None) -> list[LearnerDocument]:
-    """Return documents for earlier learners that have not joined since this controller was restarted.
+def _not_returned(conductor: Conductor, accounts: _Accounts) -> list[LearnerDocument]:
+    """Return documents for earlier learners that were removed, or have not joined since this controller was restarted.
 
-    While the run goes on, only sites are listed. Other learners start with the controller, and are about to return.
+    While the run goes on, the latter are only listed if they are sites. Other learners start with the controller, and
+    are about to return.
     """
+    account = accounts.shown
     if conductor.federation.spec.parent is not None:
         return []
     committed = conductor.committed
@@ -511,8 +514,9 @@ def _not_returned(conductor: Conductor, account: Account | None) -> list[Learner
     ):
         group = group_of(name)
         member = committed.members.get(name)
-        has_left = has_ended or member.has_left
-        if (has_ended and name in entries) or group in conductor.machine.plan.external_groups:
+        is_gone = has_ended or not conductor.machine.plan.is_member(name)
+        has_left = is_gone or member.has_left
+        if (is_gone and name in entries) or group in conductor.machine.plan.external_groups:
             examples = entries[name].examples if name in entries else member.examples
             counts = {"train_examples": examples, **committed.data_sizes.fields(name)}
             documents.append(
@@ -525,21 +529,22 @@ def _not_returned(conductor: Conductor, account: Account | None) -> list[Learner
                     code_sha256=committed.code.latest(name),
                     contributions=committed.contributions.get(name, 0),
                     **counts,
-                    **_shares(committed, account, name),
+                    **_shares(committed, accounts, name),
                 )
             )
     return documents
 
 
-def _shares(committed: CommittedState, account: Account | None, learner: str) -> dict[str, Any]:
-    if account is None or (entry := account.entries.get(learner)) is None:
+def _shares(committed: CommittedState, accounts: _Accounts, learner: str) -> dict[str, Any]:
+    account, result = accounts
+    if account is None or result is None or (entry := account.entries.get(learner)) is None:
         return {}
-    is_earlier = committed.latest is not None and account.version < committed.latest.version
+    is_earlier = committed.latest is not None and result.version < committed.latest.version
     return {
         "example_share": account.example_share(learner),
         "weight_share": entry.weight_share,
         "last_version": entry.last_version,
-        "result_rounds": entry.rounds if is_earlier else None,
+        "result_rounds": result.entries[learner].rounds if is_earlier else None,
     }
 
 
@@ -554,25 +559,33 @@ def _evaluators(conductor: Conductor, listed: list[Learner]) -> list[EvaluatorDo
     for learner in listed:
         if not learner.evaluator:
             continue
-        record = conductor.machine.evaluators.present.get(learner.id) or Evaluator()
-        fields = _seen(conductor, learner)
-        documents.append(
-            EvaluatorDocument(**fields, version=record.reported, evaluations=record.evaluated, missed=record.missed)
-        )
+        documents.append(EvaluatorDocument(**_seen(conductor, learner), **_evaluated(conductor.committed, learner.id)))
     return documents + [EvaluatorDocument(**refusal) for refusal in _refusals(conductor, evaluators=True)]
 
 
+def _evaluated(committed: CommittedState, evaluator: str) -> dict[str, Any]:
+    """Return the fields of an evaluator's document that say which versions it has evaluated in the whole run."""
+    if not (versions := committed.evaluators.get(evaluator)):
+        return {}
+    newest = max(versions)
+    return {"version": newest, "evaluations": len(versions), "missed": newest + 1 - len(versions)}
+
+
 def _earlier_evaluators(conductor: Conductor) -> list[EvaluatorDocument]:
-    """Return documents with the stored data sizes of evaluators, if this controller has started after the run's end."""
-    if conductor.committed.outcome is None:
+    """Return documents for the evaluators in the history, if this controller has started after the run's end."""
+    committed = conductor.committed
+    if committed.outcome is None:
         return []
     registry = conductor.registry
-    sizes = conductor.committed.data_sizes
+    known = {*committed.data_sizes.known, *committed.evaluators}
     documents = []
-    for name in by_number(sizes.known.keys() - registry.learners.keys() - registry.refusals.keys()):
+    for name in by_number(known - registry.learners.keys() - registry.refusals.keys()):
         if (group := group_of(name)) in registry.evaluators:
-            presence: dict[str, Any] = {"connected": False, "activity": "Left", "state": LearnerState.LEFT}
-            documents.append(EvaluatorDocument(id=name, group=group, **presence, **sizes.fields(name)))
+            fields: dict[str, Any] = {"connected": False, "activity": "Left", "state": LearnerState.LEFT}
+            if examples := committed.evaluators.get(name):
+                fields["test_examples"] = examples[max(examples)]
+            fields |= committed.data_sizes.fields(name) | _evaluated(committed, name)
+            documents.append(EvaluatorDocument(id=name, group=group, **fields))
     return documents
 
 
@@ -647,98 +660,6 @@ def _refusals(conductor: Conductor, *, evaluators: bool) -> list[dict[str, Any]]
             }
         )
     return refusals
-
-
-def _newest_totals(committed: CommittedState, metric: str) -> Iterator[tuple[MetricSource, int, Total]]:
-    """Yield the source, the version and the total, for each source whose newest evaluation has this pooled metric."""
-    for source, (version, totals) in committed.totals.items():
-        if metric in totals:
-            yield source, version, totals[metric]
-
-
-def _confusion_matrices(committed: CommittedState) -> list[ConfusionMatrix]:
-    """Return the learners' noisy confusion matrix if it can be shown, or else the newest one of each source."""
-    version, totals = committed.totals.get(MetricSource.LEARNERS, (0, {}))
-    if (noisy := noisy_counts(totals)) is not None and noisy.estimates()["accuracy"].is_shown:
-        counts, error = noisy.confusion_matrix()
-        return [ConfusionMatrix(version=version, source=MetricSource.LEARNERS, counts=counts, error=error)]
-
-    matrices = []
-    for source, version, total in _newest_totals(committed, CONFUSION_MATRIX):
-        rounded = [list(map(round, row)) for row in total.sums.tolist()]
-        matrices.append(ConfusionMatrix(version=version, source=source, counts=rounded))
-    return matrices
-
-
-def _with_classes(matrix: ConfusionMatrix, committed: CommittedState) -> ConfusionMatrix:
-    """Add the names of the classes to a matrix. A model can have other outputs than its data has classes. The names are
-    then left out."""
-    names = committed.input_names.names(CLASSES)
-    return matrix.model_copy(update={"classes": list(names)}) if len(names) == len(matrix.counts) else matrix
-
-
-def _without_small_cells(
-    matrices: list[ConfusionMatrix], min_count: int
-) -> tuple[list[ConfusionMatrix], list[PartialConfusionMatrix]]:
-    """Divide the matrices into whole ones and those with hidden cells. The document has separate fields for them,
-    because clients of earlier releases require a number in each cell."""
-    whole = []
-    partial = []
-    for matrix in matrices:
-        if matrix.error is None and (hidden := hidden_cells(np.array(matrix.counts), min_count)).any():
-            counts = np.where(hidden, np.array(None), matrix.counts).tolist()
-            partial.append(
-                PartialConfusionMatrix(
-                    version=matrix.version, source=matrix.source, counts=counts, classes=matrix.classes
-                )
-            )
-        else:
-            whole.append(matrix)
-    return whole, partial
-
-
-def _roc_curves(committed: CommittedState) -> list[RocCurve]:
-    curves = []
-    for source, version, total in _newest_totals(committed, AUC):
-        rates = roc.curve(total.sums)
-        if rates is not None:
-            auc = roc.area(total.sums)
-            curves.append(
-                RocCurve(version=version, source=source, auc=auc, true_positive_rates=rates.round(4).tolist())
-            )
-    return curves
-
-
-def _calibration_curves(committed: CommittedState, min_count: int) -> list[CalibrationCurve]:
-    """Return a calibration curve for each source of metrics and each label that has examples."""
-    # Learners of release 0.3.0 merge bins without a warning, and a site's policy may have its own minCount.
-    merged = min_count > 1 or any(warning.reason == WarningReason.CALIBRATION_MERGED for warning in committed.warnings)
-
-    curves = []
-    for source, version, total in _newest_totals(committed, CALIBRATION):
-        has_several_labels = total.sums.shape[1] > 1
-        for label, sums in enumerate(total.sums.T[:_MAX_CURVES]):
-            if not sums[: calibration.BINS].any():
-                continue
-            curve = CalibrationCurve(
-                version=version,
-                source=source,
-                label=label if has_several_labels else None,
-                error=calibration.error(sums),
-                merged=merged,
-                bins=_calibration_bins(sums),
-            )
-            curves.append(curve)
-    return curves
-
-
-def _calibration_bins(sums: Sums) -> list[CalibrationBin]:
-    """Return the bins of one label that have examples."""
-    return [
-        CalibrationBin(examples=round(examples), events=round(events), risk=risks / examples)
-        for examples, risks, events in sums.reshape(3, -1).T
-        if examples >= 1
-    ]
 
 
 def _newest(metrics: Mapping[int, Mapping[str, Mean]], published: int | None) -> list[MetricValue]:

@@ -314,6 +314,7 @@ class Delivery:
             sources=await committed.in_store(committed.store.history.sources),
             unknown_privacy=committed.unknown_privacy,
             learner_code=list(committed.code),
+            result=committed.result.version if committed.result and committed.published_version else None,
         )
         async with asyncio.timeout(_write_seconds(len(text))):
             if target.readable:

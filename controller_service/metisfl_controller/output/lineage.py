@@ -37,6 +37,7 @@ def lineage(
     sources: Iterable[CodeEdition] = (),
     unknown_privacy: str = "",
     learner_code: Iterable[LearnerCode] = (),
+    result: int | None = None,
 ) -> bytes:
     """Return the content of the lineage file, as JSON.
 
@@ -63,6 +64,7 @@ def lineage(
         ],
         "published": outcome.published_version if outcome else None,
         "best": best and best.model_dump(),
+        "result": result,
         "outcome": outcome and {"state": outcome.state, "reason": outcome.reason, "message": outcome.message},
         "versions": [
             _version_entry(version, metrics, version.version in at_destination, epsilons) for version in versions

@@ -19,6 +19,7 @@ from metisfl.api.changes import (
     SettingsDocument,
     evaluated_version,
     head,
+    newest_evaluated_version,
     summaries,
 )
 from metisfl.api.rounds import PAGE, RECENT
@@ -208,7 +209,8 @@ class Events:
 
         # The stored models and the learners' evaluations change with the rounds.
         found["models"] = await self._view.models()
-        evaluations = await self._view.evaluations(evaluated_version(document), 1)
+        version = evaluated_version(document) if document.state.final else newest_evaluated_version(document)
+        evaluations = await self._view.evaluations(version, 1)
         if evaluations != known.evaluations:
             found["evaluations"] = known.evaluations = evaluations
 

@@ -37,9 +37,9 @@ _PIECE_BYTES = 1 << 20
 _NO_BEST = "there is no best version: spec.evaluation.best must name a metric that was reported"
 
 _VERSION = PathParameter(
-    description="A version number, `best`, or `latest`: the final version once there is one",
+    description="A version number, `result`, `best`, or `latest`: the final version once there is one",
     max_length=20,
-    json_schema_extra={"pattern": "^([0-9]+|latest|best)$"},
+    json_schema_extra={"pattern": "^([0-9]+|latest|best|result)$"},
 )
 
 _MAX_NUMBER = 2**53 - 1
@@ -170,6 +170,8 @@ def _add_model_routes(app: FastAPI, view: ConductorView) -> None:
             if (best := await view.best()) is None:
                 raise HTTPException(404, _NO_BEST)
             version = str(best.version)
+        elif version == "result":
+            version = "latest" if view.result is None else str(view.result.version)
         stored = _find(await view.read(HistoryReader.stored), version, view.outcome)
         if sent_only:
             stored = replace(stored, whole=None)
@@ -218,7 +220,7 @@ def _find(versions: list[StoredVersion], wanted: str, outcome: Outcome | None) -
         return by_number[max(by_number)]
 
     if not (wanted.isascii() and wanted.isdigit()):
-        raise HTTPException(422, f"'{wanted}' is not a version: give a number, 'latest' or 'best'")
+        raise HTTPException(422, f"'{wanted}' is not a version: give a number, 'result', 'latest' or 'best'")
     if int(wanted) not in by_number:
         raise HTTPException(
             404, f"version {wanted} is not stored; stored versions: {', '.join(map(str, sorted(by_number)))}"

@@ -10,6 +10,7 @@ from typing import BinaryIO, TypeVar
 
 from metisfl.api import BestVersion
 from metisfl.api.warnings import WarningReason
+from metisfl.display import formatting
 from metisfl.host.disks import disk_errors
 from metisfl.logs import logger
 from metisfl.proto.v1 import controller_pb2 as pb
@@ -75,6 +76,7 @@ class CommittedState:
         """Set together with the outcome."""
         self.best_version: StoredVersion | None = None
         """The file of `best`."""
+        self._best_totals: dict[MetricSource, dict[str, Total]] = {}
         self.has_personal_tensors = False
         """Whether a learner has reported personal tensors, which the global model lacks."""
         self.code = CodeRecord()
@@ -84,6 +86,8 @@ class CommittedState:
         """Metrics of every evaluated version, from evaluators."""
         self.totals: dict[MetricSource, tuple[int, dict[str, Total]]] = {}
         """For each source, the newest version that it has evaluated, and the totals of its pooled metrics."""
+        self.evaluators: dict[str, dict[int, int]] = {}
+        """The versions that each evaluator has evaluated, each with the number of its examples."""
         self.observed: list[Observed] = []
         """Conclusive metrics that earlier controllers recorded, except for their last version."""
         self.contributions: dict[str, int] = {}
@@ -161,6 +165,7 @@ class CommittedState:
         history = self.store.history
         self.version_metrics = await self.in_store(history.metrics)
         self.evaluator_metrics = await self.in_store(lambda: history.metrics(MetricSource.EVALUATORS))
+        self.evaluators = await self.in_store(history.evaluators)
         for source in MetricSource:
             version = max(self.metrics_of(source), default=None)
             if version is not None:
@@ -321,6 +326,9 @@ class CommittedState:
     async def record_metrics(self, known: RecordMetrics) -> None:
         """Record a version's metrics in memory and in the history, and determine the best version again."""
         self.metrics_of(known.source)[known.version] = dict(known.means)
+        if known.source is MetricSource.EVALUATORS and known.panel is not None:
+            for name, examples in known.panel.sizes.items():
+                self.evaluators.setdefault(name, {})[known.version] = examples
 
         # Totals are only kept in memory for the newest version that the source has evaluated.
         is_newest = known.source not in self.totals or known.version >= self.totals[known.source][0]
@@ -341,7 +349,9 @@ class CommittedState:
         async with self._finding_best:
             best, best_version = await self.in_store(self._best_with_file)
             if best is not None:
+                best_totals = await self.in_store(partial(self._read_totals, best.version))
                 self._best_weights = await self._advanced(self._best_weights, best.version)
+                self._best_totals = best_totals
             self.best, self.best_version = best, best_version
 
     @property
@@ -355,6 +365,15 @@ class CommittedState:
         """The learners' shares in the run's result so far."""
         best = self._best_weights if self.best else None
         return choose_result(last=self.weights, best=best, has_personal_tensors=self.has_personal_tensors)
+
+    def totals_of(self, version: int) -> dict[MetricSource, tuple[int, dict[str, Total]]]:
+        """Return the totals of the best version or of a newest evaluated one, in the form of `totals`."""
+        if self.best is not None and self.best.version == version:
+            return {source: (version, totals) for source, totals in self._best_totals.items()}
+        return {source: newest for source, newest in self.totals.items() if newest[0] == version}
+
+    def _read_totals(self, version: int) -> dict[MetricSource, dict[str, Total]]:
+        return {source: self.store.history.totals(version, source) for source in MetricSource}
 
     async def save_personal_tensors(self) -> None:
         """Store that the model has personal tensors."""
@@ -375,10 +394,8 @@ class CommittedState:
         if best_ever is None:
             self._warn_of_unreported_metric(criterion)
         elif self.best is None or best_ever.value != self.best.value:
-            message = (
-                f"version {best_ever.version} had the best {criterion.metric}, {best_ever.value:.6g}, "
-                "but is no longer stored"
-            )
+            value = formatting.number(best_ever.value, 6)
+            message = f"version {best_ever.version} had the best {criterion.metric}, {value}, but is no longer stored"
             self.warnings.add(WarningReason.BEST_VERSION_MISSING, message)
         elif (peak := await self.in_store(lambda: self.store.history.earlier_peak(criterion))) is not None:
             message = (

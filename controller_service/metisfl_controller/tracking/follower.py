@@ -14,7 +14,7 @@ from metisfl.backoff import Backoff
 from metisfl.spec import FederationSpec
 from metisfl.spec.termination import MetricSource
 from metisfl_controller.state.committed import CommittedState
-from metisfl_controller.tracking.points import PointReader
+from metisfl_controller.tracking.points import PointReader, result_points
 from metisfl_controller.tracking.tracker import Tracker, TrackingError, write_missing
 
 BACKOFF = Backoff(first=1.0, longest=30.0)
@@ -106,5 +106,8 @@ class Follower:
         while points := await committed.in_store(read):
             await write_missing(self._tracker, points, self._known_points)
         if outcome is not None:
+            if outcome.published_version is not None and (result := committed.result) is not None:
+                read_result = partial(result_points, committed.store.history, result.version, outcome.completed_at)
+                await write_missing(self._tracker, await committed.in_store(read_result), self._known_points)
             await self._tracker.end(outcome, committed.best)
             self.done.set()

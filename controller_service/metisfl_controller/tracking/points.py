@@ -53,6 +53,22 @@ class PointReader:
         return points
 
 
+def result_points(history: HistoryReader, result: int | None, ended_at: float) -> list[Point]:
+    """Return the number and the metrics of the version that is the run's result.
+
+    A tracker's table of runs shows each key's value at its last step. These points therefore have the step of the
+    newest version, so that they replace those from before the run was continued.
+    """
+    step = history.newest_number()
+    if result is None or step is None:
+        return []
+    points = [Point("result_version", step, result, ended_at)]
+    for source, prefix in _PREFIXES.items():
+        rows = history.metric_rows(source, range(result, result + 1))
+        points += [Point(f"result/{prefix}{row.name}", step, row.value, ended_at) for row in rows]
+    return points
+
+
 def _round_points(record: RoundRecord) -> Iterator[Point]:
     """Return the points of one round: its training metrics, duration, contributors and traffic."""
     values = {

@@ -48,6 +48,15 @@ class TargetDocument(_Document):
     source: str = Field(description="Learners or Evaluators")
 
 
+class PredictionDocument(_Document):
+    """What a model of a table predicts, and from what. Columns and values have their labels, if they have any."""
+
+    target: str
+    classes: list[str] = Field(description="The values of the target; empty if it is a number")
+    event: str | None = Field(default=None, description="If the target is a survival time: the column of the event")
+    inputs: list[str]
+
+
 class SettingsDocument(_Document):
     """What the federation is set to do."""
 
@@ -56,6 +65,7 @@ class SettingsDocument(_Document):
     goal: str = Field(description="When the federation ends, in words")
     has_rounds: bool = Field(default=True, description="False if the federation trains no model")
     target: TargetDocument | None = None
+    prediction: PredictionDocument | None = None
     yaml: str = Field(description="The Federation object")
 
 
@@ -111,7 +121,9 @@ class ChangesDocument(_Document):
     rounds: list[RoundSummary] | None = None
     models: list[ModelDocument] | None = Field(default=None, description="All that are stored")
     evaluations: list[EvaluationDocument] | None = Field(
-        default=None, description="Each learner's own metrics of the newest version that learners have evaluated"
+        default=None,
+        description="Each learner's own metrics of the newest version that learners have evaluated or, after the end, "
+        "of the result",
     )
     statistics: StatisticsDocument | None = None
     analyses: AnalysesDocument | None = None
@@ -130,6 +142,11 @@ def head(document: FederationDocument) -> FederationDocument:
 
 
 def evaluated_version(document: FederationDocument) -> int:
+    """The version whose metrics at each site are shown: the run's result, or else the newest evaluated one."""
+    return document.result.version if document.result else newest_evaluated_version(document)
+
+
+def newest_evaluated_version(document: FederationDocument) -> int:
     """The newest version that learners have evaluated; 0 if there is none."""
     return max((metric.version for metric in document.metrics), default=0)
 

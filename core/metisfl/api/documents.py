@@ -169,13 +169,13 @@ class LearnerDocument(_Document):
     result_rounds: int | None = Field(
         default=None,
         exclude_if=_is_unset,
-        description="If the run has ended, and its result is not the newest version: its `contributions` up to that",
+        description="If the run's result is not the newest version: its `contributions` up to the result",
     )
     last_seen: datetime | None = Field(default=None, description="When the controller last heard from it")
 
 
 class EvaluatorDocument(LearnerDocument):
-    """A learner of a group with role Evaluator; counts are of the present controller's time."""
+    """A learner of a group with role Evaluator."""
 
     version: int | None = Field(default=None, description="The newest version it has evaluated")
     evaluations: int = 0
@@ -246,6 +246,19 @@ class BestVersion(_Document):
     metric: str
     source: str = Field(description="Learners or Evaluators")
     value: float
+
+
+class ResultDocument(_Document):
+    """The version that is the result of a run, and all that was measured of it."""
+
+    version: int
+    sha256: str
+    metrics: list[MetricValue] = []
+    evaluator_metrics: list[MetricValue] = []
+    confusion_matrices: list[ConfusionMatrix] = []
+    partial_confusion_matrices: list[PartialConfusionMatrix] = []
+    roc_curves: list[RocCurve] = []
+    calibration_curves: list[CalibrationCurve] = []
 
 
 class OutputDocument(_Document):
@@ -374,12 +387,19 @@ class FederationDocument(_Document):
     roc_curves: list[RocCurve] = Field(default=[], description="ROC curves of the same versions")
     calibration_curves: list[CalibrationCurve] = Field(default=[], description="Calibration curves of up to 8 labels")
     global_model: GlobalModel | None = Field(default=None, description="The newest version, or the final one")
+    result: ResultDocument | None = Field(
+        default=None,
+        exclude_if=_is_unset,
+        description="The run's result: `best` if there is one and no tensors are personal, or else the final version. "
+        "It has the `version`, its `sha256`, and the fields from `metrics` to `calibrationCurves` for that version. "
+        "Left out until there is a best or a final version",
+    )
     trained_on: TrainedOn | None = Field(
         default=None,
         exclude_if=_is_unset,
-        description="The `examples` behind the result, which is `best` if there is one and no tensors are personal, "
-        "or else `globalModel`. They are at so many `learners` of all `members`, and `missing` names up to five "
-        "others. Left out before the first round, and if participants are secret",
+        description="The `examples` behind `result`, or else behind `globalModel`. They are at so many `learners` of "
+        "all `members`, and `missing` names up to five others. Left out before the first round, and if participants "
+        "are secret",
     )
     best: BestVersion | None = Field(default=None, description="The best version so far, if one is kept")
     has_personal_tensors: bool = Field(
@@ -414,6 +434,13 @@ class FederationDocument(_Document):
             best=self.best.version if self.best else None,
             has_personal_tensors=self.has_personal_tensors,
         )
+
+    def of_result(self) -> FederationDocument:
+        """Return a copy whose metrics, matrices and curves describe the run's result, if it has one yet."""
+        if self.result is None:
+            return self
+        measured = {name: value for name, value in self.result if name in FederationDocument.model_fields}
+        return self.model_copy(update=measured)
 
 
 class CommittedRound(_Document):
@@ -472,7 +499,7 @@ class ModelDocument(_Document):
     created_at: datetime = Field(description="When the version was committed")
     metrics: list[MetricValue] = Field(default=[], description="Its metrics on the learners' held-out examples")
     evaluator_metrics: list[MetricValue] = Field(default=[], description="Its metrics as measured by evaluators")
-    published: bool = Field(default=False, description="Whether this version is the result of the federation")
+    published: bool = Field(default=False, description="Whether this is the final version of the federation")
     encrypted: bool = Field(default=False, description="Whether its file can only be read with the model key")
 
 

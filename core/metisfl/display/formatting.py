@@ -45,9 +45,10 @@ def size(count: int) -> str:
     return f"{amount:.1f} TiB"
 
 
-def number(value: float) -> str:
-    """Format a number with four significant digits."""
-    return f"{value:.4g}"
+def number(value: float, digits: int = 4) -> str:
+    """Format a number with so many significant digits. As on the web page, all digits before the point are shown."""
+    text = f"{value:.{digits}g}"
+    return f"{value:.0f}" if "e+" in text and abs(value) < 1e15 else text
 
 
 def activity_name(activity: str) -> str:

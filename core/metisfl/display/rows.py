@@ -16,9 +16,15 @@ _Readers = list[LearnerDocument]
 """Learners that are shown as one entry."""
 
 
-def rows_status(document: FederationDocument) -> RowsStatus | None:
-    """Return the sources with the most unused rows, or None if no learner has reported the size of its data."""
-    sources = [_source(readers) for role in (document.learners, document.evaluators) for readers in _by_source(role)]
+def rows_status(document: FederationDocument, *, has_stopped: bool = False) -> RowsStatus | None:
+    """Return the sources with the most unused rows, or None if no learner has reported the size of its data.
+
+    Once the run has ended or `has_stopped`, learners that have no part in its result are left out.
+    """
+    trainers = _by_source(document.learners)
+    if (has_stopped or document.state.final) and document.trained_on is not None:
+        trainers = [list(filter(_is_in_result, readers)) for readers in trainers]
+    sources = [_source(readers) for readers in (*trainers, *_by_source(document.evaluators)) if readers]
     if not sources:
         return None
     sources.sort(key=_unused_rows, reverse=True)
@@ -44,6 +50,11 @@ def rows_facts(rows: RowsStatus | None) -> list[tuple[str, str]]:
     if rows.omitted:
         lines.append(f"and {rows.omitted:,} more")
     return list(zip_longest(["rows"], lines, fillvalue=""))
+
+
+def _is_in_result(learner: LearnerDocument) -> bool:
+    rounds = learner.contributions if learner.result_rounds is None else learner.result_rounds
+    return rounds > 0
 
 
 def _by_source(learners: Iterable[LearnerDocument]) -> list[_Readers]:

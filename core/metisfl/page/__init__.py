@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 _MODULES = (
     *("format", "elements", "activities", "state", "series", "spans", "charts", "table", "plot"),
-    *("summary", "warnings", "metrics", "flow", "statistics", "confusion", "roc", "calibration"),
+    *("summary", "about", "warnings", "metrics", "flow", "statistics", "confusion", "roc", "calibration"),
     *("forest", "survival", "analyses"),
     *("sites", "timeline", "learners", "models", "rounds"),
     *("sections", "connection", "main"),

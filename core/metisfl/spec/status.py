@@ -21,6 +21,7 @@ _Endpoint = Annotated[str, StringConstraints(max_length=259)]
 MAX_MESSAGE_LENGTH = 32_768
 MAX_DECIMAL_LENGTH = 32
 MAX_SOURCES = 6
+MAX_TEXT_LENGTH = 1000
 
 
 class StatusModel(BaseModel):
@@ -56,7 +57,7 @@ class ConditionType(StrEnum):
     """There were problems that did not end the federation, one on each line of the message. Only set if there are
     any."""
     COMPLETE = "Complete"
-    """The federation has ended successfully. Its result is status.globalModel."""
+    """The federation has ended successfully. status.result describes its result."""
     FAILED = "Failed"
     """The federation has ended with an error."""
 
@@ -114,7 +115,7 @@ class LearnersStatus(StatusModel):
 
 
 class MetricStatus(_ListItem):
-    """One metric of the newest evaluated model version or, once the federation is complete, of the final model."""
+    """One metric of a model version."""
 
     name: Annotated[str, StringConstraints(min_length=1, max_length=63)]
     """Name of the metric, as reported by the learners' `evaluate`."""
@@ -170,6 +171,26 @@ class GlobalModelStatus(StatusModel):
     """Name of its file on the controller's volume."""
 
 
+class ResultStatus(StatusModel):
+    """The result of the run: the best version if one is kept and no tensors are personal, and otherwise the final one.
+    Until there is such a version, this is the newest evaluated one."""
+
+    version: _Count
+    """Number of the round that created it."""
+
+    sha256: Annotated[str, StringConstraints(max_length=64)] | None = None
+    """SHA-256 digest of its safetensors file, if it is the best or the final version."""
+
+    metrics: _Metrics = []
+    """Its metrics on the learners' held-out examples. The metric that termination.targetMetric names comes first."""
+
+    evaluator_metrics: _Metrics = []
+    """Its metrics as measured by evaluators, if they have evaluated this version."""
+
+    trained_on: Annotated[str, StringConstraints(max_length=MAX_TEXT_LENGTH)] | None = None
+    """How many examples at how many sites are behind it, and which sites have no part in it."""
+
+
 class PrivacyStatus(StatusModel):
     """How much of the budget privacy.differentialPrivacy.epsilon has been spent."""
 
@@ -203,7 +224,8 @@ class SourceStatus(_ListItem):
 
 
 class RowsStatus(StatusModel):
-    """How many rows the learners hold and use, as far as they report it."""
+    """How many rows the learners hold and use, as far as they report it. After the end, learners that have no part
+    in the result are left out."""
 
     sources: Annotated[list[SourceStatus], Field(max_length=MAX_SOURCES)]
     """The sources with the most unused rows come first."""
@@ -237,8 +259,10 @@ class FederationStatus(StatusModel):
     learners: LearnersStatus | None = None
     evaluators: EvaluatorsStatus | None = None
     metrics: _Metrics = []
-    """Latest metrics. The metric that termination.targetMetric names comes first."""
+    """Metrics of the newest evaluated version or, once the federation is complete, of the final one. The metric that
+    termination.targetMetric names comes first."""
 
+    result: ResultStatus | None = None
     rows: RowsStatus | None = None
     global_model: GlobalModelStatus | None = None
     privacy: PrivacyStatus | None = None

@@ -61,11 +61,11 @@ def find_model(path: str | os.PathLike[str]) -> Path:
 
 
 def _has_personal_tensors(folder: Path) -> bool:
-    """Return whether the output folder of a run or of a site shows that the model has personal tensors."""
+    """Return whether the summary in the output folder of a run says that the model has personal tensors."""
     try:
         return bool(json.loads((folder / "summary.json").read_bytes())["document"]["hasPersonalTensors"])
     except (OSError, ValueError, KeyError, TypeError):
-        return (folder / PERSONAL_FILE).is_file()
+        return False
 
 
 def read_model(path: str | os.PathLike[str]) -> Model:

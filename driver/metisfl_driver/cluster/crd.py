@@ -142,10 +142,11 @@ def _printer_columns() -> list[dict[str, Any]]:
         column("Round", ".status.currentRound", "integer"),
         column("Rounds", ".status.maxRounds", "integer"),
         column("Learners", ".status.learners.summary"),
-        column("Metric", ".status.metrics[0].value"),
+        column("Metric", ".status.result.metrics[0].value"),
         column("Reason", _condition("Progressing", "reason")),
         column("Age", ".metadata.creationTimestamp", "date"),
         column("Queue", _condition("Queued", "reason"), wide=True),
         column("Protocol", ".spec.protocol.type", wide=True),
         column("Rule", ".spec.aggregation.rule", wide=True),
+        column("Result", ".status.result.version", "integer", wide=True),
     ]

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from metisfl.display.formatting import duration
+from metisfl.display.formatting import duration, evaluators_name
 from metisfl.display.rows import rows_facts
 from metisfl.federation.groups import group_name
 from metisfl.spec.federation import MANAGER
@@ -129,7 +129,7 @@ def details(federation: Json) -> list[str]:
     facts = {
         "round": rounds(federation),
         "learners": f"{learners(federation)} connected",
-        **{entry["name"]: _value_with_error(entry) for entry in status.get("metrics", [])},
+        **_result_facts(federation),
         "epsilon": _epsilon_text(privacy),
         "privacy": privacy.get("scope", ""),
         "model": _model_text(status.get("globalModel") or {}),
@@ -140,17 +140,45 @@ def details(federation: Json) -> list[str]:
         "output": condition(federation, "ModelDelivered").get("message", ""),
         "upgrade": condition(federation, "UpgradeAvailable").get("message", ""),
     }
-    width = max(len(name) for name in facts)
-    lines = [f"  {name:<{width}}  {value}" for name, value in facts.items() if value]
-    lines += rows_lines(federation, width)
+    lines = _fact_lines(facts, federation)
     return [f"{federation['metadata']['name']}: {_headline(federation)}", *lines, *warnings(federation)]
 
 
-def rows_lines(federation: Json, label_width: int = 4) -> list[str]:
-    """Return indented lines that say how many rows the learners hold and use."""
+def result_lines(federation: Json) -> list[str]:
+    """Return indented lines with the metrics of the run's result, the data behind it, and the learners' rows."""
+    return _fact_lines(_result_facts(federation), federation)
+
+
+def _fact_lines(facts: Mapping[str, str], federation: Json) -> list[str]:
+    """Return a line for each fact that has a value, followed by lines on how many rows the learners hold and use."""
     rows = federation.get("status", {}).get("rows")
-    facts = rows_facts(RowsStatus.model_validate(rows)) if rows else []
-    return [f"  {label:<{label_width}}  {text}" for label, text in facts]
+    labelled = [*facts.items(), *(rows_facts(RowsStatus.model_validate(rows)) if rows else [])]
+    width = max((len(label) for label, _ in labelled), default=0)
+    return [f"  {label:<{width}}  {text}" for label, text in labelled if text]
+
+
+def result_of(federation: Json) -> Json:
+    """Return `status.result`. Operators up to 0.6.0 do not write it, and only have the metrics of the last version."""
+    status = federation.get("status", {})
+    return status.get("result") or {"metrics": status.get("metrics", [])}
+
+
+def _result_facts(federation: Json) -> dict[str, str]:
+    """Return the metrics of the run's result and the data behind it. The version is named unless it is the last one."""
+    result = result_of(federation)
+    facts = {}
+    last_model = federation.get("status", {}).get("globalModel") or {}
+    if result.get("version") != last_model.get("version") and "version" in result:
+        facts["result"] = f"version {result['version']}"
+        if holds(federation, "Complete"):
+            facts["result"] += ", the best one, which `metisfl model get` fetches with --version result"
+        else:
+            facts["result"] += " so far"
+    facts |= {entry["name"]: _value_with_error(entry) for entry in result.get("metrics", [])}
+    facts |= {evaluators_name(entry["name"]): _value_with_error(entry) for entry in result.get("evaluatorMetrics", [])}
+    if trained_on := result.get("trainedOn"):
+        facts["data"] = trained_on
+    return facts
 
 
 def _headline(federation: Json) -> str:
@@ -210,8 +238,8 @@ def learners(federation: Json) -> str:
 
 
 def metric(federation: Json) -> str:
-    """Return the name and the value of the first metric in the status, or an empty string if there is none."""
-    metrics = federation.get("status", {}).get("metrics")
+    """Return the name and the value of the result's first metric, or an empty string if there is none."""
+    metrics = result_of(federation).get("metrics")
     if not metrics or not metrics[0]:
         return ""
     return f"{metrics[0]['name']} {metrics[0]['value']}"

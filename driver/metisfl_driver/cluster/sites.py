@@ -21,9 +21,10 @@ def site_results(document: FederationDocument, evaluations: Sequence[EvaluationD
     """
     if not evaluations:
         return [NOTHING]
+    version = evaluations[0].version
     metrics_by_learner = [_columns(evaluation) for evaluation in evaluations]
     names = list(dict.fromkeys(name for metrics in metrics_by_learner for name in metrics))
-    means = {metric.name: metric.value for metric in document.metrics if metric.version == evaluations[0].version}
+    means = {metric.name: metric.value for metric in document.of_result().metrics if metric.version == version}
     lowest = {name: min(_values_of(name, metrics_by_learner)) for name in names}
     highest = {name: max(_values_of(name, metrics_by_learner)) for name in names}
 
@@ -33,7 +34,7 @@ def site_results(document: FederationDocument, evaluations: Sequence[EvaluationD
     rows.append(["(mean)", "", *_cells(means, names)])
     rows.append(["(lowest)", "", *_cells(lowest, names)])
     rows.append(["(highest)", "", *_cells(highest, names)])
-    return [f"version {evaluations[0].version}", *in_columns(rows)]
+    return [f"version {version}", *in_columns(rows)]
 
 
 def site_rows(document: FederationDocument) -> list[str]:

@@ -8,7 +8,7 @@ import numpy as np
 
 from metisfl.analyses.presenting import excluded_lines
 from metisfl.api.statistics import Bin, CategoryCount, ColumnStatistics, StatisticsDocument
-from metisfl.display.formatting import printable
+from metisfl.display.formatting import number, printable
 from metisfl.text import plural
 from metisfl_driver.display.columns import in_columns
 
@@ -59,8 +59,8 @@ def _private_lines(document: StatisticsDocument, count_error: float) -> Iterator
 
 def _private_number_row(column: ColumnStatistics) -> list[str]:
     error = float(f"{column.mean_error:.2g}")  # Two digits, which are then printed without an exponent.
-    deviation = "too few rows" if column.too_few_rows else f"{column.deviation:.3g}"
-    return [printable(column.name), str(column.missing), f"{column.mean:.4g} ± {error:g}", deviation]
+    deviation = "too few rows" if column.too_few_rows else number(column.deviation or 0, 3)
+    return [printable(column.name), str(column.missing), f"{_number(column.mean)} ± {error:g}", deviation]
 
 
 def _category_lines(document: StatisticsDocument) -> Iterator[str]:
@@ -88,10 +88,7 @@ def _number_row(column: ColumnStatistics, document: StatisticsDocument) -> list[
 
 
 def _number(value: float | None) -> str:
-    """Format a value with four significant digits, or as a whole number where that avoids an exponent."""
-    if value is None:
-        return "-"
-    return f"{value:.0f}" if 1e4 <= abs(value) < 1e12 else f"{value:.4g}"
+    return "-" if value is None else number(value)
 
 
 def _missing_count_text(column: ColumnStatistics, document: StatisticsDocument) -> str:

@@ -4,24 +4,21 @@ from __future__ import annotations
 
 import os
 import warnings
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime
-from functools import partial
 from pathlib import Path
+from typing import Any
 
 from rich.console import Console
 
-from metisfl.api.changes import evaluated_version
-from metisfl.api.rounds import read_rounds
 from metisfl.encryption.errors import EncryptionError
 from metisfl.encryption.files import is_encrypted
 from metisfl.encryption.keys import ModelKey, ModelKeyError
 from metisfl.host.downloads import DownloadError
 from metisfl.host.files import write_text
-from metisfl.spec import SpecError, parse_federation
-from metisfl.spec.reading.documents import yaml_text
+from metisfl.spec import SpecError
 from metisfl_driver.cluster import controller, federations, formatting
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json
 from metisfl_driver.cluster.logs import read_log, readable
@@ -34,8 +31,8 @@ from metisfl_driver.local.python_api import RunError, RunResult, result_of
 from metisfl_driver.local.results.outcome import result_lines
 from metisfl_driver.local.results.report import write_report
 from metisfl_driver.local.run import conclude
-from metisfl_driver.local.session import CollectedResults
 from metisfl_driver.submission import SubmissionError
+from metisfl_driver.submission.results import collect, federation_of, federation_yaml
 
 
 @contextmanager
@@ -60,11 +57,20 @@ class Status:
 
     round: int
     metrics: dict[str, float]
+    """The metrics of the newest evaluated version, or of the final one."""
+
     summary: str
     """What `metisfl status NAME` prints."""
 
+    result_metrics: dict[str, float] = field(default_factory=dict)
+    """The metrics of the run's result, which is the best version if one is kept."""
+
     def __repr__(self) -> str:
         return self.summary
+
+
+def _metric_values(status: Mapping[str, Any]) -> dict[str, float]:
+    return {metric["name"]: float(metric["value"]) for metric in status.get("metrics", [])}
 
 
 @dataclass(frozen=True)
@@ -88,13 +94,15 @@ class SubmittedFederation:
         with as_run_error():
             resource = federations.federation(self._cluster, self.name)
         status = resource.get("status", {})
-        metrics = {metric["name"]: float(metric["value"]) for metric in status.get("metrics", [])}
+        metrics = _metric_values(status)
         summary = "\n".join(formatting.details(resource))
 
         state = formatting.state(resource)
         if state in ("Complete", "Failed") and not formatting.has_ended(resource):
             state = "Pending"  # the operator has not yet seen an edit, which may continue the run
-        return Status(state, status.get("currentRound", 0), metrics, summary)
+        return Status(
+            state, status.get("currentRound", 0), metrics, summary, _metric_values(formatting.result_of(resource))
+        )
 
     def wait(
         self,
@@ -167,10 +175,11 @@ class SubmittedFederation:
         # An existing federation.yaml may be the user's own, so it is not replaced.
         users_file = root / "federation.yaml"
         folder = RunFolder(root, given=users_file if users_file.exists() else None)
-        federation = parse_federation({**found, "metadata": {"name": name, "namespace": self.namespace}})
+        federation = federation_of(found)
 
         with_controller(cluster, name)
-        document = controller.progress(cluster, name)
+        findings = collect(cluster, federation)
+        document = findings.document
         if document.global_model:
             controller.fetch_model(cluster, name, None, folder.model, key)
             if is_encrypted(folder.model):
@@ -181,19 +190,11 @@ class SubmittedFederation:
         if document.global_model:
             write_text(folder.kept_code, controller.kept_code(cluster, name).model_dump_json(by_alias=True))
 
-        findings = CollectedResults(
-            document=document,
-            rounds=read_rounds(partial(controller.rounds, cluster, name)),
-            models=controller.models(cluster, name),
-            activities=controller.activities(cluster, name),
-            evaluations=controller.evaluations(cluster, name, evaluated_version(document), 1),
-            model=folder.model if document.global_model else None,
-            best=folder.best if document.best else None,
-            statistics=controller.statistics(cluster, name) if federation.spec.table else None,
-            analyses=controller.analyses(cluster, name) if federation.spec.analyses else None,
+        findings = replace(
+            findings, model=folder.model if document.global_model else None, best=folder.best if document.best else None
         )
 
-        write_text(folder.federation, yaml_text(federation.model_dump(mode="json", by_alias=True, exclude_unset=True)))
+        write_text(folder.federation, federation_yaml(federation))
         seconds = 0.0
         if document.start_time and document.completion_time:
             seconds = (document.completion_time - document.start_time).total_seconds()

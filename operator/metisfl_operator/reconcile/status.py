@@ -12,6 +12,7 @@ from metisfl.spec import API_GROUP, API_VERSION, KIND
 from metisfl.spec.status import (
     MAX_DECIMAL_LENGTH,
     MAX_MESSAGE_LENGTH,
+    MAX_TEXT_LENGTH,
     Condition,
     ConditionType,
     EvaluatorsStatus,
@@ -20,7 +21,9 @@ from metisfl.spec.status import (
     LearnersStatus,
     MetricStatus,
     PrivacyStatus,
+    ResultStatus,
 )
+from metisfl.spec.termination import MetricSource
 from metisfl_operator.reconcile.conditions import conditions, evaluators_message
 from metisfl_operator.reconcile.lifecycle import Lifecycle
 from metisfl_operator.reconcile.situation import Situation
@@ -39,6 +42,7 @@ def status_of(situation: Situation) -> FederationStatus:
     figures: dict[str, Any] = {
         "current_round": previous.current_round,
         "metrics": previous.metrics,
+        "result": _previous_result(situation),
         "rows": previous.rows,
         "global_model": previous.global_model,
         "privacy": previous.privacy,
@@ -103,7 +107,7 @@ def _comparable(among: Iterable[Condition]) -> set[tuple[str, str, str, int]]:
 
 
 def _figures(document: FederationDocument, target: str | None) -> dict[str, Any]:
-    """Return the status fields from the controller's report: round, metrics, rows, model, privacy and times."""
+    """Return the status fields from the controller's report: round, metrics, result, rows, model, privacy and times."""
     model = None
     if document.global_model is not None:
         reported = document.global_model
@@ -118,12 +122,49 @@ def _figures(document: FederationDocument, target: str | None) -> dict[str, Any]
     return {
         "current_round": document.current_round,
         "metrics": _metrics(document.metrics, target),
+        "result": _result(document, target),
         "rows": rows_status(document),
         "global_model": model,
         "privacy": privacy,
         "start_time": document.start_time and document.start_time.replace(microsecond=0),
         "completion_time": document.completion_time and document.completion_time.replace(microsecond=0),
     }
+
+
+def _result(document: FederationDocument, target: str | None) -> ResultStatus | None:
+    """Describe the run's result or, until there is one, the newest evaluated version."""
+    result = document.result
+    best = document.best
+    last = document.global_model
+    if last is None:
+        return None
+    if result is None and best is not None and document.result_version != last.version:
+        # Of the best version, a controller up to 0.6.0 only reports the metric by which it was chosen.
+        field = "evaluator_metrics" if best.source == MetricSource.EVALUATORS else "metrics"
+        known = {field: [MetricStatus(name=best.metric, value=decimal_text(best.value))]}
+        return ResultStatus.model_validate({"version": best.version, **known})
+
+    measured = document.of_result()
+    evaluated = [metric.version for metric in measured.metrics or measured.evaluator_metrics]
+    version = result.version if result else max(evaluated, default=last.version)
+    # Without a result, `trained_on` describes the newest version, which may not be evaluated yet.
+    trained_on = document.trained_on if result else None
+    return ResultStatus(
+        version=version,
+        sha256=result.sha256 if result else None,
+        metrics=_metrics(measured.metrics, target),
+        evaluator_metrics=_metrics([each for each in measured.evaluator_metrics if each.version == version], target),
+        trained_on=str(trained_on)[:MAX_TEXT_LENGTH] if trained_on else None,
+    )
+
+
+def _previous_result(situation: Situation) -> ResultStatus | None:
+    """Return the result in the last status. One that an earlier operator wrote only tells it if no best is kept."""
+    previous = situation.previous
+    final = previous.global_model if previous.completion_time else None
+    if previous.result is None and final is not None and situation.federation.spec.best is None:
+        return ResultStatus(version=final.version, sha256=final.sha256, metrics=previous.metrics)
+    return previous.result
 
 
 def _metrics(values: Iterable[MetricValue], target: str | None) -> list[MetricStatus]:

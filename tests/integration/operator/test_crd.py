@@ -896,7 +896,8 @@ def test_columns_show_what_people_look_for(control_plane: Any) -> None:
                     "maxRounds": 10,
                     "globalModel": {"version": 0, "sha256": "0" * 64, "location": "models/0.safetensors"},
                     "learners": {"desired": 4, "ready": 3, "participating": 3, "summary": "3/4"},
-                    "metrics": [{"name": "accuracy", "value": "0.93"}, {"name": "loss", "value": "0.2"}],
+                    "metrics": [{"name": "accuracy", "value": "0.81"}, {"name": "loss", "value": "0.2"}],
+                    "result": {"version": 2, "metrics": [{"name": "accuracy", "value": "0.93"}]},
                     "conditions": [
                         {**condition, "type": "Complete", "status": "False", "reason": "InProgress"},
                         {**condition, "type": "Progressing", "status": "True", "reason": "Training"},
@@ -919,9 +920,10 @@ def test_columns_show_what_people_look_for(control_plane: Any) -> None:
             "Rule": "FedAvg",
             "Reason": "Training",
             "Queue": None,
+            "Result": 2,
         }
         wide = [c["name"] for c in table["columnDefinitions"] if c["priority"] == 1]
-        assert wide == ["Queue", "Protocol", "Rule"]
+        assert wide == ["Queue", "Protocol", "Rule", "Result"]
     finally:
         control_plane.request("DELETE", path)
 

@@ -428,7 +428,11 @@ def test_watch_prints_lines_where_there_is_no_terminal(server: ApiServer, metisf
     }
     result = metisfl("watch", "digits")
     assert result.exit_code == 1
-    assert result.output.splitlines()[-2:] == ["training", "Failed: QuorumNotReached: b-0 was missing"]
+    assert result.output.splitlines()[-3:] == [
+        "training",
+        "  accuracy  0.91",
+        "Failed: QuorumNotReached: b-0 was missing",
+    ]
 
 
 def test_watch_prints_each_warning_once(server: ApiServer, metisfl: Metisfl) -> None:
@@ -441,7 +445,7 @@ def test_watch_prints_each_warning_once(server: ApiServer, metisfl: Metisfl) -> 
         f"{PROXY}/rounds?after=0&limit={PAGE}": answer([]),
     }
     lines = metisfl("watch", "digits").output.splitlines()
-    assert lines[-2:] == [f"warning: {line}", "Complete: Stopped: done"]
+    assert lines[-3:] == [f"warning: {line}", "  accuracy  0.91", "Complete: Stopped: done"]
 
 
 # ---- bundle

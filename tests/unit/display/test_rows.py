@@ -2,7 +2,7 @@
 
 import pytest
 
-from metisfl.api import FederationDocument, LearnerDocument
+from metisfl.api import FederationDocument, LearnerDocument, TrainedOn
 from metisfl.display.rows import rows_facts, rows_status, total_usable_rows
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_controller.state.data_sizes import ReportedSize
@@ -41,6 +41,20 @@ def test_learners_share_a_line_only_if_they_use_their_source_exactly():
         "a-0, a-1, a-2 and 2 more: 50 of 50 used (40 training, 10 held out), divided into 5 partitions"
     ]
     assert len(lines(*[(8, 2, 50, 5)] * 4)) == 4
+
+
+def test_after_the_end_only_the_learners_in_the_result_are_listed():
+    running = document((400, 100, 500, None), *[(8, 2, 30, 3)] * 3)
+    parts = [{"contributions": 2, "result_rounds": 0}, {"contributions": 1}, {"contributions": 1}, {}]
+    changes = {
+        "learners": [each.model_copy(update=part) for each, part in zip(running.learners, parts, strict=True)],
+        "trained_on": TrainedOn(examples=16, learners=2, members=4),
+    }
+    running = running.model_copy(update=changes)
+    assert len(rows_status(running).sources) == 2
+    assert rows_facts(rows_status(running, has_stopped=True)) == [
+        ("rows", "a-1, a-2: 20 of 30 used (16 training, 4 held out), divided into 3 partitions")
+    ]
 
 
 def test_without_a_count_only_the_division_is_shown():

@@ -22,7 +22,7 @@ from metisfl_controller.rounds.values.tasks import Kind, TaskId
 
 @dataclass
 class Evaluator:
-    """The state of one evaluator. Its counts only cover the time since this controller started."""
+    """The state of one evaluator since this controller started."""
 
     ready: bool = True
     task: TaskId | None = None
@@ -33,10 +33,6 @@ class Evaluator:
 
     reported: int | None = None
     """The newest version that it has reported."""
-
-    evaluated: int = 0
-    missed: int = 0
-    """Number of versions before `reported` that it did not evaluate."""
 
 
 class Evaluators:
@@ -147,21 +143,19 @@ class Evaluators:
             return
 
         if evaluator.reported is None or version > evaluator.reported:
-            self._count_versions(name, evaluator, version)
+            self._note_version(name, evaluator, version)
         self._reports.setdefault(version, {})[name] = report
         if was_requested:
             evaluator.task = None
         self._publish_metrics(version)
         self._offer_newest_version(name)
 
-    def _count_versions(self, name: str, evaluator: Evaluator, version: int) -> None:
-        """Count a newly reported version, and those that the evaluator has missed before it."""
+    def _note_version(self, name: str, evaluator: Evaluator, version: int) -> None:
+        """Note a newly reported version, and report those that the evaluator has missed before it."""
         assert self._first_version is not None
         first_unreported = self._first_version if evaluator.reported is None else evaluator.reported + 1
         if first_unreported < version:
             self._emit(m.VersionsMissed(name, first_unreported, version - 1))
-        evaluator.missed += version - first_unreported
-        evaluator.evaluated += 1
         evaluator.reported = version
 
     def _end_task(self, name: str) -> None:

@@ -9,8 +9,8 @@ const MAX_CALIBRATION_SIDE = 400;
 export class CalibrationSection {
   static fields = ["federation"];
 
-  update({ federation }) {
-    const found = (federation.calibrationCurves ?? []).map((curve) => ({ ...curve, bound: boundOf(curve, federation) })), shown = JSON.stringify(found);
+  update({ measured }) {
+    const found = (measured.calibrationCurves ?? []).map((curve) => ({ ...curve, bound: boundOf(curve, measured) })), shown = JSON.stringify(found);
     if (shown === this.shown) return;
     this.shown = shown;
     show(find("#calibration"), found.length > 0);
@@ -28,7 +28,7 @@ function calibrationFigure({ version, source, label, error, bins, merged, bound 
   const value = bound === undefined ? `${decimals(error)}${merged ? " of the merged bins" : ""}` : `at most ${decimals(bound)}`;
   const name = label === undefined ? "calibration" : `calibration-${label}`;
   const caption = `${label === undefined ? "Calibration" : `Class ${label}: calibration`} error ${value}: version ${version} ` +
-    `on the held-out examples of all ${source.toLowerCase()}. Each point is a bin of risks, with its 95 % interval.` +
+    `on the held-out examples of the ${source.toLowerCase()}. Each point is a bin of risks, with its 95 % interval.` +
     (merged ? " Sites merge bins with few events, so the plot can look much better than the model is." : "");
   return plotFigure(name, caption, (width) => drawCalibration(bins, width), caption);
 }

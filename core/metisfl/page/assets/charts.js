@@ -53,8 +53,8 @@ export class Chart {
 }
 
 /**
- * Curves over round numbers: {lines: [{name, kind, points, deviations}], target, unit}. Deviations give a line a band.
- * The pointer, or the arrow keys, select a round, whose values the legend then shows. With `continuous`, the
+ * Curves over round numbers: {lines: [{name, kind, points, deviations}], target, result, unit}. Deviations give a
+ * line a band. The pointer, or the arrow keys, select a round, whose values the legend then shows. With `continuous`, the
  * curves are over an amount, such as seconds.
  */
 export class LineChart extends Chart {
@@ -78,12 +78,15 @@ export class LineChart extends Chart {
   }
 
   create(width) {
-    const { lines, target } = this.data, points = lines.flatMap((line) => line.points);
+    const { lines, target, result } = this.data, points = lines.flatMap((line) => line.points);
     this.rounds = [...new Set(points.map(([round]) => round))].sort((a, b) => a - b);
     const values = [...points, ...lines.flatMap(bandOf)].map(([, value]) => value).concat(target ?? []);
     const { svg, x, y } = this.axes(width, [this.rounds[0], this.rounds.at(-1)], paddedRange(values));
     if (target !== undefined) {
       svg.append(svgElement("line", { class: "target", x1: x(this.rounds[0]), x2: width, y1: y(target), y2: y(target) }));
+    }
+    if (this.rounds.includes(result)) {
+      svg.append(svgElement("line", { class: "result", x1: x(result), x2: x(result), y1: TOP, y2: HEIGHT - BOTTOM }));
     }
     const pathOf = (corners) => `M${corners.map(([round, value]) => `${x(round).toFixed(1)},${y(value).toFixed(1)}`).join("L")}`;
     for (const line of lines) {
@@ -115,12 +118,13 @@ export class LineChart extends Chart {
   }
 
   updateLegend() {
-    const { lines, target, unit, continuous } = this.data, { selected } = this;
+    const { lines, target, result, unit, continuous } = this.data, { selected } = this;
     const entries = lines.map(({ name, kind, points }) => {
       const point = points.findLast(([at]) => (continuous ? at <= selected : at === selected));
       return element("span", { class: `line ${kind}` }, point ? `${name} ${number(point[1])}` : name);
     });
     if (target !== undefined) entries.push(element("span", { class: "dashed" }, `target ${number(target)}`));
+    if (this.rounds.includes(result)) entries.push(element("span", { class: "upright" }, "result"));
     if (selected !== undefined) entries.push(element("b", {}, continuous ? `${number(selected)} ${unit}` : `${unit} ${selected}`));
     this.legend.replaceChildren(...entries);
   }

@@ -6,8 +6,8 @@ import { Table } from "./table.js";
 export class ConfusionSection {
   static fields = ["federation"];
 
-  update({ federation }) {
-    const matrices = [...federation.confusionMatrices ?? [], ...federation.partialConfusionMatrices ?? []];
+  update({ measured }) {
+    const matrices = [...measured.confusionMatrices ?? [], ...measured.partialConfusionMatrices ?? []];
     const shown = JSON.stringify(matrices);
     if (shown === this.shown) return;
     this.shown = shown;
@@ -15,7 +15,7 @@ export class ConfusionSection {
     find("#confusion div").replaceChildren(...matrices.flatMap(({ version, source, counts, classes, error }) => {
       const noise = error ? ` With noise: each count is ± ${Math.round(error)}.` : "";
       const hidden = counts.flat().includes(null) ? " A dash hides a count below minCount, or one that would reveal it." : "";
-      const caption = `Version ${version} on the held-out examples of all ${source.toLowerCase()}.${noise}${hidden}`, table = new Table(caption);
+      const caption = `Version ${version} on the held-out examples of the ${source.toLowerCase()}.${noise}${hidden}`, table = new Table(caption);
       table.update([
         { title: "class", cell: (actual) => classes?.[actual] ?? actual },
         ...counts.map((_, predicted) => ({

@@ -33,6 +33,11 @@ export function resize(list, count, create) {
   while (list.children.length < count) list.append(create());
 }
 
+/** Content that is hidden until the reader clicks on `summary`. */
+export function folded(summary, ...children) {
+  return element("details", { class: "folded" }, element("summary", {}, summary), ...children);
+}
+
 /** Have the browser download this content as a file. */
 export function saveFile(blob, name) {
   const address = URL.createObjectURL(blob);

@@ -52,14 +52,14 @@ export class LearnersSection {
         { title: "training examples", number: true, cell: ({ trainExamples }) => trainExamples },
         HELD_OUT_COLUMN,
         ...rowColumns(shown),
-        ...ACCOUNT_COLUMNS.filter(({ field }) => shown.some((learner) => learner[field] !== undefined)),
+        ...accountColumns(state, shown),
       ] : []),
     ]);
     show(find("#evaluators"), evaluators.length > 0);
     updateLearners(this.evaluators, state, evaluators, [
       { title: "evaluator", cell: ({ id }) => id },
-      { title: "versions evaluated", number: true, cell: (each) => (hasNoRecord(each) ? "–" : each.evaluations) },
-      { title: "missed", number: true, cell: (each) => (hasNoRecord(each) ? "–" : each.missed) },
+      { title: "versions evaluated", number: true, cell: ({ evaluations }) => evaluations },
+      { title: "missed", number: true, cell: ({ missed }) => missed },
       HELD_OUT_COLUMN,
       ...rowColumns(evaluators),
     ]);
@@ -75,12 +75,15 @@ function updateLearners(table, { run, absent }, learners, [name, ...counts]) {
     ...(hasErrors ? [{ title: "last error", kind: "error", cell: ({ message }) => message }] : []),
     ...counts,
     ...(hasCode ? [{ title: "code", cell: ({ codeSha256 = "" }) => codeSha256.slice(0, 10) }] : []),
-    ...(run ? [{ title: "restarts", number: true, cell: ({ id }) => run.restarts[id] ?? 0 }] : []),
+    ...(Object.keys(run?.restarts ?? {}).length ? [{ title: "restarts", number: true, cell: ({ id }) => run.restarts[id] ?? 0 }] : []),
   ], learners, ({ id }) => id);
 }
 
-/** A controller that has started after the run's end does not know what an evaluator has done. */
-const hasNoRecord = ({ activity, evaluations, missed }) => activity === "Left" && !evaluations && !missed;
+/** Until the run has ended, the shares describe its newest version, so the report of an earlier result leaves them out. */
+function accountColumns({ run, final }, learners) {
+  const known = ACCOUNT_COLUMNS.filter(({ field }) => learners.some((learner) => learner[field] !== undefined));
+  return run && !final && known[0]?.field === "resultRounds" ? known.slice(0, 1) : known;
+}
 
 /** The column of the rows used, unless no learner reports them, as when its own code loads the data. */
 function rowColumns(learners) {

@@ -12,6 +12,9 @@ const ACTIONS = { pause: "Pause", resume: "Resume", stop: "Stop…" };
 function showReport(data) {
   const state = new State();
   state.apply(data);
+  // A report begins with the model's quality. The live page begins with what the learners do.
+  find("#statistics").before(find("#learners"), find("#evaluators"));
+  find("#rounds").before(find("#timeline"));
   new Page().update(state, Object.keys(data));
   const { createdAt, versions } = state.run;
   const releases = Object.entries(versions).map(([name, version]) => `${name} ${version}`);

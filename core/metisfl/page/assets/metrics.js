@@ -16,14 +16,16 @@ export class MetricsSection {
 
   update(state) {
     const found = state.hasRounds ? curves(state) : [], target = state.settings?.target;
+    // The end of a curve needs no mark.
+    const result = state.result?.version === state.federation.globalModel?.version ? undefined : state.result?.version;
     show(find("#curves"), found.length > 0);
     const cards = found.map((curve) => {
       const card = this.cards.get(curve.name) ?? this.addCard(curve.name);
       const lines = Object.entries(LINES)
         .map(([key, [name, kind]]) => ({ name, kind, points: curve[key] }))
         .filter(({ points }) => points.length);
-      card.chart.update({ lines, unit: state.unit, target: target?.metric === curve.name ? target.value : undefined });
-      setText(card.caption, sentence(describeCurve(curve, state.unit)));
+      card.chart.update({ lines, result, unit: state.unit, target: target?.metric === curve.name ? target.value : undefined });
+      setText(card.caption, sentence(describeCurve(curve, state.unit, result)));
       return card.node;
     });
     const list = find("#curves .cards");

@@ -30,7 +30,7 @@ export class ModelsSection {
     const names = new Set(models.flatMap((model) => (model.metrics ?? []).map(({ name }) => name)));
     const metric = (model, name) => model.metrics?.find((each) => each.name === name)?.value;
     this.table.update([
-      { title: "version", cell: ({ version }) => (version === state.federation.best?.version ? `${version} (best)` : version) },
+      { title: "version", cell: ({ version }) => versionName(state, version) },
       ...[...names].slice(0, MAX_METRICS).map((name) => ({ title: name, number: true, cell: (model) => decimals(metric(model, name)) })),
       { title: "size", number: true, cell: ({ bytes }) => size(bytes) },
       { title: "SHA-256", kind: "checksum", cell: ({ sha256 }) => ({ text: sha256, title: sha256 }) },
@@ -51,13 +51,19 @@ export class ModelsSection {
   }
 }
 
+function versionName({ result, federation }, version) {
+  const roles = [version === result?.version && "result", version === federation.best?.version && "best"].filter(Boolean);
+  return roles.length ? `${version} (${roles.join(", ")})` : version;
+}
+
 function fileNames({ globalModel, best }, version) {
   return [version === globalModel?.version && "model.safetensors", version === best?.version && "best.safetensors"].filter(Boolean).join(", ");
 }
 
-/** Newest first. The list of a finished run may lack its result. */
+/** Newest first. The list of a finished run may lack its final version. */
 function storedModels({ models, federation, run }) {
-  const { globalModel, metrics } = federation, byVersion = new Map(models.map((model) => [model.version, model]));
+  const { globalModel } = federation, byVersion = new Map(models.map((model) => [model.version, model]));
+  const metrics = federation.metrics?.filter(({ version }) => version === globalModel?.version);
   if (run && globalModel && !byVersion.has(globalModel.version)) byVersion.set(globalModel.version, { ...globalModel, metrics });
   return [...byVersion.values()].sort((a, b) => b.version - a.version);
 }

@@ -8,8 +8,8 @@ const SIDE = 240, MARGIN = 44;
 export class RocSection {
   static fields = ["federation"];
 
-  update({ federation }) {
-    const curves = federation.rocCurves ?? [], shown = JSON.stringify(curves);
+  update({ measured }) {
+    const curves = measured.rocCurves ?? [], shown = JSON.stringify(curves);
     if (shown === this.shown) return;
     this.shown = shown;
     show(find("#roc"), curves.length > 0);
@@ -20,7 +20,7 @@ export class RocSection {
 function rocCard({ version, source, auc, truePositiveRates: rates }) {
   const x = (rate) => MARGIN + SIDE * rate, y = (rate) => 8 + SIDE * (1 - rate);
   const points = [[0, 0], ...rates.map((rate, index) => [index / (rates.length - 1), rate])];
-  const caption = `AUC ${decimals(auc)}: version ${version} on the held-out examples of all ${source.toLowerCase()}.`;
+  const caption = `AUC ${decimals(auc)}: version ${version} on the held-out examples of the ${source.toLowerCase()}.`;
   const text = (content, attributes) => svgElement("text", { "text-anchor": "middle", ...attributes }, String(content));
   const drawing = svgElement("svg", { viewBox: `0 0 ${SIDE + MARGIN + 8} ${SIDE + MARGIN + 4}`, role: "img", "aria-label": caption },
     ...[0, 0.5, 1].flatMap((rate) => [

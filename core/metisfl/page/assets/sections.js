@@ -1,5 +1,6 @@
 // All sections of the page, which show one State.
 
+import { AboutSection } from "./about.js";
 import { AnalysesSection } from "./analyses.js";
 import { CalibrationSection } from "./calibration.js";
 import { ConfusionSection } from "./confusion.js";
@@ -32,9 +33,8 @@ class SettingsSection {
  * changes once a second. There is always a federation.
  */
 const SECTIONS = [
-  WarningsSection, AnalysesSection, MetricsSection, ConfusionSection, RocSection, CalibrationSection, SitesSection, StatisticsSection,
-  TimelineSection, LearnersSection, ModelsSection,
-  RoundsSection, SettingsSection,
+  AboutSection, WarningsSection, AnalysesSection, MetricsSection, ConfusionSection, RocSection, CalibrationSection,
+  SitesSection, StatisticsSection, TimelineSection, LearnersSection, ModelsSection, RoundsSection, SettingsSection,
 ];
 
 export class Page {

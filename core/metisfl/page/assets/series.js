@@ -43,13 +43,16 @@ function points(values = new Map()) {
   return [...values].filter(([, y]) => Number.isFinite(y)).sort(([a], [b]) => a - b);
 }
 
-/** What a curve shows, for those who do not see it. */
-export function describeCurve(curve, unit) {
+/** What a curve shows, for those who do not see it. `result` is a version whose value is named too. */
+export function describeCurve(curve, unit, result) {
   return [["held-out", curve.heldOut], ["training", curve.training], ["evaluators'", curve.evaluators]]
     .filter(([, found]) => found.length)
     .map(([label, found]) => {
       const [[first, from], [last, to]] = [found[0], found.at(-1)];
-      return `${label} ${curve.name} from ${number(from)} at ${unit} ${first} to ${number(to)} at ${unit} ${last}`;
+      const text = `${label} ${curve.name} from ${number(from)} at ${unit} ${first} to ${number(to)} at ${unit} ${last}`;
+      // A training metric belongs to the round, and not to the version that it creates.
+      const point = found !== curve.training && found.find(([version]) => version === result);
+      return point ? `${text}, and ${number(point[1])} for the result` : text;
     })
     .join("; ");
 }

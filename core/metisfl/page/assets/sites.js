@@ -10,7 +10,7 @@ import { Table } from "./table.js";
 const MAX_CHARTS = 4;
 
 export class SitesSection {
-  static fields = ["evaluations"];
+  static fields = ["evaluations", "models"];
 
   constructor() {
     this.cards = element("div", { class: "cards" });
@@ -19,13 +19,13 @@ export class SitesSection {
     find("#sites").append(this.cards, this.table.node);
   }
 
-  update({ evaluations, federation, inAggregate }) {
+  update({ evaluations, measured, inAggregate }) {
     show(find("#sites"), evaluations.length > 0);
     if (!evaluations.length) return;
     const [{ version }] = evaluations, names = metricNames(evaluations);
     setText(find("#sites p"), `Version ${version} on each learner's own held-out examples.`);
-    const means = new Map((federation.metrics ?? []).map((metric) => [metric.name, metric.version === version ? metric.value : undefined]));
-    const pooled = new Set((federation.metrics ?? []).filter((metric) => metric.pooled).map(({ name }) => name));
+    const means = new Map((measured.metrics ?? []).map((metric) => [metric.name, metric.version === version ? metric.value : undefined]));
+    const pooled = new Set((measured.metrics ?? []).filter((metric) => metric.pooled).map(({ name }) => name));
     const spreads = names.map((name) => ({ ...spreadOf(name, evaluations, means.get(name)), pooled: pooled.has(name) }))
       .filter(({ rows }) => rows.length).slice(0, MAX_CHARTS);
     resize(this.cards, spreads.length, () => this.createCard());

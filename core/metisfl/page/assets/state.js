@@ -85,6 +85,16 @@ export class State {
     return ["Complete", "Failed"].includes(this.federation?.state);
   }
 
+  /** The run's result, once the run has ended or stopped. Earlier releases do not say. */
+  get result() {
+    return this.final || this.run ? this.federation?.result : undefined;
+  }
+
+  /** The metrics, matrices and curves to show: those of the result, or else the newest ones. */
+  get measured() {
+    return this.result ?? this.federation;
+  }
+
   /** What the protocol counts: rounds or versions. */
   get unit() {
     return this.federation?.protocol === "Asynchronous" ? "version" : "round";

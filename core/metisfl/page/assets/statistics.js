@@ -1,10 +1,12 @@
 // The statistics of spec.table: a card for each column.
 
-import { element, find, setText, show, svgElement } from "./elements.js";
+import { element, find, folded, setText, show, svgElement } from "./elements.js";
 import { excludedTexts } from "./flow.js";
 import { number, plural } from "./format.js";
 
 const HISTOGRAM_HEIGHT = 90;
+const MAX_CATEGORIES = 8;
+const MAX_MERGED_VALUES = 3;
 
 export class StatisticsSection {
   static fields = ["statistics"];
@@ -69,11 +71,21 @@ function describeBin({ lower, upper, count, includesMissing }) {
   return `${range}${includesMissing ? ", or missing" : ""}: ${count}`;
 }
 
+/** Of a long list, the largest categories are shown, and the others are folded. Both keep the declared order. */
 function categoryBars(categories) {
-  const max = Math.max(...categories.map(({ count }) => count));
-  return element("div", { class: "categories" }, ...categories.flatMap(({ values, count, includesMissing }) => [
-    element("span", {}, [...values, ...(includesMissing ? ["missing"] : [])].join(" or ")),
-    element("progress", { max, value: count, "aria-hidden": "true" }),
-    element("span", { class: "number" }, String(count)),
+  const bySize = [...categories].sort((a, b) => b.count - a.count), max = bySize[0].count;
+  const bars = (list) => element("div", { class: "categories" }, ...list.flatMap((category) => [
+    categoryName(category),
+    element("progress", { max, value: category.count, "aria-hidden": "true" }),
+    element("span", { class: "number" }, String(category.count)),
   ]));
+  if (categories.length <= MAX_CATEGORIES + 2) return bars(categories);
+  const largest = new Set(bySize.slice(0, MAX_CATEGORIES)), others = categories.filter((category) => !largest.has(category));
+  return element("div", {}, bars(categories.filter((category) => largest.has(category))), folded(`${others.length} more`, bars(others)));
+}
+
+function categoryName({ values, includesMissing }) {
+  const missing = includesMissing ? ["missing"] : [], name = [...values, ...missing].join(" or ");
+  if (values.length <= MAX_MERGED_VALUES) return element("span", {}, name);
+  return folded([`${values.length} values`, ...missing].join(" or "), name);
 }

@@ -42,7 +42,10 @@ export function showSummary(state) {
   setText(find("#state"), label);
   find("#state").className = `state ${colour}`;
   setText(find("#status"), absent.replace(CONDITION, "") || run?.ending || (federation ? statusText(state) : ""));
-  show(find("#audience"), Boolean(state.statistics) || Object.keys(state.analysisViews ?? {}).length > 0);
+  // The publication of a federation with a model has only the statistics.
+  const hasModel = Boolean(federation?.globalModel);
+  show(find("#audience"), !hasModel && (Boolean(state.statistics) || Object.keys(state.analysisViews ?? {}).length > 0));
+  show(find("#statistics-audience"), hasModel);
   show(find("#progress"), Boolean(federation));
   if (!federation) return;
   const { name, committedRounds, maxRounds } = federation;
@@ -89,30 +92,24 @@ function statusText({ federation, learners }) {
   return `${arrived}, waiting for ${busy.map((learner) => `${learner.id} (${activityText(learner)})`).join(", ")}`;
 }
 
-/** The newest metrics. After the end, those of the run's result, as in `RunRecord.result`. */
-function shownMetrics({ federation, models, final, run }, key) {
-  if (federation.hasPersonalTensors) return federation[key] ?? [];
-  const best = models.find(({ version }) => version === federation.best?.version);
-  if ((final || run) && best?.[key]?.length) return best[key];
-  return federation[key] ?? [];
-}
-
 function showFigures(state) {
-  const { federation, run, members, final, learners, absent, hasRounds } = state;
+  const { federation, run, members, final, learners, absent, hasRounds, result } = state;
+  const { metrics = [], evaluatorMetrics = [] } = state.measured;
   const metric = (label, { value, error, version, pooled }) =>
     ({ label, value: `${number(value)}${error ? ` ± ${number(error, 2)}` : ""}`, remark: `version ${version}, ${pooled ? "pooled" : "mean over sites"}` });
   const figures = [
-    ...shownMetrics(state, "metrics").slice(0, MAX_LEARNER_METRICS).map((each) => metric(each.name, each)),
-    ...shownMetrics(state, "evaluatorMetrics").slice(0, MAX_EVALUATOR_METRICS + (hasRounds ? 0 : MAX_LEARNER_METRICS))
+    ...metrics.slice(0, MAX_LEARNER_METRICS).map((each) => metric(each.name, each)),
+    ...evaluatorMetrics.slice(0, MAX_EVALUATOR_METRICS + (hasRounds ? 0 : MAX_LEARNER_METRICS))
       .map((each) => metric(`evaluators' ${each.name}`, each)),
   ];
   if (run?.baseline) {
     const { metric: name, value, method } = run.baseline;
     figures.push({ label: `baseline ${name}`, value: number(value), remark: method });
   }
-  if (federation.best) {
-    const { metric: name, source, value, version } = federation.best;
-    figures.push({ label: `best ${source === "Evaluators" ? "evaluators' " : ""}${name}`, value: number(value), remark: `version ${version}` });
+  if (federation.best && !federation.hasPersonalTensors) {
+    const { metric: name, source, value, version } = federation.best, title = `${source === "Evaluators" ? "evaluators' " : ""}${name}`;
+    const isShown = result && figures.some(({ label }) => label === title);
+    if (!isShown) figures.push({ label: `best ${title}`, value: number(value), remark: `version ${version}` });
   }
   if (federation.privacy) {
     const { epsilon, budget, delta, unit, unknown, covers = [], notCovered = [] } = federation.privacy;

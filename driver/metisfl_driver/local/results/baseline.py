@@ -26,7 +26,7 @@ def trivial_baseline(record: RunRecord) -> TrivialBaseline | None:
     if target is None or record.statistics is None:
         return None
     # A learner may predict something other than the target's classes, such as groups of them.
-    if any(matrix.classes == target.values for matrix in record.document.partial_confusion_matrices):
+    if any(matrix.classes == target.values for matrix in record.result.partial_confusion_matrices):
         return _training_majority_baseline(record.statistics, target)
     return None
 
@@ -45,7 +45,7 @@ def _held_out_majority_baseline(record: RunRecord) -> TrivialBaseline | None:
 
     This needs a confusion matrix without noise, and returns None if there is none.
     """
-    for matrix in record.document.confusion_matrices:
+    for matrix in record.result.confusion_matrices:
         class_sizes = [sum(row) for row in matrix.counts]
         is_exact = matrix.error is None
         if matrix.source == MetricSource.LEARNERS and is_exact and any(class_sizes):

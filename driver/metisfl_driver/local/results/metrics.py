@@ -29,7 +29,7 @@ def metrics_by_round(record: RunRecord) -> dict[str, dict[int, float]]:
     return _columns("", held_out) | _columns("train_", training) | _columns("evaluators_", evaluators)
 
 
-def by_shown_name(document: FederationDocument) -> dict[str, MetricValue]:
+def by_shown_name(document: FederationDocument | ModelDocument) -> dict[str, MetricValue]:
     """The metrics of learners and then those of evaluators, by their names in a summary."""
     learner_metrics = {metric.name: metric for metric in document.metrics}
     return learner_metrics | {evaluators_name(metric.name): metric for metric in document.evaluator_metrics}

@@ -73,7 +73,11 @@ class Outcome:
     best: BestVersion | None = None
     best_model: Path | None = None
     best_metrics: Mapping[str, MetricValue] = field(default_factory=dict)
-    """The best version's metrics, by their shown names. The summary has them instead of the last version's."""
+    """The best version's metrics, by their shown names."""
+
+    result_version: int | None = field(default=None, kw_only=True)
+    result_metrics: Mapping[str, MetricValue] = field(default_factory=dict, kw_only=True)
+    """The metrics of the run's result, by their shown names."""
 
     baseline: TrivialBaseline | None = None
     has_personal_tensors: bool = False
@@ -118,6 +122,8 @@ class Outcome:
             "message": self.message,
             "report": str(self.report) if self.report else None,
         }
+        if self.result_version is not None:
+            summary["result"] = self._result_as_json()
         if self.trained_on:
             summary["trainedOn"] = self.trained_on.model_dump()
         if self.rows:
@@ -130,6 +136,16 @@ class Outcome:
             summary["privacy"] = self.privacy.model_dump(by_alias=True)
         summary["warnings"] = [warning.model_dump(by_alias=True) for warning in self.warnings]
         return summary
+
+    @property
+    def has_earlier_result(self) -> bool:
+        """Whether the run's result is another version than the last one."""
+        return self.result_version not in (None, self.model_version)
+
+    def _result_as_json(self) -> dict[str, object]:
+        model = self.best_model if self.has_earlier_result else self.model
+        metrics = {name: metric.value for name, metric in self.result_metrics.items()}
+        return {"version": self.result_version, "model": str(model) if model else None, "metrics": metrics}
 
     def _best_as_json(self) -> dict[str, object] | None:
         if self.best is None:
@@ -199,8 +215,14 @@ def _file_lines(outcome: Outcome, folder: RunFolder) -> list[str]:
     if outcome.has_personal_tensors and outcome.model:
         lines += _personal_lines(folder)
     if outcome.report and folder.publication.exists():
-        lines.append(f"these results are for the study's team; rounded ones are in {shown_path(folder.publication)}")
+        lines.append(_publication_line(outcome, folder))
     return lines
+
+
+def _publication_line(outcome: Outcome, folder: RunFolder) -> str:
+    """Say where the rounded results are. For a model, these are only the statistics of the table."""
+    exact = "the report's exact statistics of the table" if outcome.model_version is not None else "these results"
+    return f"{exact} are for the study's team; rounded ones are in {shown_path(folder.publication)}"
 
 
 def _next_steps(outcome: Outcome, folder: RunFolder, resume_command: str) -> list[str]:
@@ -216,19 +238,16 @@ def _next_steps(outcome: Outcome, folder: RunFolder, resume_command: str) -> lis
 
 
 def _metric_lines(outcome: Outcome) -> list[str]:
-    """Return a line for each metric of the run's result, and one for the trivial baseline.
-
-    The result is the best version if one is kept, and otherwise the last one.
-    """
+    """Return a line for each metric of the run's result, and one for the trivial baseline."""
     texts = {}
-    # Sites keep personal tensors only for the last version, so no file would have the metrics of the best one.
-    if not outcome.has_personal_tensors:
-        for name, metric in outcome.best_metrics.items():
-            texts[name] = _metric_text(metric.value, metric.error, metric.version, metric.pooled)
-    if not texts:
-        for name, value in _last_metrics(outcome).items():
-            version = outcome.metric_versions.get(name)
-            texts[name] = _metric_text(value, outcome.errors.get(name), version, outcome.pooled.get(name))
+    for name, metric in outcome.result_metrics.items():
+        texts[name] = _metric_text(metric.value, metric.error, metric.version, metric.pooled)
+    for name, value in _last_metrics(outcome).items():
+        version = outcome.metric_versions.get(name)
+        if not outcome.has_earlier_result:
+            texts.setdefault(name, _metric_text(value, outcome.errors.get(name), version, outcome.pooled.get(name)))
+        else:
+            texts.setdefault(name, f"not measured for version {outcome.result_version}")
 
     rows = list(texts.items())
     if baseline := outcome.baseline:
@@ -259,7 +278,7 @@ def _model_files(outcome: Outcome) -> dict[str, tuple[Path | None, str]]:
     if best is None:
         return {"model": (outcome.model, "")}
     best_file = (outcome.best_model, f" ({best_text(best)})")
-    if best.version == outcome.model_version:
+    if not outcome.has_earlier_result:
         return {"model": (outcome.model, f" (version {outcome.model_version})"), "best": best_file}
 
     metric = evaluators_name(best.metric) if best.source == MetricSource.EVALUATORS else best.metric

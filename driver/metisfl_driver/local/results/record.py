@@ -20,6 +20,7 @@ from metisfl.api import (
     EvaluationDocument,
     FederationDocument,
     ModelDocument,
+    ResultDocument,
     RoundDocument,
     WarningDocument,
 )
@@ -50,7 +51,7 @@ class RunRecord(BaseModel):
     """What learners did when; only for the report."""
 
     evaluations: Sequence[EvaluationDocument] = []
-    """Each learner's own metrics of the newest version that learners have evaluated."""
+    """Each learner's own metrics of the result, or else of the newest version that learners have evaluated."""
 
     statistics: StatisticsDocument | None = None
     analyses: AnalysesDocument | None = None
@@ -75,23 +76,17 @@ class RunRecord(BaseModel):
 
     @property
     def result(self) -> FederationDocument:
-        """The document with the metrics of the run's result: the best version if one is kept, or else the last."""
-        # Sites keep personal tensors only for the last version, so no file would have the metrics of the best one.
-        return self.document if self.document.has_personal_tensors else self.with_best_metrics
-
-    @property
-    def with_best_metrics(self) -> FederationDocument:
-        """The document with the metrics of the best version, if one is kept.
-
-        Learners or evaluators that have not evaluated the best version keep their newest metrics.
-        """
-        if (best := self.best_model) is None:
-            return self.document
-        update = {
-            "metrics": best.metrics or self.document.metrics,
-            "evaluator_metrics": best.evaluator_metrics or self.document.evaluator_metrics,
-        }
-        return self.document.model_copy(update=update)
+        """The document with the metrics, matrices and curves of the run's result."""
+        document = self.document
+        best = self.best_model
+        last = document.global_model
+        if document.result is None and best and last and document.result_version != last.version:
+            # Releases up to 0.6.0 only have the metrics of the best version.
+            result = ResultDocument(
+                version=best.version, sha256=best.sha256, metrics=best.metrics, evaluator_metrics=best.evaluator_metrics
+            )
+            document = document.model_copy(update={"result": result})
+        return document.of_result()
 
     @property
     def federation(self) -> Federation:

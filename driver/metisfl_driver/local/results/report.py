@@ -23,7 +23,8 @@ def write_report(record: RunRecord, target: Path) -> None:
 
 def render(record: RunRecord) -> str:
     """The page for one run."""
-    document = record.document
+    document = record.result
+    result = document.result
     federation = record.federation
     run_settings = {"yaml": redacted(record.federation_yaml), "shape": shape(federation, record.simulated_clients)}
     return report_page(
@@ -34,7 +35,7 @@ def render(record: RunRecord) -> str:
             evaluators=document.evaluators,
             rounds=summaries(record.rounds),
             models=list(record.models),
-            evaluations=list(record.evaluations),
+            evaluations=[each for each in record.evaluations if not result or each.version == result.version],
             statistics=record.statistics,
             analyses=record.analyses and for_web_page(record.analyses),
             analysis_views=views_of(record.analyses.root) if record.analyses else None,

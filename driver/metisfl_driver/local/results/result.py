@@ -123,7 +123,7 @@ class RunResult:
     """The run's folder, with logs and history."""
 
     model_file: Path
-    """The trained model, in the safetensors format."""
+    """The final version, in the safetensors format. The run's result, which `best` may be, is `find_model(folder)`."""
 
     report: Path
     """An HTML page with the rounds."""
@@ -151,7 +151,7 @@ class RunResult:
 
     @cached_property
     def model(self) -> Model:
-        """The trained model, as a mapping from tensor names to arrays, in the model's order."""
+        """The final version, as a mapping from tensor names to arrays, in the model's order."""
         return read_model(self.model_file)
 
     def __repr__(self) -> str:

@@ -55,7 +55,7 @@ class CommittedState:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.outcome: Outcome | None = None
-        self.best = None
+        self.best = self.result = None
         self.version_metrics: dict[int, Any] = {}
         self.store = self
         self.history = self

@@ -100,8 +100,7 @@ def test_a_slow_evaluator_gets_the_newest_version_when_it_is_free(script: Script
         assert not any("e-0" in line for line in a_round(f, version))
     assert f.evaluator_reports(0, e_0=0.25) == ["evaluators say 0 accuracy=0.25/10", "e-0 evaluates 3"]
     assert f.evaluator_reports(3, e_0=0.5) == ["e-0 missed 1-2", "evaluators say 3 accuracy=0.5/10"]
-    evaluator = f.machine.evaluators.present["e-0"]
-    assert (evaluator.evaluated, evaluator.missed, evaluator.reported) == (2, 2, 3)
+    assert f.machine.evaluators.present["e-0"].reported == 3
 
 
 def test_a_slow_evaluator_is_waited_for_at_the_end_for_some_time_only(script: Scripts) -> None:
@@ -221,12 +220,11 @@ def test_a_restarted_controller_goes_on_with_evaluators_at_work(script: Scripts)
     assert f.evaluator_reports(3, e_0=0.5) == ["evaluators say 3 accuracy=0.5/10", "e-0 evaluates 4"]
 
 
-def test_evaluations_sent_again_are_counted_once_and_strays_not_at_all(script: Scripts) -> None:
+def test_evaluations_sent_again_replace_the_first_and_strays_are_ignored(script: Scripts) -> None:
     f = script(learners=1, max_rounds=9)
     started(f, "e-0")
     f.evaluator_reports(0, e_0=0.5)
     assert f.evaluator_reports(0, e_0=0.5) == ["evaluators say 0 accuracy=0.5/10"]
-    assert f.machine.evaluators.present["e-0"].evaluated == 1
     a_round(f, 1)
     f.evaluator_reports(1, e_0=0.5)
     for stray in (0, 7):

@@ -111,6 +111,7 @@ def test_the_best_version_is_the_result(tmp_path: Path, monkeypatch: pytest.Monk
     ]
     document = json.loads(json.dumps(outcome.as_json()))
     assert document["best"]["metrics"] == {"accuracy": 0.97, "loss": 0.25}
+    assert document["result"] == {"version": 2, "model": str(folder.best), "metrics": document["best"]["metrics"]}
     assert document["metrics"]["loss"] == pytest.approx(0.555)
     assert compare(["run"], [overfitted()]).results["loss (mean over sites)"] == ["0.25 (version 2)"]
 
@@ -120,6 +121,17 @@ def test_the_best_version_is_the_result(tmp_path: Path, monkeypatch: pytest.Monk
     assert find_model(tmp_path) == folder.model
     with pytest.raises(FileNotFoundError, match="neither a model file nor"):
         find_model(tmp_path / "absent")
+
+
+def test_no_metric_of_another_version_stands_in_for_the_result(tmp_path: Path) -> None:
+    run = overfitted()
+    newest = [MetricValue(name="rmse", value=25949.6, version=4, examples=9)]
+    run = run.model_copy(update={"document": run.document.model_copy(update={"evaluator_metrics": newest})})
+    folder = RunFolder(tmp_path)
+    assert "  evaluators' rmse not measured for version 2" in result_lines(concluded(folder, run), folder, "")
+
+    run = run.model_copy(update={"document": run.document.model_copy(update={"best": None})})
+    assert "  evaluators' rmse 25950 (version 4), mean over sites" in result_lines(concluded(folder, run), folder, "")
 
 
 def test_with_personal_tensors_the_last_version_is_the_result(tmp_path: Path) -> None:

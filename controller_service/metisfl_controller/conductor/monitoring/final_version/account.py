@@ -106,10 +106,10 @@ class Account:
         percent = 100 * missing_examples / self.examples
         missing_in_words = f"{percent:.3g} % of the {total_in_words} ({missing_examples:,} of {self.examples:,})"
 
-        if not is_final:
-            advice = "compare it with the final version"
-        elif self.departed.issuperset(names):
+        if self.departed.issuperset(names):
             advice = "further rounds cannot include a site that has left, unless it joins again"
+        elif not is_final:
+            advice = "compare it with the final version"
         elif self.keeps_earlier_updates:
             advice = "check whether these learners are away or slow"
         else:

@@ -11,6 +11,7 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from metisfl.display.formatting import number
 from metisfl_controller.rounds.values.evaluation import Mean
 
 GROWTH = 2
@@ -84,7 +85,7 @@ def divergence(
     collapse_factor: float = COLLAPSE
     if training is not None and training.last > training.first:
         if training.has_exploded(first_loss) and last_loss > NEAR_START * first_loss:
-            return f"the training loss has risen from {training.first:.3g} to {training.last:.3g}"
+            return f"the training loss has risen from {number(training.first, 3)} to {number(training.last, 3)}"
         collapse_factor = COLLAPSE_WITHOUT_OVERFITTING
 
     # The last loss may exceed the first one by `growth_factor`.
@@ -101,8 +102,8 @@ def divergence(
     if first_loss == 0 or last_loss <= limit:
         return ""
     return (
-        f"{name} has risen from {losses[reference_version].value:.3g} at version {reference_version} to "
-        f"{last_loss:.3g} at version {last_version}"
+        f"{name} has risen from {number(losses[reference_version].value, 3)} at version {reference_version} to "
+        f"{number(last_loss, 3)} at version {last_version}"
     )
 
 

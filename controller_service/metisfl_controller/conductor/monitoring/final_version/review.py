@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from metisfl.api.warnings import WarningReason
+from metisfl.display.formatting import number
 from metisfl_controller.conductor.monitoring.final_version.account import Account
 from metisfl_controller.conductor.monitoring.final_version.divergence import TrainingLoss, divergence, loss_name
 from metisfl_controller.rounds.plan import Plan
@@ -74,10 +75,13 @@ class FinalReview:
         if not rise:
             return ""
 
+        result = self.committed.result
+        if result is not None and result.version < final.version:
+            return f"{rise}, so use the run's result, which is version {result.version}, and not the final version"
         if training_loss is not None and training_loss.last < training_loss.first / 2:
             return (
-                f"{rise}, while the training loss has fallen to {training_loss.last:.3g}: the model has overfitted, "
-                "or the learning rates or the noise are too high; use an earlier version, which evaluation.best can "
-                "keep"
+                f"{rise}, while the training loss has fallen to {number(training_loss.last, 3)}: the model has "
+                "overfitted, or the learning rates or the noise are too high; use an earlier version, which "
+                "evaluation.best can keep"
             )
         return f"{rise}, so {_UNUSABLE}"

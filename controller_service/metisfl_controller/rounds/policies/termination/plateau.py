@@ -10,6 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from metisfl.api.reasons import RunReason
+from metisfl.display.formatting import number
 from metisfl.spec.termination import Goal, MetricSource
 from metisfl_controller.rounds.policies.termination.conclusion import Conclusion, metric_name
 from metisfl_controller.rounds.policies.termination.work import Work, one_round_each
@@ -58,7 +59,7 @@ class PlateauWatch:
             RunReason.PLATEAU,
             f"{metric_name(self.metric, self.source)} has not improved{margin_in_words} in "
             f"{self._versions_since_best} evaluated versions: "
-            f"{best_value:.6g} at version {best_version}, {value:.6g} at version {version}",
+            f"{number(best_value, 6)} at version {best_version}, {number(value, 6)} at version {version}",
         )
 
     def _improvement(self, value: float, best: float) -> float:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from metisfl.api.reasons import RunReason
+from metisfl.display.formatting import number
 from metisfl.spec.termination import MetricSource
 from metisfl_controller.rounds.policies.termination.conclusion import Conclusion, metric_name
 from metisfl_controller.rounds.policies.termination.work import Work, one_round_each
@@ -54,5 +55,6 @@ class TargetMetric:
             return None
         streak_in_words = f", in {len(self._streak)} evaluated versions in a row" if self._target.patience > 1 else ""
         return Conclusion(
-            RunReason.TARGET_METRIC_REACHED, f"version {version} reached {self._target}: {value:.6g}{streak_in_words}"
+            RunReason.TARGET_METRIC_REACHED,
+            f"version {version} reached {self._target}: {number(value, 6)}{streak_in_words}",
         )

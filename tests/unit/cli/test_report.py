@@ -1,0 +1,38 @@
+"""`metisfl report` against an API server that answers as Kubernetes does."""
+
+from metisfl.api import EvaluationDocument
+from metisfl.api.documents import MAX_ACTIVITIES
+from metisfl.api.rounds import PAGE
+from tests.support.cluster_answers import OBJECT, PROXY, SERVING, answer, federation
+from tests.support.local_runs import report_data
+from tests.support.local_samples import overfitted
+
+
+def as_json(*documents):
+    return [document.model_dump(mode="json", by_alias=True) for document in documents]
+
+
+def test_the_report_of_a_federation_describes_its_result(server, metisfl, tmp_path):
+    run = overfitted()
+    document = run.document.model_copy(update={"result": run.result.result})
+    evaluation = EvaluationDocument(version=2, learner="silo-a-0", examples=90, metrics={"loss": 0.25})
+    server.answers = {
+        OBJECT: answer(federation(SERVING)),
+        f"{PROXY}/federation": answer(*as_json(document)),
+        f"{PROXY}/rounds?after=0&limit={PAGE}": answer(as_json(*run.rounds)),
+        f"{PROXY}/models": answer(as_json(*run.models)),
+        f"{PROXY}/activities?limit={MAX_ACTIVITIES}": answer([]),
+        f"{PROXY}/evaluations?since=2&limit=1": answer(as_json(evaluation)),
+    }
+    file = tmp_path / "digits.html"
+    written = metisfl("report", "digits", "-o", str(file))
+    assert written.exit_code == 0, written.output
+    page = report_data(file)
+    assert {metric.version for metric in page.federation.metrics} == {2}
+    assert (page.evaluations, len(page.rounds)) == ([evaluation], 4)
+    assert "cannot be written" in metisfl("report", "digits", "-o", str(file / "below")).stderr
+
+    before = file.read_bytes()
+    del server.answers[f"{PROXY}/models"]
+    assert "does not answer" in metisfl("report", "digits", "-o", str(file)).stderr
+    assert file.read_bytes() == before
