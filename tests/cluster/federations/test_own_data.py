@@ -1,15 +1,21 @@
-"""A generated project on unequal claims with one file name, with an evaluator and a site that is added later."""
+"""A generated project on unequal claims with one file name, with an evaluator and a site that is added later.
 
+After its end, the run continues without one of its sites, and with code that does harm.
+"""
+
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 import numpy as np
 import pandas as pd
+import pytest
 import torch
 import yaml
 from click.testing import CliRunner
 from safetensors.torch import load_file
 
 from metisfl_cli.main import main
+from tests.support.local_runs import report_data
 
 ROWS = {"north": 900, "south": 300, "east": 500, "judge": 230}
 RATE = 0.2
@@ -26,6 +32,10 @@ SETTINGS = {
     "termination": {"maxRounds": 1000},
     "controller": {"keepVersions": 1000},
 }
+HARM = ("train=table.train,", "train=(table.train[0], 0 * table.train[1] + 1),")
+"""Most of the evaluator's rows are of the other class."""
+HARMFUL_ROUNDS = 3
+BEST = {"best": {"metric": "loss", "goal": "Minimise", "source": "Evaluators"}}
 
 
 def table_of(site):
@@ -61,8 +71,8 @@ def test_every_row_is_used_once_and_the_model_is_that_of_a_plain_loop(restricted
         assert result.exit_code == 0, result.output
         return result.stdout
 
-    def submit(*sites):
-        document["spec"] |= SETTINGS | {"learnerGroups": [group(site) for site in sites]}
+    def submit(*sites, **settings):
+        document["spec"] |= SETTINGS | settings | {"learnerGroups": [group(site) for site in sites]}
         document["spec"]["learner"]["parameters"] = {"data": "data/table.csv"}
         (tmp_path / "study/federation.yaml").write_text(yaml.safe_dump(document))
         metisfl("submit", "study", "-n", lab.namespace)
@@ -113,3 +123,31 @@ def test_every_row_is_used_once_and_the_model_is_that_of_a_plain_loop(restricted
         optimizer.step()
     for name, tensor in version(rounds[-1].version).items():
         np.testing.assert_allclose(tensor, model.state_dict()[name], atol=1e-4)
+
+    submit("north", "south", "judge", "east", termination={"maxRounds": len(rounds)})
+    last = lab.until_complete("study")["globalModel"]["version"] + HARMFUL_ROUNDS
+    assert HARM[0] in code
+    (tmp_path / "study/learner.py").write_text(code.replace(*HARM) + SLOWLY)
+    submit("north", "judge", "east", termination={"maxRounds": last}, evaluation=BEST)
+    lab.until("the last version", lambda: lab.status("study").get("globalModel", {}).get("version") == last, 300)
+    status, rounds = lab.until_complete("study"), lab.rounds("study")
+
+    result = status["result"]
+    assert result["version"] <= last - HARMFUL_ROUNDS
+    model.load_state_dict(version("result"))
+    x, y = examples("judge")
+    loss = pytest.approx(torch.nn.functional.cross_entropy(model(x), y).item(), rel=1e-3)
+    assert {each["name"]: float(each["value"]) for each in result["evaluatorMetrics"]}["loss"] == loss
+    assert f"the run's result is version {result['version']}" in lab.metisfl("model", "get", "study")
+
+    # The plain loop has confirmed the contributors of the rounds.
+    made_by = Counter(name for each in rounds[: result["version"]] for name in each.contributors)
+    trained_on = sum(ROWS[name.removesuffix("-0")] for name in made_by)
+    assert result["trainedOn"].startswith(f"{trained_on:,} examples at {len(made_by)} of 3 sites")
+    assert {source["learners"] for source in status["rows"]["sources"]} == {*made_by, "judge-0"}
+
+    metisfl("report", "study", "-n", lab.namespace)
+    page = report_data(tmp_path / "report.html")
+    assert {each.name: each.value for each in page.federation.evaluator_metrics}["loss"] == loss
+    assert {curve.version for curve in page.federation.roc_curves} == {result["version"]}
+    assert Counter({each.id: each.result_rounds for each in page.learners}) == made_by
