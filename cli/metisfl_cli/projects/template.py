@@ -23,7 +23,7 @@ DEFAULT_NAME = "my-federation"
 """The name of the federation in the templates."""
 
 _TEMPLATES = Path(__file__).parent.parent / "templates"
-_EXPORT_BEST = "metisfl model export . trained --version best"
+_EXPORT_RESULT = "metisfl model export . trained --version result"
 
 
 @dataclass(frozen=True)
@@ -72,7 +72,7 @@ def for_images(folders: Sequence[Path]) -> Template:
         extra="images",
         modules=("torch", "PIL"),
         replacements=replacements,
-        later_commands=("metisfl predict trained IMAGES", "metisfl evaluate trained TEST_FOLDER", _EXPORT_BEST),
+        later_commands=("metisfl predict trained IMAGES", "metisfl evaluate trained TEST_FOLDER", _EXPORT_RESULT),
     )
 
 
@@ -97,7 +97,7 @@ def for_table(files: Sequence[Path], target: str | None, task: str | None, param
         "  table: TABLE": table_yaml(drafted),
         **_group_replacements(site_names(files), files, parameters),
     }
-    commands = ("metisfl predict trained TABLE -o predictions.csv", "metisfl evaluate trained TABLE", _EXPORT_BEST)
+    commands = ("metisfl predict trained TABLE -o predictions.csv", "metisfl evaluate trained TABLE", _EXPORT_RESULT)
     return Template(
         folder="table", extra="torch", modules=("torch",), replacements=replacements, later_commands=commands
     )

@@ -13,7 +13,7 @@ spec:
     batchSize: 16
     learningRate: "0.003"
   # Later rounds can overfit, so the result is the version with the lowest held-out loss. predict.py uses it, and so
-  # does `metisfl model export . trained --version best`.
+  # does `metisfl model export . trained --version result`.
   evaluation:
     best: {metric: loss, goal: Minimise}
   termination:
