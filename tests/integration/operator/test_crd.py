@@ -122,6 +122,7 @@ DIED = {"name": "died", "type": "Category", "values": ["no", "yes"]}
 
 VALID = {
     "analyses": analysed(),
+    "a model that is validated": analysed(ODDS | {"validation": {"coefficients": {"Intercept": "-2", "age": "3e-02"}}}),
     "a model with options": analysed(ODDS | {"sites": "Intercepts", "heterogeneity": True, "errors": "Robust"}),
     "masked analyses": analysed(ODDS, privacy={"secureAggregation": {}}, learner={"parameters": {"data": "x"}}),
     "validation": validation(selection={"minLearners": 2}),

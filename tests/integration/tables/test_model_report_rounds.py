@@ -102,6 +102,13 @@ async def test_a_site_that_withholds_the_pooled_metrics_refuses_performance(tmp_
             await start(0, ROWS, gate=Gate(share_sums=False))
 
 
+async def test_a_site_refuses_a_type_for_which_it_has_no_rules(tmp_path, monkeypatch):
+    monkeypatch.setattr("metisfl_learner.privacy.analyses._CHECKED_TYPES", ())
+    async with federation_of(tmp_path, 1, study(LOGISTIC | {"name": "fit"}, table=TABLE)) as (start, _):
+        with pytest.raises(FatalError, match="analysis fit has type Glm, for which sites have no rules"):
+            await start(0, ROWS)
+
+
 async def test_the_summary_names_two_tables_whose_difference_is_small(tmp_path):
     rows = ROWS.assign(ill=1.0 * (ROWS.index >= 3))
     table = {"type": "Table", "by": "arm", "columns": ["stage"]}

@@ -4,11 +4,13 @@ import numpy as np
 import pytest
 
 from metisfl.analyses.building import build_analysis, document_of
+from metisfl.analyses.types import IMPLEMENTATIONS
 from metisfl.api.analyses import AnalysesDocument
 from metisfl.extensions import Analysis, AnalysisError, Question
-from metisfl.spec.analyses import AnalysisSpec
+from metisfl.spec.analyses import TYPES, AnalysisSpec, AnalysisType
 from metisfl.spec.derived import read_table
 from metisfl.spec.table import TableSpec
+from metisfl.wire.capabilities import KNOWN
 from tests.support.analyses_in_memory import patients, run
 
 TABLE = TableSpec(
@@ -92,3 +94,8 @@ def test_a_custom_analysis_cannot_change_the_table_of_later_readers():
     spec = AnalysisSpec(name="it", type="Custom", entrypoint=f"{__name__}:DropsReference", columns=["arm"])
     terms = [build_analysis(spec, read_table(text), masked=True).first()["terms"] for _ in range(2)]
     assert (terms, read_table(text).columns[0].values) == ([2, 2], ["a", "b", "c"])
+
+
+def test_each_type_has_its_facts_its_code_and_a_capability():
+    assert set(TYPES) == set(IMPLEMENTATIONS) == set(AnalysisType)
+    assert {facts.capability for facts in TYPES.values()} <= {capability.name for capability in KNOWN}

@@ -275,7 +275,9 @@ class Glm(RegressionModel):
             message = f"the sites have fewer than {_ROWS_PER_SITE} rows on average, so odds ratios are too far from 1"
             return [Problem(reason=ProblemReason.SMALL_SAMPLE, message=message)]
         dispersion = self._dispersion(totals, freedom) if self.has_events else mean_deviance
-        return diagnostics.confounding(self, stage.coding, totals, fit, dispersion, "set sites to Intercepts")
+        # A model with site intercepts cannot have `performance`.
+        remedy = "fit another model with sites Intercepts" if self.spec.performance else "set sites to Intercepts"
+        return diagnostics.confounding(self, stage.coding, totals, fit, dispersion, remedy)
 
     def _row_statistics(self, eta: Floats, y: Floats) -> tuple[Floats, Floats, Floats]:
         """Return each row's deviance, residual and variance at the linear predictor `eta`."""
