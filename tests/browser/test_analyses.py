@@ -59,6 +59,12 @@ def show(browser, report, *screen):
     browser.until(lambda: browser.run("return document.querySelectorAll('svg.plot').length") == 4, "all plots")
 
 
+def downloaded(browser, file):
+    """Chromium creates an empty file first, and then replaces it with the complete one."""
+    browser.until(lambda: file.exists() and file.stat().st_size, "the download")
+    return ElementTree.parse(file).getroot()
+
+
 def centres(browser, selector, article):
     script = "return [...document.querySelectorAll('article')[arguments[1]].querySelectorAll(arguments[0])]"
     return np.array(
@@ -131,8 +137,7 @@ def test_a_downloaded_figure_is_a_complete_svg_file_in_black_on_white(browser, r
     show(browser, report, 360, "dark")
     browser.driver.execute_cdp_cmd("Browser.setDownloadBehavior", {"behavior": "allow", "downloadPath": str(tmp_path)})
     browser.run("document.querySelector('article button').click()")
-    browser.until((tmp_path / "odds.svg").exists, "the download")
-    svg = ElementTree.parse(tmp_path / "odds.svg").getroot()
+    svg = downloaded(browser, tmp_path / "odds.svg")
     assert (svg.get("color"), svg.get("width")) == ("#000", "744")
     assert {each.tag.partition("}")[2] for each in svg.iter()} == {"svg", "title", "rect", "g", "path", "text"}
     text = "".join(svg.itertext()).replace(" ", "")
@@ -143,8 +148,7 @@ def test_a_downloaded_curve_says_what_is_merged_rounded_and_withheld(browser, re
     show(browser, report)
     browser.driver.execute_cdp_cmd("Browser.setDownloadBehavior", {"behavior": "allow", "downloadPath": str(tmp_path)})
     browser.run("document.querySelectorAll('article')[3].querySelector('button').click()")
-    browser.until((tmp_path / "curves.svg").exists, "the download")
-    text = " ".join(ElementTree.parse(tmp_path / "curves.svg").getroot().itertext())
+    text = " ".join(downloaded(browser, tmp_path / "curves.svg").itertext())
     for each in (
         "Follow-up (days)",
         f"died ({MARKUP}\ufffd)",

@@ -223,14 +223,13 @@ class AnalysedRows:
         )
 
     def _answer_census(self, census: Census) -> Summands:
+        if not census.objecting:  # That census comes later, so it does not show that the study is beginning.
+            self._has_answered_census = True
         has_rows = [bool(analysis.used(self._rows(name)).any()) for name, analysis in self._analyses.items()]
         answer = self._census.answer(
             self._columns, has_rows, masked=self._masked, selected=self._own.selected, excluded=self._own.excluded
         )
-        if census.objecting:
-            return self._census.only_presence(answer)
-        self._has_answered_census = True
-        return answer
+        return self._census.only_presence(answer) if census.objecting else answer
 
     def _answer_step(self, step: Step) -> Summands:
         """Answer one step of an analysis. The first step that is asked of an analysis selects and checks its rows."""

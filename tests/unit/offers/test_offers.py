@@ -248,6 +248,19 @@ def test_a_refused_analysis_names_all_that_the_policy_must_list(group):
     ]
 
 
+def test_a_steward_reads_what_the_options_of_a_model_send(group):
+    model = {"name": "odds", "type": "Glm", "family": "Binomial", "outcome": "died", "terms": ["age"]}
+    model |= {"heterogeneity": True, "performance": True, "subgroups": {"of": "age", "by": "sex"}}
+    columns = [{"name": "age"}, {"name": "died"}, {"name": "sex", "type": "Category", "values": ["f", "m"]}]
+    prepare(group, "two", learner={"dataset": "values"}, table={"columns": columns}, analyses=[model])
+    group.offer("two")
+    assert "with this site's name" not in group.site("site-a", "show", "two")
+    group.edit("site-a", lambda spec: spec["datasets"]["values"].update(policy={"showOwnSums": True}))
+    shown = " ".join(group.site("site-a", "show", "two").split())
+    for text in ("show them with this site's name", "with subgroups: the sums", "histograms of predicted risks"):
+        assert text in shown
+
+
 def test_a_steward_sees_the_analyses_and_approves_only_those(group):
     curves = {"name": "curves", "type": "KaplanMeier", "time": "days", "event": "died"}
     study = {"learner": {"dataset": "values"}, "table": {"columns": [{"name": "days", "max": "99"}, {"name": "died"}]}}
