@@ -214,16 +214,16 @@ class Job:
         has_left = any("left" in reply for reply in replies.values())
         if has_left:
             status = self.wait(_STATUS_SECONDS)
-        if status == 0 and self._request_number > 0:
-            # The script has not crashed, so another attempt would only stop early again.
+        # A wrapper, such as a batch file, can exit with status 0 although the script has crashed or was killed.
+        if has_left and status == 0 and not (self.exchange.folder / CRASHED).exists():
             raise self.refusal(
                 f"the script left its loop {when}, before the federation ended, so any model that it has saved is only "
                 f"this site's; {_NO_EARLY_STOPPING}"
             )
-        if status is not None:
-            raise self.failure(_describe_ending(status, when))
-        if has_left:
+        if has_left and not status:
             raise self.failure(self._why_left(when))
+        if status is not None:
+            raise self.failure(_describe_ending(status, when, began=self._request_number > 0))
 
     def _hang_error(self, silent_ranks: list[int], when: str, waited: float) -> ScriptError:
         """Warn of ranks that have not replied to a cancelled request, stop the job, and return the error."""
@@ -248,7 +248,7 @@ class Job:
                 parameters.asked.update(self.exchange.read(file)["asked"] if file in files else parameters.keys())
 
     def _why_left(self, when: str) -> str:
-        """Return the error message for a script that has left its loop, and has not exited yet."""
+        """Return the error message for a script that has left its loop, and whose exit status does not say why."""
         # `sbatch --wait` asks for the status of its job only every 32 s.
         if (self.exchange.folder / CRASHED).exists():
             return f"the script or one of its ranks crashed {when}, with an exception; see the output of its job"
@@ -296,11 +296,13 @@ def described_status(status: int) -> str:
     return f"exit status {status}" if status > 0 else f"signal {-status} ({signal.strsignal(-status)})"
 
 
-def _describe_ending(status: int, when: str) -> str:
-    """Return the error message for a command that has crashed, or has ended without beginning its loop."""
+def _describe_ending(status: int, when: str, *, began: bool) -> str:
+    """Return the error message for a command that ended too early. `began` says whether it had begun its loop."""
     if status:
         how = described_status(status)
         return f"the script or one of its ranks crashed {when}, with {how}; its output is in the learner's log"
+    if began:
+        return f"the script's command ended {when}, before the federation did; see its output, and {_NO_EARLY_STOPPING}"
     return (
         "the script's command ended without taking part: it must iterate over script.rounds() or call "
         f"script.federate(), keep {LearnerVariable.EXCHANGE_DIR}, and stay in the foreground, as with sbatch --wait"

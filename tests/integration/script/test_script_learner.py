@@ -119,6 +119,13 @@ def test_a_break_is_refused_and_not_taken_for_a_crash(start):
         start(sys.executable, SCRIPT, "break").train(ZEROS, task(2))
 
 
+def test_a_crash_is_not_taken_for_a_break_if_a_wrapper_hides_the_exit_status(start):
+    learner = start("sh", "-c", '"$@"; true', "wrapper", sys.executable, SCRIPT, "crash")
+    with pytest.raises(ScriptError, match="crashed in round 2") as raised:
+        learner.train(ZEROS, task(2))
+    assert not isinstance(raised.value, ScriptRefusedError)
+
+
 def test_a_cancelled_round_is_discarded_and_a_script_that_hangs_is_stopped(start, tmp_path, monkeypatch):
     learner, cancelled = start(sys.executable, SCRIPT, "hang"), task(1)
     cancelled.progress.cancel()
