@@ -5,11 +5,12 @@ import numpy as np
 import pytest
 
 import metisfl
+from metisfl_learner import TrainingTask
 from metisfl_learner.adapters.keras import KerasLearner, load_weights
 from metisfl_learner.adapters.keras.weights import weights_of
 from tests.conformance.factors import RATE_CHANGE, ConformanceWithFactors
 from tests.conformance.problems import FEATURES, IGNORED, LENGTH, PROBLEMS, VOCABULARY
-from tests.conformance.rounds import EPOCHS, ROUNDS
+from tests.conformance.rounds import EPOCHS, ROUNDS, context
 from tests.conformance.suite import check_received_weights_are_returned
 
 # Keras' own, with PyTorch and NumPy 2.
@@ -114,3 +115,15 @@ def test_an_optimiser_does_not_bring_back_old_weights(tmp_path, name, keep):
         return KerasLearner(site, compiled(problem, optimizer, mixed=False), data, (), keep_optimizer=keep)
 
     check_received_weights_are_returned(create, tmp_path)
+
+
+def test_a_kept_moving_average_does_not_hold_a_round_back(tmp_path):
+    """One step reaches the slope 1 from anywhere, so every round must end there."""
+    x = np.array([[1.0], [-1.0]] * 4, "float32")
+    model = keras.Sequential([keras.Input((1,)), keras.layers.Dense(1, use_bias=False)])
+    model.compile(keras.optimizers.SGD(0.5, use_ema=True), "mse")
+    learner = KerasLearner(context(tmp_path), model, (x, x), (), keep_optimizer=True)
+    zeros = {name: np.zeros_like(array) for name, array in learner.initial_weights().items()}
+    for number in (1, 2):
+        trained = learner.train(zeros, TrainingTask(number, epochs=1, batch_size=2, learning_rate=0.05, seed=number))
+        assert [array.item() for array in trained.weights.values()] == [pytest.approx(1)]

@@ -11,7 +11,7 @@ import numpy as np
 from metisfl_learner.adapters.kept_arrays import KeptArrays
 from metisfl_learner.adapters.keras.batches import TrainingData
 from metisfl_learner.adapters.keras.epochs import Position, Span, spans
-from metisfl_learner.adapters.keras.optimizer_state import inner_optimizer
+from metisfl_learner.adapters.keras.optimizer_state import NewAverage, has_moving_average, inner_optimizer
 from metisfl_learner.adapters.keras.weights import array_of
 from metisfl_learner.learner import LearnerContext, TaskCancelled, TrainingTask
 
@@ -57,6 +57,9 @@ class KerasFitting:
         epoch_batches = self._data.epoch_batches(task)
         counter = _Counter(task, epoch_batches)
         order = self._data.order(task)
+        # An optimiser that has taken no step begins its average by itself.
+        continues_average = has_moving_average(self._model) and array_of(inner_optimizer(self._model).iterations) > 0
+        own_callbacks = [counter, NewAverage()] if continues_average else [counter]
         for span in spans(position, epoch_batches, task.epochs, task.steps):
             data, callbacks = self._data.for_fit(span, order)
             counter.span = span
@@ -65,7 +68,7 @@ class KerasFitting:
                 initial_epoch=span.start.epoch,
                 epochs=span.start.epoch + span.epochs,
                 class_weight=self._class_weight,
-                callbacks=[counter, *self._callbacks, *callbacks],
+                callbacks=[*own_callbacks, *self._callbacks, *callbacks],
                 verbose=0,
             )
             if self._model.stop_training:

@@ -87,6 +87,37 @@ class OptimizerState:
         return type(inner_optimizer(self._model)).__name__
 
 
+class NewAverage(keras.callbacks.Callback):
+    """Begins the moving average of `use_ema` at the first step of a round, as Keras does with a new optimiser.
+
+    `fit` ends with that average. If it began at the global model, a round of n steps would keep less than n % of its
+    training at the default momentum.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._has_begun = False
+
+    def on_train_batch_end(self, batch: int, logs: Any = None) -> None:
+        if not self._has_begun:
+            self._has_begun = True
+            for average, weight in _moving_averages(inner_optimizer(self.model)):
+                average.assign(weight.value)
+
+
+def has_moving_average(model: keras.Model) -> bool:
+    return any(True for _ in _moving_averages(inner_optimizer(model)))
+
+
+def _moving_averages(optimizer: Any) -> Iterator[tuple[Any, Any]]:
+    """Yield each moving average that the optimiser has of a weight, with that weight."""
+    for part in getattr(optimizer, "optimizers", ()):  # A MultiOptimizer has these.
+        yield from _moving_averages(part)
+    averages = getattr(optimizer, "_model_variables_moving_average", ())
+    pairs = zip(averages, optimizer._trainable_variables, strict=False)
+    yield from ((average, weight) for average, weight in pairs if average is not None)
+
+
 def inner_optimizer(model: keras.Model) -> Any:
     """Return the optimiser that takes the steps. In mixed precision, it is inside another that scales the loss."""
     return getattr(model.optimizer, "inner_optimizer", model.optimizer)
