@@ -32,6 +32,7 @@ from benchmarks.experiments.runs import LIMIT_SECONDS
 from metisfl.api.client import ControllerClient, read_token
 from metisfl.api.rounds import read_rounds
 from metisfl.api.transport import HttpTransport, http_client
+from metisfl.sites.outcome import OUTCOME_FILE
 from metisfl_cli.main import main as metisfl_main
 from metisfl_driver.bundle import read_bundle, write_bundle
 from metisfl_driver.local.session import Limits
@@ -44,17 +45,22 @@ _METISFL = [sys.executable, "-m", "metisfl"]
 _LEARNER = """
 import numpy as np
 
-from metisfl_learner import Learner, TrainingResult
+from metisfl_learner import Evaluation, Learner, TrainingResult
 
 
 class Echo(Learner):
-    train_examples = 100
+    def __init__(self, context):
+        super().__init__(context)
+        self.train_examples = self.test_examples = 100
 
     def initial_weights(self):
         return {"w": np.random.default_rng(0).standard_normal(self.context.integer("parameters", 0), np.float32)}
 
     def train(self, weights, task):
         return TrainingResult(weights, examples=100)
+
+    def evaluate(self, weights):
+        return Evaluation(100, {"loss": 1.0})
 """
 _ANALYSIS = {
     "learner": {"dataset": "rows"},
@@ -136,8 +142,12 @@ def training(parameters: int) -> dict[str, Any]:
 
 def round_seconds(study: StudyFolder, endpoint: str, rounds: int, connections: httpx.Client) -> list[float]:
     """Let the sites take part at `endpoint`, and return the times of their rounds."""
+    learners: list[subprocess.Popen[bytes]] = []
 
     def committed() -> int:
+        if any(learner.poll() is not None for learner in learners):
+            outcomes = [file.read_text() for file in Path().glob(f"state-*/{OUTCOME_FILE}")]
+            raise RuntimeError(f"a site's learner has ended: {outcomes}")
         document = document_of(study.run, connections)
         return document.committed_rounds if document else 0
 
@@ -147,7 +157,7 @@ def round_seconds(study: StudyFolder, endpoint: str, rounds: int, connections: h
             bundle = read_bundle(study.run.bundle(site))
             spec = bundle.spec.model_copy(update={"endpoint": endpoint})
             write_bundle(Path(f"{site}.yaml"), bundle.model_copy(update={"spec": spec}))
-            stack.enter_context(process("join", f"{site}.yaml", f"--state-dir=state-{site}"))
+            learners.append(stack.enter_context(process("join", f"{site}.yaml", f"--state-dir=state-{site}")))
         wait_until(lambda: committed() >= first + rounds)
     transport = HttpTransport(connections, lambda: json.loads(study.run.endpoints.read_text())["http"])
     records = read_rounds(ControllerClient(transport, lambda: read_token(study.run.token)).rounds)

@@ -297,6 +297,7 @@ def list_studies(folder: CoordinatorFolder) -> None:
 
 def _status(study: StudyFolder, request: Request, connections: httpx.Client, *, is_served: bool) -> tuple[str, str]:
     """Return the state of a study, and a remark on it. Raises OfferError and OSError."""
+    from metisfl.api.documents import LearnerState
     from metisfl.text import listed
     from metisfl_site.coordinator.attendance import attendance, document_of, members_of
     from metisfl_site.coordinator.folder import Progress, State
@@ -316,6 +317,9 @@ def _status(study: StudyFolder, request: Request, connections: httpx.Client, *, 
         remarks.append(f"round {document.current_round} of {document.max_rounds}")
     remarks += [f"{site} has declined" for site in found.declined]
     remarks += [f"{site} has left" for site in found.left]
+    for learner in (*document.learners, *document.evaluators) if document else ():
+        if learner.state in (LearnerState.FAILED, LearnerState.REFUSED):
+            remarks.append(f"{learner.id} is in the state {learner.state}, see `metisfl describe`")
     if found.not_joined and progress.offered is not None:
         remarks.append(f"offered until {progress.offered.expires:%Y-%m-%d}")
     return "waiting" if found.awaited else progress.state, "; ".join(filter(None, remarks))

@@ -12,6 +12,7 @@ A synchronous round takes these steps. Each event goes through `_handle`, and ea
 from __future__ import annotations
 
 import asyncio
+import time
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import assert_never
@@ -53,6 +54,10 @@ from metisfl_controller.state.registry import Registry
 from metisfl_controller.tracking.trackers import Trackers
 from metisfl_controller.transfers.frozen import FrozenUploads
 from metisfl_controller.transfers.uploads import Uploads
+
+IDLE_SECONDS = 20.0
+IDLE_TICK_SECONDS = 2.0
+"""The interval of ticks once a run has waited for sites for IDLE_SECONDS. It may go on waiting for weeks."""
 
 CLOSE_SECONDS = 20.0
 
@@ -118,9 +123,13 @@ class Conductor:
         All other events come from the learners' calls, and from the tasks that execute commands.
         """
         update_model_metrics(self.metrics, self.committed)
+        last_active_at = time.monotonic()
         while True:
             update_gauges(self.metrics, self.machine, self.connections, ended=self.committed.outcome is not None)
-            await self.background.watch(TICK_SECONDS)
+            if not self._waits_for_sites:
+                last_active_at = time.monotonic()
+            is_idle = time.monotonic() - last_active_at > IDLE_SECONDS
+            await self.background.watch(IDLE_TICK_SECONDS if is_idle else TICK_SECONDS)
             if self.uploads.failure is not None:
                 raise self.uploads.failure
             self.connections.end_expired()
@@ -129,6 +138,18 @@ class Conductor:
                 self.events.put(m.Summing(frozenset(sums.rounds.present), sums.rounds.awaited))
             self.tick()
             self._save_changes()
+
+    @property
+    def _waits_for_sites(self) -> bool:
+        """Whether too few sites have joined for the run to begin, or it needs a site that is away."""
+        plan = self.machine.plan
+        if (
+            self.machine.phase is Phase.GATHERING
+            and plan.external_groups
+            and len(self.registry.present()) < plan.min_learners
+        ):
+            return True
+        return bool(self.machine.awaited)
 
     def _handle(self, event: m.Event) -> None:
         """Pass an event to the state machine, and execute the commands with which it answers."""

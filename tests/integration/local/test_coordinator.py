@@ -12,6 +12,7 @@ import yaml
 from safetensors.numpy import load_file
 
 from metisfl.code_digest import code_of
+from metisfl.spec.studies import ENTRYPOINT
 from tests.support.coordinator import (
     LEARNER,
     Study,
@@ -159,3 +160,15 @@ def test_a_resumed_run_keeps_its_address_and_notices_changed_code(study: Study) 
     site.wait(60)
     study.join("a", "-p", "seconds=0.2", code=STALE)
     study.until(lambda: "CodeChanged" in json.dumps(study.document()["warnings"]))
+
+
+def test_an_analysis_counts_on_a_site_again_that_joins_after_it_has_declined(study: Study) -> None:
+    (study.root / "rows.csv").write_text("age\n" + "".join(f"{age}\n" for age in range(20, 90)))
+    analysis = {"table": {"columns": [{"name": "age"}]}, "analyses": [{"name": "ages", "type": "Table"}]}
+    study.run("abc", learner={"entrypoint": ENTRYPOINT}, termination={}, **analysis)
+    assert study.join("b", "--decline").wait(120) == 0
+    assert " 2 learners" in study.document()["message"]
+    study.join("b", "-p", "data=../rows.csv")
+    study.until(lambda: study.document()["message"].startswith("1 of"))
+    assert " 3 learners" in study.document()["message"]
+    assert "declined" not in study.document()["message"]
