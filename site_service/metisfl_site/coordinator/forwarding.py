@@ -11,9 +11,7 @@ import fcntl
 import os
 import socket
 import sys
-from collections.abc import Callable
-from contextlib import suppress
-from typing import Any
+from contextlib import closing, suppress
 
 _PIPE_BYTES = 1 << 20
 _SPARE_PIPES = 8
@@ -46,45 +44,74 @@ class Forwarder:
 
     async def connect(self, one: socket.socket, other: socket.socket) -> None:
         """Pass bytes on in both directions, and return when they have ended."""
-        directions = [asyncio.create_task(self._carry(one, other)), asyncio.create_task(self._carry(other, one))]
-        try:
-            await asyncio.wait(directions, return_when=asyncio.FIRST_COMPLETED)
+        with (
+            closing(_Direction(one, other, self._spare)) as there,
+            closing(_Direction(other, one, self._spare)) as back,
+        ):
+            await asyncio.wait([there.ended, back.ended], return_when=asyncio.FIRST_COMPLETED)
             # The other direction may still have an answer, such as the reason for a refusal.
-            await asyncio.wait(directions, timeout=_CLOSING_SECONDS)
-        finally:
-            for direction in directions:
-                direction.cancel()
-            # The loop must have stopped watching the sockets before the caller closes them.
-            await asyncio.gather(*directions, return_exceptions=True)
+            await asyncio.wait([there.ended, back.ended], timeout=_CLOSING_SECONDS)
 
-    async def _carry(self, source: socket.socket, target: socket.socket) -> None:
-        loop = asyncio.get_running_loop()
-        with suppress(OSError):
-            while True:
-                await _until_ready(source.fileno(), loop.add_reader, loop.remove_reader)
-                if not await self._carry_piece(source.fileno(), target.fileno()):
-                    break
-        with suppress(OSError):
-            target.shutdown(socket.SHUT_WR)
 
-    async def _carry_piece(self, source: int, target: int) -> bool:
-        """Pass on what has arrived, and return whether more may follow. Raises OSError."""
-        loop = asyncio.get_running_loop()
-        pipe = self._spare.pop() if self._spare else _Pipe()
+class _Direction:
+    """Carries bytes from `source` to `target`. It watches the source while it has no pipe, and otherwise the target.
+
+    It uses callbacks, because a coroutine would have to register the socket again for each piece.
+    """
+
+    def __init__(self, source: socket.socket, target: socket.socket, spare: list[_Pipe]) -> None:
+        self._source = source
+        self._target = target
+        self._spare = spare
+        self._pipe: _Pipe | None = None
+        self._loop = asyncio.get_running_loop()
+        self.ended: asyncio.Future[None] = self._loop.create_future()
+        self._loop.add_reader(source.fileno(), self._read)
+
+    def close(self) -> None:
+        if self.ended.done():
+            return
+        self.ended.set_result(None)
+        self._loop.remove_reader(self._source.fileno())
+        self._loop.remove_writer(self._target.fileno())
+        if self._pipe is not None:
+            self._pipe.close()
+        with suppress(OSError):
+            self._target.shutdown(socket.SHUT_WR)
+
+    def _read(self) -> None:
         try:
-            received = _splice(source, pipe.input, _PIPE_BYTES)
+            self._pipe = pipe = self._spare.pop() if self._spare else _Pipe()
+            received = _splice(self._source.fileno(), pipe.input, _PIPE_BYTES)
             pipe.held_bytes = received or 0
-            while pipe.held_bytes:
-                pipe.held_bytes -= _splice(pipe.output, target, pipe.held_bytes) or 0
-                if pipe.held_bytes:
-                    await _until_ready(target, loop.add_writer, loop.remove_writer)
-            return received != 0
-        finally:
-            # A pipe that is not empty would give its bytes to another connection.
-            if pipe.is_large and not pipe.held_bytes and len(self._spare) < _SPARE_PIPES:
-                self._spare.append(pipe)
-            else:
-                pipe.close()
+            if not self._drain(pipe):
+                self._loop.remove_reader(self._source.fileno())
+                self._loop.add_writer(self._target.fileno(), self._write, pipe)
+        except OSError:
+            received = 0
+        if received == 0:
+            self.close()
+
+    def _write(self, pipe: _Pipe) -> None:
+        try:
+            if self._drain(pipe):
+                self._loop.remove_writer(self._target.fileno())
+                self._loop.add_reader(self._source.fileno(), self._read)
+        except OSError:
+            self.close()
+
+    def _drain(self, pipe: _Pipe) -> bool:
+        """Send what the target takes, and give the pipe back if it is then empty. Returns whether it is."""
+        if pipe.held_bytes:
+            pipe.held_bytes -= _splice(pipe.output, self._target.fileno(), pipe.held_bytes) or 0
+        if pipe.held_bytes:
+            return False
+        self._pipe = None
+        if pipe.is_large and len(self._spare) < _SPARE_PIPES:
+            self._spare.append(pipe)
+        else:
+            pipe.close()
+        return True
 
 
 def _splice(source: int, target: int, most: int) -> int | None:
@@ -95,12 +122,3 @@ def _splice(source: int, target: int, most: int) -> int | None:
         return os.splice(source, target, most, flags=os.SPLICE_F_NONBLOCK)
     except BlockingIOError:
         return None
-
-
-async def _until_ready(descriptor: int, watch: Callable[..., Any], unwatch: Callable[[int], Any]) -> None:
-    ready = asyncio.Event()
-    watch(descriptor, ready.set)
-    try:
-        await ready.wait()
-    finally:
-        unwatch(descriptor)
