@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import io
+import re
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, TypeAlias
 
 import numpy as np
 import torch
 
-from metisfl_learner.adapters.torch.weight_copies import Offsets, move_copies, offsets_of
+from metisfl_learner.adapters.torch.weight_copies import move_copies, offsets_of
 from metisfl_learner.learner import LearnerContext
 from metisfl_learner.state.array_stores import Flat
 from metisfl_learner.state.checkpoints import Checkpoints
@@ -17,19 +18,27 @@ from metisfl_learner.state.checkpoints import Checkpoints
 _ALIGNMENT = 64
 _ZIP = b"PK\x03\x04"
 
+_SCHEDULED = re.compile(r"((initial|max|min|swa)_)?lr|((base|max)_)?momentum|weight_decay")
+"""The numbers in a parameter group that schedulers set. Each task has a new scheduler, which sets them again."""
+
+_Numbers: TypeAlias = dict[str, float | torch.Tensor]
+
 
 class KeptOptimizerState:
     """An optimiser's state, kept in the learner's state directory, or in memory without one.
 
-    Only what the optimiser keeps for each parameter: learning rate and other settings are those of the task.
+    It includes the numbers that the optimiser changes in its parameter groups, such as the step count of a
+    schedule-free optimiser. The learning rate and other settings are those of the task.
     """
 
     def __init__(self, context: LearnerContext) -> None:
         self._warn = context.warn
         self._store = Checkpoints(context, "optimizer-state")
+        self._initial_numbers: list[_Numbers] = []
 
     def restore(self, optimizer: Any) -> None:
         """Give a new optimiser the state of the last one, if it is of the same kind for the same parameters."""
+        self._initial_numbers = [_numbers_in(group) for group in optimizer.param_groups]
         stored = self._store.load(None)
         if stored is None:
             return
@@ -38,6 +47,8 @@ class KeptOptimizerState:
             self._warn("OptimizerChanged", "the optimizer or its parameters have changed: its state begins at zero")
             return
         optimizer.load_state_dict({**optimizer.state_dict(), "state": saved["state"]})
+        for group, numbers in zip(optimizer.param_groups, saved.get("groups", ()), strict=False):
+            group.update(numbers)
         move_copies(optimizer, saved.get("offsets", {}))
 
     def keep(self, optimizer: Any) -> None:
@@ -45,18 +56,38 @@ class KeptOptimizerState:
         state = optimizer.state_dict()["state"]
         if not state or not all(_finite(value) for values in state.values() for value in values.values()):
             return
-        self._store.save(*_encode(_description(optimizer), state, offsets_of(optimizer)))
+        groups = [
+            {name: value for name, value in _numbers_in(group).items() if value != initial.get(name)}
+            for group, initial in zip(optimizer.param_groups, self._initial_numbers, strict=False)
+        ]
+        details = {"optimizer": _description(optimizer), "groups": groups, "offsets": offsets_of(optimizer)}
+        self._store.save(*_encode(details, state))
 
 
-def _encode(description: list[Any], state: dict[Any, dict[str, Any]], offsets: Offsets) -> Iterator[Flat]:
-    """Yield the bytes of an optimiser's state for storage, each part padded to the alignment.
+def _numbers_in(group: dict[str, Any]) -> _Numbers:
+    """Return copies of the single numbers in a parameter group, without those that a scheduler may set."""
+    numbers: _Numbers = {}
+    for name, value in group.items():
+        if _SCHEDULED.fullmatch(name):
+            continue
+        if isinstance(value, torch.Tensor) and value.numel() == 1:
+            numbers[name] = value.detach().clone()
+        elif isinstance(value, np.number):
+            numbers[name] = value.item()
+        elif type(value) in (int, float):
+            numbers[name] = value
+    return numbers
+
+
+def _encode(details: dict[str, Any], state: dict[Any, dict[str, Any]]) -> Iterator[Flat]:
+    """Yield the bytes of an optimiser's state and further details for storage, each part padded to the alignment.
 
     The parts are the size of a `torch.save` document, that document with placeholders for tensors, and the bytes of
     each tensor. Tensors stay outside the document, because saving and loading would each copy them twice.
     """
     outline = {index: _with_placeholders(values) for index, values in state.items()}
     file = io.BytesIO()
-    torch.save({"optimizer": description, "state": outline, "offsets": offsets}, file)
+    torch.save({**details, "state": outline}, file)
     document = np.frombuffer(file.getbuffer(), np.uint8)
     tensors = [value for values in state.values() for value in values.values() if _is_stored_separately(value)]
     contents = [tensor.detach().cpu().reshape(-1).view(torch.uint8).numpy() for tensor in tensors]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -191,3 +192,30 @@ def test_the_loss_scale_survives_a_task_whose_loss_is_nan(make_context) -> None:
     start = learner.initial_weights()
     learner.train({name: array * np.nan for name, array in start.items()}, task(steps=38))
     assert not np.allclose(learner.train(start, task(round=2)).weights["2.bias"], start["2.bias"])
+
+
+@pytest.mark.parametrize("zero", [int, np.float64, lambda: torch.zeros(())], ids=["int", "numpy", "tensor"])
+def test_a_kept_optimiser_keeps_what_it_counts_in_its_groups_but_not_its_settings(context, zero):
+    steps = []
+
+    class Counting(torch.optim.SGD):
+        """Counts its steps as schedule-free optimisers and Prodigy do."""
+
+        def __init__(self, parameters, lr, warmup):
+            super().__init__(parameters, lr, momentum=0.9)
+            self.param_groups[0].update(k=zero(), warmup=warmup)
+
+        def step(self, closure=None):
+            group = self.param_groups[0]
+            group["k"] += 1
+            steps.append((int(group["k"]), group["warmup"]))
+            return super().step(closure)
+
+    seen = []
+    for warmup in (10, 20, 30):
+        optimizer = partial(Counting, warmup=warmup)
+        learner = TorchLearner(context, network(), DATA, DATA, optimizer=optimizer, keep_optimizer=True)
+        steps.clear()
+        learner.train(learner.initial_weights(), task(batch_size=len(INPUTS)))
+        seen += steps
+    assert seen == [(1, 10), (2, 10), (3, 20), (4, 20), (5, 30), (6, 30)]
