@@ -8,6 +8,9 @@ from itertools import zip_longest
 
 from rich.cells import cell_len
 
+_NARROWEST_CELL = 20
+"""Narrower cells would break most names of fields and runs."""
+
 
 def in_columns(rows: Sequence[Sequence[str]], right: Container[int] = ()) -> list[str]:
     """Return the rows as lines with aligned columns. The columns in `right` are aligned to the right.
@@ -32,20 +35,25 @@ def in_blocks(rows: Sequence[Sequence[str]], width: int) -> list[str]:
 
     Long cells are wrapped. Columns that do not fit continue in another block below, which repeats the first column.
     """
-    lines = in_columns(rows)
-    if max(map(cell_len, lines)) <= width:
-        return lines
+    half = max(1, (width - 2) // 2)
 
-    longest_cell = max(1, (width - 2) // 2)
-    wrapped = [[textwrap.wrap(cell, longest_cell) or [""] for cell in row] for row in rows]
-
-    def block(columns: Sequence[int]) -> list[str]:
-        cells = ([row[column] for column in (0, *columns)] for row in wrapped)
+    def block(columns: Sequence[int], longest_cell: int = half) -> list[str]:
+        cells = ([textwrap.wrap(row[column], longest_cell) or [""] for column in (0, *columns)] for row in rows)
         return in_columns([line for row in cells for line in zip_longest(*row, fillvalue="")])
+
+    def fits(lines: Sequence[str]) -> bool:
+        return max(map(cell_len, lines)) <= width
+
+    if fits(lines := in_columns(rows)):
+        return lines
+    # Values are easier to compare side by side, even if they are wrapped.
+    for longest_cell in range(half, _NARROWEST_CELL - 1, -1):
+        if fits(lines := block(range(1, len(rows[0])), longest_cell)):
+            return lines
 
     blocks: list[list[int]] = [[]]
     for column in range(1, len(rows[0])):
-        if blocks[-1] and max(map(cell_len, block([*blocks[-1], column]))) > width:
+        if blocks[-1] and not fits(block([*blocks[-1], column])):
             blocks.append([])
         blocks[-1].append(column)
     return [line for columns in blocks for line in ("", *block(columns))][1:]

@@ -104,3 +104,10 @@ def test_the_table_of_many_runs_fits_the_terminal(tmp_path, compare):
     table = compare(*runs).output.partition("curves:")[0]
     assert max(map(len, table.splitlines())) <= 100
     assert [table.count(name) for name in names] == [13] * 12
+
+
+def test_two_runs_stay_side_by_side_if_their_cells_can_be_wrapped(tmp_path, compare):
+    runs = [write_run(tmp_path / name, 3, learner={"parameters": {"text": f"{name} " * 12}}) for name in ("one", "two")]
+    lines = compare(*runs).output.partition("curves:")[0].splitlines()
+    assert lines[0].split() == ["one", "two"]
+    assert max(map(len, lines)) <= 100
