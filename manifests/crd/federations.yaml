@@ -934,7 +934,8 @@ spec:
                       per version. Fields that count rounds, such as termination.maxRounds, count model versions instead.'
                     properties:
                       bufferSize:
-                        description: 'Number of updates that make a new version. Default: 1.'
+                        description: 'Number of updates that make a new version. With differential privacy, a version has
+                          at most as many updates as there are learners. Default: 1.'
                         maximum: 10000
                         minimum: 1
                         type: integer

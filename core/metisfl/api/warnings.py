@@ -100,9 +100,6 @@ class WarningReason(StrEnum):
     (BudgetRecordLost), such as that of private metrics or of a training task that it has not reported. (4) A learner
     that joined late may be an earlier learner under a new name, which has not reported its last training task or has
     already evaluated the same version."""
-    PRIVACY_BUDGET_WASTED = "PrivacyBudgetWasted"
-    """With differential privacy, protocol Asynchronous has mixing, staleness, or a bufferSize above the number of
-    learners. The budget then pays for less training than with Synchronous."""
     STATE_NOT_STORED = "StateNotStored"
     """A custom rule changes a class attribute or a global variable. The change is lost if the controller restarts."""
     CHANGE_IGNORED = "ChangeIgnored"
@@ -285,8 +282,8 @@ class WarningReason(StrEnum):
     PARAMETER_NOT_READ = "ParameterNotRead"
     """A parameter was not read by any learner or evaluator that received it, so its name may be misspelt."""
     SETTING_IGNORED = "SettingIgnored"
-    """A field of spec.training has no effect on a learner. For example, batchSize is ignored if the learner brings its
-    own DataLoader."""
+    """A field of spec.training or spec.protocol is not applied. For example, batchSize is ignored if the learner brings
+    its own DataLoader."""
     APP_SETTINGS_USED = "AppSettingsUsed"
     """Flower: the Federation file sets a field of spec.training to its default value, and the app's pyproject.toml has
     another value. The app's value is used."""

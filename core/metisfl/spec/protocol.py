@@ -126,12 +126,13 @@ class AsynchronousSpec(SpecModel):
     default, the steps are balanced: a version adds Σ c_k·Δ_k to the model, where Δ_k is the change that learner k has
     made. The step sizes c_k are such that each learner's share of all steps follows aggregation.weighting, whatever its
     speed. They add up to at most 1 in a version. Tensors that are not trained move by the same fractions towards the
-    learners' values. A learner waits while its next update would count as less than a quarter of a round. With
-    differential privacy, it waits until all others have trained as often. Set mixing or staleness to use the published
-    formulas of FedAsync and FedBuff instead, with which no learner waits."""
+    learners' values. A learner waits while its next update would count as less than a quarter of a round. Set mixing
+    or staleness to use the published formulas of FedAsync and FedBuff instead, which do not make it wait. With
+    differential privacy, a learner always waits until all others have trained as often."""
 
     buffer_size: Annotated[int, Field(ge=1, le=10_000)] = 1
-    """Number of updates that make a new version."""
+    """Number of updates that make a new version. With differential privacy, a version has at most as many updates as
+    there are learners."""
 
     mixing: PositiveFraction | None = None
     """Selects the published formulas, in which a learner's influence grows with its speed. The value says how far a

@@ -11,14 +11,15 @@ x_k is the model of learner k, Δ_k the change made by its training, n_k its wei
 its weight, because a factor that all weights share would cancel out in the mean.
 
 A learner gets its next task, from the newest version, as soon as it has delivered and no version is being written. So
-it can have several updates in one version. Except with the published formulas, `balance` holds a learner whose next
-update would hardly count.
+it can have several updates in one version. `balance` holds a learner whose next update would hardly count. With the
+published formulas, it does so only if training costs a privacy budget.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence, Set
+from dataclasses import replace
 from itertools import takewhile
 
 from metisfl.api.reasons import RunReason
@@ -62,7 +63,7 @@ class BufferTraining:
         self._plan = plan
         self._learners = learners
         self._emit = emit
-        self._arrivals = Arrivals(buffering, resumed.version or 0, resumed.counted)
+        self._arrivals = Arrivals(_buffering_for(plan, buffering), resumed.version or 0, resumed.counted)
         self._running = RunningTasks()
         self._balance = _balance_for(plan)
         self._lost_at: dict[str, float] = {}
@@ -149,7 +150,7 @@ class BufferTraining:
     def adopt(self, plan: Plan) -> None:
         assert plan.buffering is not None
         self._plan = plan
-        self._arrivals.buffering = plan.buffering
+        self._arrivals.buffering = _buffering_for(plan, plan.buffering)
 
     def begin(self, version: int, reports: Mapping[str, EvaluationReport], now: float) -> None:
         """Open the buffer for the version after `version`, and add the results that have been waiting for it."""
@@ -161,7 +162,7 @@ class BufferTraining:
         # Learners that have connected before training began may hold tasks of an earlier controller.
         if not self._tracks_learners:
             self._tracks_learners = True
-            self._warn_of_wasted_budget()
+            self._warn_of_smaller_buffer()
             for learner in by_number(self._learners.ready):
                 self._take_over_tasks(learner, now)
 
@@ -173,25 +174,16 @@ class BufferTraining:
             self._maybe_idle.update(self._balance.held)  # They get no training task that could ask for metrics.
         self._fold_waiting()
 
-    def _warn_of_wasted_budget(self) -> None:
-        """Warn if the settings let a private run spend its budget on updates that count as less than a round."""
-        if not self._plan.learners_spend_privacy:
-            return
-        buffering = self._arrivals.buffering
-        sizes = self._plan.group_sizes
-        if not buffering.holds_learners:
-            cause = "mixing and staleness shrink each update, and let the fastest learner spend its budget first"
-            remedy = "remove both from protocol.asynchronous"
-        elif sizes is not None and buffering.size > sum(sizes.values()):
-            cause = "a version counts as at most one round, but each learner pays for several updates in it"
-            remedy = f"set protocol.asynchronous.bufferSize to at most {sum(sizes.values())}"
-        else:
-            return
-        message = (
-            f"expect a worse model than Synchronous gives for the same ε, because {cause}; in a new run, {remedy}, or "
-            "use protocol Synchronous"
-        )
-        self._emit(m.Warn(WarningReason.PRIVACY_BUDGET_WASTED, message))
+    def _warn_of_smaller_buffer(self) -> None:
+        assert self._plan.buffering is not None
+        size = self._arrivals.buffering.size
+        if size < self._plan.buffering.size:
+            message = (
+                f"a version has {plural(size, 'update')} although protocol.asynchronous.bufferSize is "
+                f"{self._plan.buffering.size}, because several updates of one learner would waste its privacy budget; "
+                f"set it to at most {size}"
+            )
+            self._emit(m.Warn(WarningReason.SETTING_IGNORED, message))
 
     def next_step(self, now: float, *, last: bool) -> Step | None:
         """Close the version if its buffer is full, and give up if no updates arrive.
@@ -464,6 +456,19 @@ class BufferTraining:
         if evaluation is None:
             return None
         return SettledEvaluation(evaluation, enough=len(evaluation.reports) >= self._plan.min_learners)
+
+
+def _buffering_for(plan: Plan, buffering: Buffering) -> Buffering:
+    """Return the settings to train with. If each training costs privacy, learners take turns with every formula.
+
+    A version then has at most one update for each learner, because further ones would not move the model any further.
+    """
+    if not plan.learners_spend_privacy:
+        return buffering
+    size = buffering.size
+    if plan.group_sizes is not None:
+        size = min(size, max(sum(plan.group_sizes.values()), plan.min_updates))
+    return replace(buffering, size=size, holds_learners=True)
 
 
 def _balance_for(plan: Plan) -> Balance:

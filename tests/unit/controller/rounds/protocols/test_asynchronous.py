@@ -396,14 +396,17 @@ def test_a_single_learner_is_never_held(script: Callable[..., Any], is_private: 
     assert steps_of(f, "a-0", 10) == pytest.approx([1] * 10)
 
 
-@pytest.mark.parametrize(
-    ("settings", "advice"),
-    [({}, ""), ({"buffer_size": 2}, ""), ({"buffer_size": 3}, "bufferSize to at most 2"), ({"mixing": "1"}, "remove")],
-)
-def test_a_private_run_says_at_its_start_if_it_wastes_its_budget(script, settings, advice) -> None:
-    plan = {"buffering": Buffering.of(AsynchronousSpec(**settings)), "group_sizes": {"a": 2}}
-    said = script(learners=2, learners_spend_privacy=True, **plan).started("a-0", "a-1")
-    assert [advice in line for line in said if line.startswith("remark")] == [True] * bool(advice)
+@pytest.mark.parametrize("settings", [{}, {"mixing": "1"}], ids=str)
+@pytest.mark.parametrize("size", [2, 10])
+def test_a_private_version_has_one_update_of_each_learner(script, settings, size) -> None:
+    buffering = Buffering.of(AsynchronousSpec(buffer_size=size, **settings), balanced=not settings)
+    f = script(learners=2, learners_spend_privacy=True, buffering=buffering, group_sizes={"a": 2})
+    remarks = [line for line in f.started("a-0", "a-1") if line.startswith("remark")]
+    assert ["bufferSize is 10" in line for line in remarks] == [True] * (size == 10)
+
+    assert trains(f.uploads("a-0")) == []
+    assert f.uploads("a-1")[-1].startswith("commit")
+    assert [fold.scale for fold in f.folds] == pytest.approx([1, 1])
 
 
 # ---- evaluation: one version at a time
