@@ -240,6 +240,7 @@ def conclude(
         best_metrics=by_shown_name(record.best_model) if record.best_model else {},
         result_version=document.result_version,
         result_metrics=by_shown_name(record.result),
+        held_out_examples=sum(learner.test_examples for learner in record.document.learners if learner.contributions),
         baseline=trivial_baseline(record),
         output=document.output.url if document.output and document.output.delivered is not None else None,
         analyses=findings.analyses,

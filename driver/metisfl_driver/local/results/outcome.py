@@ -79,6 +79,9 @@ class Outcome:
     result_metrics: Mapping[str, MetricValue] = field(default_factory=dict, kw_only=True)
     """The metrics of the run's result, by their shown names."""
 
+    held_out_examples: int = field(default=0, kw_only=True)
+    """The number of held-out examples at the learners that have contributed."""
+
     baseline: TrivialBaseline | None = None
     has_personal_tensors: bool = False
     analyses: AnalysesDocument | None = None
@@ -242,6 +245,9 @@ def _metric_lines(outcome: Outcome) -> list[str]:
     texts = {}
     for name, metric in outcome.result_metrics.items():
         texts[name] = _metric_text(metric.value, metric.error, metric.version, metric.pooled)
+        # The metric of a version that an absent site has not evaluated can be much better than that of all sites.
+        if name in outcome.metrics and metric.error is None and 0 < metric.examples < outcome.held_out_examples:
+            texts[name] += f", on {metric.examples:,} of {outcome.held_out_examples:,} held-out examples"
     for name, value in _last_metrics(outcome).items():
         version = outcome.metric_versions.get(name)
         if not outcome.has_earlier_result:

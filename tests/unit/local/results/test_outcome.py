@@ -99,6 +99,20 @@ def concluded(folder: RunFolder, run: RunRecord) -> Outcome:
     return conclude(folder, findings, None, {}, 1.0, lambda *_: None)
 
 
+@pytest.mark.parametrize(("absent", "remark"), [(0, ""), (34, ", on {0:,} of {1:,} held-out examples")])
+def test_a_metric_says_if_a_site_has_not_evaluated_the_result(tmp_path: Path, absent: int, remark: str) -> None:
+    run = overfitted()
+    evaluated = run.result.metrics[0].examples
+    learners = [
+        run.document.learners[0].model_copy(update={"test_examples": examples, "contributions": count})
+        for examples, count in [(evaluated, 2), (absent, 1), (500, 0)]
+    ]
+    run = run.model_copy(update={"document": run.document.model_copy(update={"learners": learners})})
+    folder = RunFolder(tmp_path)
+    line = result_lines(concluded(folder, run), folder, "")[1]
+    assert line == "  accuracy 0.97 (version 2), mean over sites" + remark.format(evaluated, evaluated + absent)
+
+
 def test_the_best_version_is_the_result(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     folder = RunFolder(tmp_path)
