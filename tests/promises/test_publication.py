@@ -15,6 +15,7 @@ from lifelines.statistics import multivariate_logrank_test
 from scipy.special import expit
 
 from metisfl.api.analyses import AnalysesDocument
+from metisfl.api.flow import Exclusion
 from metisfl.publication import publication_of
 from tests.support.analyses_in_memory import patients, run
 from tests.support.true_numbers import is_rounding
@@ -189,3 +190,31 @@ def test_tables_whose_differences_are_large_or_count_nobody_are_not_listed():
     """Women and men differ by 2 in one cell, but neither table has the other's patients."""
     team = remission_tables({("a", "f"): (20, 84), ("b", "f"): (17, 32), ("a", "m"): (22, 29), ("b", "m"): (46, 30)})
     assert publication_of(AnalysesDocument(team)).similar_rows == []
+
+
+@pytest.mark.parametrize(("events", "is_listed"), [(3, True), (30, False)])
+def test_a_model_without_one_site_is_listed_if_that_site_has_a_few_events(events, is_listed):
+    frame = patients()
+    at_site = frame.index[frame.site == 0]
+    frame.loc[at_site, "ill"] = 1.0 * (np.arange(len(at_site)) < events)
+    model = {"type": "Glm", "family": "Binomial", "outcome": "ill", "terms": ["age"]}
+    excluded = [Exclusion(criteria=["centre != 'a'"], rows=len(at_site))]
+    without = run(frame.drop(at_site), **model).model_copy(update={"excluded": excluded})
+    listed = publication_of(AnalysesDocument({"all": run(frame, **model), "without": without})).similar_rows
+    assert [line.partition(":")[0] for line in listed] == ["Compare without with all"] * is_listed
+
+
+def test_a_table_is_listed_with_the_results_that_show_the_total_which_it_has_rounded():
+    frame = patients()
+    smokers = [*frame.index[frame.arm == "drug"][:3], *frame.index[frame.arm == "placebo"][:64]]
+    frame["smokes"] = pd.Categorical(np.where(frame.index.isin(smokers), "yes", "no"))
+    team = {
+        "baseline": run(frame, type="Table", by="arm", columns=["smokes"]),
+        "overall": run(frame, type="Table", columns=["smokes"]),
+        "model": run(frame, type="Glm", family="Gaussian", outcome="pressure", terms=["smokes", "age"]),
+        "others": run(frame[frame.age > 58], type="Glm", family="Gaussian", outcome="pressure", terms=["smokes"]),
+    }
+    line = team["baseline"].characteristics[1]
+    assert ([cell.count for cell in line.cells], team["model"].terms[1].rows) == ([64, None], 67)
+    (listed,) = publication_of(AnalysesDocument(team)).similar_rows
+    assert listed.startswith("Compare baseline with overall, model: the table 'baseline' hides or rounds cells of")

@@ -284,6 +284,13 @@ class SubgroupEffect(Effect):
     by: str
     subgroup: str = Field(description="A value of `by`")
     reference: str | None = Field(default=None, description="Of a category: the value with which the term compares")
+    rows: Count | None = Field(
+        default=None, description="In the subgroup; of a category, only those with the term's value. Null if withheld"
+    )
+    events: Count | None = Field(default=None, description="In these rows, for Poisson as a sum; null if withheld")
+    reference_rows: Count | None = Field(default=None, description="As rows, for the reference")
+    reference_events: Count | None = None
+    counts_rounded: bool | None = Field(default=None, description="Rows and events are rounded to multiples of 5")
 
 
 class InteractionTest(_Document):

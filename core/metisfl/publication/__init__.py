@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import combinations
 
-from metisfl.analyses.descriptive.differences import small_differences
+from metisfl.analyses.differences import small_differences
 from metisfl.api.analyses import AnalysesDocument, AnalysisResult, CustomResult, ProblemReason, TreesResult
 from metisfl.api.documents import _Document
 from metisfl.api.statistics import StatisticsDocument
@@ -73,7 +73,7 @@ def publication_of(
     }
     similar_rows = list(_similar_rows_notes(rows, min_count))
     for difference in small_differences(team_results):
-        similar_rows.append(f"Compare {difference.later} with {difference.earlier}: {difference.message}.")
+        similar_rows.append(f"Compare {difference.analysis} with {', '.join(difference.others)}: {difference.message}.")
     return Publication(
         analyses=public,
         statistics=statistics,

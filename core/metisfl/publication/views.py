@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from metisfl.analyses.descriptive import differences
+from metisfl.analyses import differences
 from metisfl.analyses.presenting import excluded_lines, weighting_blocks
 from metisfl.analyses.types import view_for
 from metisfl.api.analyses import AnalysisResult, CustomResult
@@ -17,7 +17,7 @@ def views_of(results: Mapping[str, AnalysisResult]) -> dict[str, ResultView]:
     """Return the view of each result, for the team or for publication, by the name of its analysis."""
     views = {name: _view(corrected(result)) for name, result in results.items()}
     for difference in differences.small_differences(results):
-        views[difference.later].warnings.append(Caution(reason=differences.REASON, message=difference.message))
+        views[difference.analysis].warnings.append(Caution(reason=differences.REASON, message=difference.message))
     return views
 
 

@@ -110,8 +110,45 @@ def test_subgroups_have_the_effects_and_the_joint_test_of_the_model_with_their_i
     np.testing.assert_allclose([(e.estimate, e.lower, e.upper, e.p) for e in result.subgroups], expected, rtol=1e-6)
     test = crossed.wald_test(np.eye(7)[[":" in name for name in crossed.params.index]], scalar=True)
     assert (result.interaction.p, result.interaction.degrees_of_freedom) == pytest.approx((test.pvalue, 2))
-    assert "arm=drug against placebo stage=I " in text_of(result)
+    assert "arm=drug against placebo stage: I " in text_of(result)
     assert {"it_subgroups", "it_interaction"} < tables_of({"it": result}).keys()
+
+
+@pytest.mark.parametrize("entry", [LOGISTIC, COX], ids=["logistic", "cox"])
+def test_subgroups_have_the_rows_and_events_of_both_arms(entry):
+    frame = patients()
+    cells = frame.groupby(["stage", "arm"], observed=True)[entry.get("outcome", "died")].agg(["sum", "size"])
+    expected = [(*cells.loc[stage, "drug"], *cells.loc[stage, "placebo"]) for stage in STAGES]
+    result = run(frame, min_sites=3, **entry | BY_STAGE)
+    public = publication_of(AnalysesDocument({"it": result})).analyses.root["it"]
+    for shown in (result, public):
+        assert [(e.events, e.rows, e.reference_events, e.reference_rows) for e in shown.subgroups] == expected
+        assert "{:g}/{:g} vs {:g}/{:g}".format(*expected[0]) in text_of(shown)
+        assert all(term.rows is None for term in shown.terms)
+
+
+def test_subgroups_of_a_numeric_term_have_their_own_rows():
+    frame = patients()
+    result = run(frame, min_sites=3, **LINEAR | BY_STAGE | {"subgroups": {"of": "age", "by": "stage"}})
+    expected = [(rows, None, None) for rows in frame.stage.value_counts()[STAGES]]
+    assert [(each.rows, each.events, each.reference_rows) for each in result.subgroups] == expected
+
+
+def test_a_few_events_in_one_arm_of_a_subgroup_are_hidden_and_the_other_counts_are_rounded():
+    frame = patients()
+    with_event = frame.index[(frame.stage == "III") & (frame.arm == "drug") & (frame.ill == 1)]
+    frame.loc[with_event[4:], "ill"] = 0
+    result = run(frame, min_sites=3, **LOGISTIC | BY_STAGE)
+    counts = [count for e in result.subgroups for count in (e.rows, e.reference_rows, e.reference_events, e.events)]
+    assert (counts.pop(), {count % 5 for count in counts}) == (None, {0})
+    assert "counts are rounded or hidden" in text_of(result)
+
+
+def test_the_events_of_one_site_in_a_subgroup_are_not_shown():
+    frame = patients(3000)
+    frame.loc[(frame.stage == "III") & (frame.arm == "drug") & (frame.site > 0), "ill"] = 0
+    result = run(frame, min_sites=3, **LOGISTIC | BY_STAGE)
+    assert [(each.rows, each.events) for each in result.subgroups] == [(None, None)] * 3
 
 
 def test_subgroups_of_a_cox_model():

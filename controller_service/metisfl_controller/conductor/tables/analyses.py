@@ -8,9 +8,9 @@ from collections.abc import Set
 from functools import partial
 from time import monotonic
 
+from metisfl.analyses import differences
 from metisfl.analyses.built_in import MIN_SITES
 from metisfl.analyses.course import Course
-from metisfl.analyses.descriptive import differences
 from metisfl.analyses.interface import AnalysisError
 from metisfl.analyses.regression.pooled_curve import covering_curves
 from metisfl.analyses.regression.site_estimates import with_site_names
@@ -323,7 +323,7 @@ class Analyses(SumsHost[Asked]):
             )
 
     def _warn_of_problems(self) -> None:
-        """Add one warning that lists each result's own problems, and the tables whose difference is small."""
+        """Add one warning that lists each result's own problems, and the results whose difference is small."""
         summaries = []
         for name, result in self.document.root.items():
             reasons = [problem.reason for problem in result.problems if problem.reason not in _OF_ALL_RESULTS]
@@ -331,7 +331,7 @@ class Analyses(SumsHost[Asked]):
                 distinct_reasons = dict.fromkeys(reasons)
                 summaries.append(f"{name}: {', '.join(distinct_reasons)}")
         for difference in differences.small_differences(self.document.root):
-            summaries.append(f"{difference.earlier} and {difference.later}: {differences.REASON}")
+            summaries.append(f"{', '.join(difference.others)} and {difference.analysis}: {differences.REASON}")
 
         if summaries:
             message = f"results must be read with care, and `metisfl results` says why: {'; '.join(summaries)}"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any
 
 import numpy as np
@@ -30,7 +30,7 @@ from metisfl.analyses.regression.stages import (
     Fitting,
     TermScaling,
 )
-from metisfl.analyses.regression.value_counts import ValueCounts
+from metisfl.analyses.regression.value_counts import ColumnCounts, ValueCounts
 from metisfl.api.analyses import HazardsTest, Problem, ProblemReason, RegressionResult, Term
 from metisfl.disclosure import values as rules
 from metisfl.spec.analyses import Errors
@@ -84,7 +84,8 @@ class RegressionResultBuilder(DisclosureRules):
             fields["proportional_hazards"], test_problems = self._shown_tests(stage.coding, totals, estimates.tests)
             problems += test_problems
         if self.spec.subgroups is not None:
-            fields |= subgroups.fields(self.model, stage, estimates, self.spec.subgroups)
+            cells = self._shown_counts(stage, totals)[0].get(self.spec.subgroups.by)
+            fields |= subgroups.fields(self.model, stage, estimates, self.spec.subgroups, cells)
         if self.spec.performance:
             fields["performance"], performance_problems = performance.shown(
                 totals, self.min_count, on_training_rows=True
@@ -170,11 +171,15 @@ class RegressionResultBuilder(DisclosureRules):
         """The columns for whose values the result may show counts.
 
         There are none with clustered errors, where a count of rows could reveal a few persons. There are also none with
-        interactions, whose coefficients would turn the counts into those of their cells.
+        interactions, whose coefficients would turn the counts into those of their cells. But `subgroups` counts its
+        cells themselves.
         """
-        if self.model.errors is Errors.CLUSTERED or self.model.design.interactions:
+        design = self.model.design
+        if self.model.errors is Errors.CLUSTERED:
             return []
-        return self.model.design.plain
+        if self.spec.subgroups is not None:
+            return subgroups.counted_columns(design, self.spec.subgroups)
+        return [] if design.interactions else design.plain
 
     def _counts_by_value(self, rows: Rows, stage: Fitting) -> dict[str, ArrayLike]:
         """Return a site's counts for each value of the columns. Sites of release 0.3.0 do not send these."""
@@ -191,9 +196,13 @@ class RegressionResultBuilder(DisclosureRules):
         outcome = self.model.outcome(rows)
         columns = [term.column for term in self.model.terms]
         scaled = dict(zip(columns, self.model.scaled_design(rows, scaling), strict=True))
+        values_of = partial(self.analysis.values, rows)
         values = []
         for column in self._counted_columns:
-            values.append(scaled[column.name] if column.is_number else self.analysis.values(rows, column.name))
+            if self.spec.subgroups is not None and column.name == self.spec.subgroups.by:
+                values.append(subgroups.cells_of_rows(self.model.design, self.spec.subgroups, values_of))
+            else:
+                values.append(scaled[column.name] if column.is_number else values_of(column.name))
         sums: dict[str, ArrayLike] = {}
         if values:
             sums |= ValueCounts(self._counted_columns).contribute(
@@ -202,12 +211,10 @@ class RegressionResultBuilder(DisclosureRules):
         sums["other_outcomes"] = self.model.count_persons(rows, (outcome != 0) & (outcome != 1))
         return sums
 
-    def _with_counts(self, terms: list[Term], stage: Fitting, totals: Arrays) -> tuple[list[Term], list[Problem]]:
-        """Return the terms with the rows and events of their values, and a problem if any counts are rounded or
-        hidden.
-        """
+    def _shown_counts(self, stage: Fitting, totals: Arrays) -> tuple[dict[str, ColumnCounts], set[str]]:
+        """Return the counts that may be shown by column, and the columns whose exact counts are withheld."""
         if "by_value" not in totals:
-            return terms, []
+            return {}, set()
         question = stage.question
         coding = stage.coding
         counts = ValueCounts(self._counted_columns)
@@ -226,16 +233,28 @@ class RegressionResultBuilder(DisclosureRules):
         }
 
         cells = totals["by_value"]
-        fields_by_value = {}
         at_few_sites = np.broadcast_to(at_few_sites, cells.shape)
         for column, column_cells, column_at_few_sites in zip(
             self._counted_columns, counts.split(cells), counts.split(at_few_sites), strict=True
         ):
-            shown = counts_by_column[column.name]
             if column.name in withheld:
-                shown = shown.rounded(column_cells, column_at_few_sites, min_count)
+                exact = counts_by_column[column.name]
+                counts_by_column[column.name] = exact.rounded(column_cells, column_at_few_sites, min_count)
+        return counts_by_column, withheld
+
+    def _with_counts(self, terms: list[Term], stage: Fitting, totals: Arrays) -> tuple[list[Term], list[Problem]]:
+        """Return the terms with the rows and events of their values, and a problem if any counts are rounded or
+        hidden. With `subgroups`, only the subgroups have counts.
+        """
+        if "by_value" not in totals or self.spec.subgroups is not None:
+            return terms, []
+        question = stage.question
+        counts_by_column, withheld = self._shown_counts(stage, totals)
+        fields_by_value = {}
+        for column in self._counted_columns:
+            reference = stage.coding.reference(column.name)
             for index, value in enumerate(column.values or ()):
-                fields_by_value[column.name, value] = shown.fields(index, coding.reference(column.name))
+                fields_by_value[column.name, value] = counts_by_column[column.name].fields(index, reference)
         terms = [term.model_copy(update=fields_by_value.get((term.column or "", term.value or ""))) for term in terms]
 
         names = [column.name for column in self.analysis.variables if column.name in withheld]
@@ -244,7 +263,7 @@ class RegressionResultBuilder(DisclosureRules):
         or_few_sites = f", or a count of fewer than {question[MIN_SITES]} sites" if counts_sites(question) else ""
         message = (
             f"the counts of {listed(names)} are rounded or hidden: together with the model, exact ones could "
-            f"show a count below {min_count}{or_few_sites}"
+            f"show a count below {self.min_count}{or_few_sites}"
         )
         return terms, [Problem(reason=ProblemReason.COUNTS_WITHHELD, message=message, terms=names)]
 

@@ -25,6 +25,7 @@ from metisfl.api.analyses import (
     Performance,
     ProblemReason,
     RegressionResult,
+    SubgroupEffect,
     Term,
 )
 from metisfl.api.views import (
@@ -175,13 +176,15 @@ def _forest_row(
 
 
 def _has_events(result: RegressionResult) -> bool:
-    counts = [count for term in result.terms for count in (term.events, term.reference_events)]
+    terms: list[Term | SubgroupEffect] = [*result.terms, *result.subgroups]
+    counts = [count for term in terms for count in (term.events, term.reference_events)]
     return any(count is not None for count in (result.events, *counts))
 
 
-def _events_of_rows(result: RegressionResult, term: Term, rows: int | None, events: int | None) -> str:
+def _events_of_rows(result: RegressionResult, term: Term | SubgroupEffect, rows: int | None, events: int | None) -> str:
     """Return the counts of a category's value, as in 40/90, or an empty string if the result has none at all."""
-    if all(other.rows is None and other.reference_rows is None for other in result.terms):
+    others = result.terms if isinstance(term, Term) else result.subgroups
+    if all(other.rows is None and other.reference_rows is None for other in others):
         return ""
     rows_cell, events_cell = (cell or HIDDEN for cell in _count_cells(result, term, rows, events))
     return f"{events_cell}/{rows_cell}" if _has_events(result) else rows_cell
@@ -273,8 +276,9 @@ def _subgroup_blocks(result: RegressionResult) -> Iterator[Block]:
                 title += f" against {value_label(result, columns.get(effect.term), effect.reference)}"
             rows.append(ForestRow(label=title))
         previous_term = effect.term
-        label = f"{by}={value_label(result, effect.by, effect.subgroup)}"
-        rows.append(_forest_row(result, effect, label, "not estimable", indented=True))
+        label = f"{by}: {value_label(result, effect.by, effect.subgroup)}"
+        counts = _subgroup_counts(result, effect)
+        rows.append(_forest_row(result, effect, label, "not estimable", indented=True, counts=counts))
 
     verdict = "no test of interaction, because an effect has no estimate"
     if (test := result.interaction) is not None:
@@ -282,11 +286,28 @@ def _subgroup_blocks(result: RegressionResult) -> Iterator[Block]:
         if test.residual_freedom is not None:
             statistic = f"F test, df = {test.degrees_of_freedom} and {test.residual_freedom}"
         verdict = f"test of interaction: {statistic}, {digits.p_clause(test.p)}"
-    text_rows = [TextRow(cells=[row.label, row.text], indented=row.indented) for row in rows]
-    yield from table(["subgroups", f"{_effect_name(result)} (95 % CI)"], text_rows, replaces_figure=True)
+    titles = ["subgroups", f"{_effect_name(result)} (95 % CI)"]
+    counts_title = ""
+    if any(row.counts for row in rows):
+        counts_title = "Events/rows" if _has_events(result) else "Rows"
+        titles.append(counts_title.lower())
+    text_rows = [TextRow(cells=[row.label, row.text, row.counts][: len(titles)], indented=row.indented) for row in rows]
+    yield from table(titles, text_rows, replaces_figure=True)
     yield Note(text=verdict, replaces_figure=True)
     caption = f"The effect within each value of {by}, from one model with their interaction; {verdict}."
-    yield _forest_plot(result, rows, part="subgroups", caption=caption)
+    if any(effect.counts_rounded for effect in result.subgroups):
+        rounding = f"counts are rounded or hidden, because exact ones could show a count below {result.min_count}"
+        yield Note(text=rounding, replaces_figure=True)
+        caption += f" {rounding.capitalize()}."
+    yield _forest_plot(result, rows, part="subgroups", caption=caption, counts_title=counts_title)
+
+
+def _subgroup_counts(result: RegressionResult, effect: SubgroupEffect) -> str:
+    """Return a subgroup's counts, as in 40/90. Those of a category's value are followed by those of its reference."""
+    counts = [_events_of_rows(result, effect, effect.rows, effect.events)]
+    if effect.reference is not None:
+        counts.append(_events_of_rows(result, effect, effect.reference_rows, effect.reference_events))
+    return " vs ".join(filter(None, counts))
 
 
 def _performance_blocks(result: RegressionResult, performance: Performance) -> Iterator[Block]:
@@ -337,7 +358,9 @@ def _hazards_test_blocks(result: RegressionResult) -> Iterator[Block]:
         yield Note(text=_TIME_SCALES[scale])
 
 
-def _count_cells(result: RegressionResult, term: Term, rows: int | None, events: int | None) -> list[str]:
+def _count_cells(
+    result: RegressionResult, term: Term | SubgroupEffect, rows: int | None, events: int | None
+) -> list[str]:
     """Return the cells with the numbers of rows and events of one value of a category."""
 
     def cell(count: int | None) -> str:

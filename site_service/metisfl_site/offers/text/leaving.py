@@ -121,7 +121,9 @@ def _sums(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
         if dataset.policy.show_own_sums:
             yield row("", "showOwnSums: these estimates leave unmasked, and results show them with this site's name")
     if any(entry.subgroups for entry in terms.analyses):
-        yield row("", "with subgroups: the sums of a model with their interaction, and the rows in each of its cells")
+        yield row(
+            "", "with subgroups: the sums of a model with their interaction, and the rows and events of its cells"
+        )
     if any(entry.reports_performance for entry in terms.analyses):
         yield row("", "with performance or validation: histograms of predicted risks by outcome, also of single rows")
     if any(entry.baseline for entry in terms.analyses):
