@@ -163,6 +163,18 @@ def result_of(federation: Json) -> Json:
     return status.get("result") or {"metrics": status.get("metrics", [])}
 
 
+def lacks_best_version(federation: Json) -> bool:
+    """Return whether the run keeps a best version, but its status only describes the last one.
+
+    That is so for a status that an operator up to 0.6.0 wrote, until a newer one has asked the controller.
+    """
+    spec = federation["spec"]
+    termination = spec.get("termination", {})
+    keeps_best = "best" in spec.get("evaluation", {}) or "plateau" in termination or "targetMetric" in termination
+    status = federation.get("status", {})
+    return keeps_best and bool(status.get("metrics")) and not status.get("result")
+
+
 def _result_facts(federation: Json) -> dict[str, str]:
     """Return the metrics of the run's result and the data behind it. The version is named unless it is the last one."""
     result = result_of(federation)
@@ -174,6 +186,8 @@ def _result_facts(federation: Json) -> dict[str, str]:
             facts["result"] += ", the best one, which `metisfl model get` fetches with --version result"
         else:
             facts["result"] += " so far"
+    elif lacks_best_version(federation):
+        facts["result"] = "see `metisfl report`; the metrics below are of the last version, which may not be the best"
     facts |= {entry["name"]: _value_with_error(entry) for entry in result.get("metrics", [])}
     facts |= {evaluators_name(entry["name"]): _value_with_error(entry) for entry in result.get("evaluatorMetrics", [])}
     if trained_on := result.get("trainedOn"):

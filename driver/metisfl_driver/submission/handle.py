@@ -63,7 +63,7 @@ class Status:
     """What `metisfl status NAME` prints."""
 
     result_metrics: dict[str, float] = field(default_factory=dict)
-    """The metrics of the run's result, which is the best version if one is kept."""
+    """The metrics of the run's result, which is the best version if one is kept. Empty if the status lacks them."""
 
     def __repr__(self) -> str:
         return self.summary
@@ -100,9 +100,8 @@ class SubmittedFederation:
         state = formatting.state(resource)
         if state in ("Complete", "Failed") and not formatting.has_ended(resource):
             state = "Pending"  # the operator has not yet seen an edit, which may continue the run
-        return Status(
-            state, status.get("currentRound", 0), metrics, summary, _metric_values(formatting.result_of(resource))
-        )
+        result = {} if formatting.lacks_best_version(resource) else formatting.result_of(resource)
+        return Status(state, status.get("currentRound", 0), metrics, summary, _metric_values(result))
 
     def wait(
         self,

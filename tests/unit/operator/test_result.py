@@ -77,3 +77,13 @@ def test_the_last_metrics_of_an_earlier_release_are_not_taken_for_those_of_its_b
     of_earlier_operator = written.model_copy(update={"result": None})
     assert status(None, previous=of_earlier_operator, evaluation=BEST).result is None
     assert status(None, previous=of_earlier_operator).result.metrics == written.metrics
+
+
+@pytest.mark.parametrize(
+    ("spec", "keeps_best"),
+    [({}, False), ({"evaluation": BEST}, True), ({"termination": {"plateau": BEST["best"]}}, True)],
+)
+def test_the_status_of_an_earlier_operator_says_that_it_does_not_describe_the_best_version(spec, keeps_best):
+    *remarks, metric = formatting.result_lines(resource(**spec))
+    assert metric == "  accuracy  0.91"
+    assert ["of the last version" in line for line in remarks] == ([True] if keeps_best else [])
