@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from metisfl.api.changes import PredictionDocument, SettingsDocument, TargetDocument
+from metisfl.credentials import is_secret_parameter
 from metisfl.display.formatting import goal, shape
 from metisfl.host.urls import redacted
 from metisfl.spec import Federation, FederationSpec
@@ -19,8 +22,41 @@ def settings_document(federation: Federation) -> SettingsDocument:
         has_rounds=federation.spec.kind.facts.has_rounds,
         target=_target_document(federation.spec.termination.target_metric),
         prediction=_prediction_document(federation.spec),
-        yaml=redacted(yaml_text(federation.model_dump(mode="json", by_alias=True, exclude_unset=True))),
+        yaml=shown_yaml(federation),
     )
+
+
+def shown_yaml(federation: Federation, as_written: str = "") -> str:
+    """Return the federation's YAML without passwords, because a page is passed on to others.
+
+    The text `as_written`, which has the user's comments, is preferred unless a parameter or a variable is a secret.
+    """
+    document = federation.model_dump(mode="json", by_alias=True, exclude_unset=True)
+    shown = _without_passwords(document)
+    return redacted(as_written if as_written and shown == document else yaml_text(shown))
+
+
+def _without_passwords(part: Any) -> Any:
+    """Return a part of a spec with `…` for each parameter and environment variable that looks like a secret."""
+    if isinstance(part, list):
+        return [_without_passwords(item) for item in part]
+    if not isinstance(part, dict):
+        return part
+    shown = {}
+    for key, value in part.items():
+        if key == "parameters" and isinstance(value, dict):
+            shown[key] = {name: _shown_value(name, text) for name, text in value.items()}
+        elif key == "value" and "name" in part:  # This is an entry of `env`.
+            shown[key] = _shown_value(str(part["name"]), value)
+        else:
+            shown[key] = _without_passwords(value)
+    return shown
+
+
+def _shown_value(name: str, value: Any) -> Any:
+    # Of a URL, `redacted` only hides the secret parts.
+    is_secret = isinstance(value, str) and "://" not in value and is_secret_parameter(name, value)
+    return "…" if is_secret else value
 
 
 def _prediction_document(spec: FederationSpec) -> PredictionDocument | None:

@@ -7,9 +7,8 @@ from pathlib import Path
 from metisfl.api.changes import ChangesDocument, RunDocument, head, summaries
 from metisfl.display.formatting import shape
 from metisfl.host.files import write_text
-from metisfl.host.urls import redacted
 from metisfl.page import report_page
-from metisfl.page.content import settings_document
+from metisfl.page.content import settings_document, shown_yaml
 from metisfl.publication.corrections import for_web_page
 from metisfl.publication.views import views_of
 from metisfl_driver.local.results.baseline import trivial_baseline
@@ -26,7 +25,10 @@ def render(record: RunRecord) -> str:
     document = record.result
     result = document.result
     federation = record.federation
-    run_settings = {"yaml": redacted(record.federation_yaml), "shape": shape(federation, record.simulated_clients)}
+    run_settings = {
+        "yaml": shown_yaml(federation, record.federation_yaml),
+        "shape": shape(federation, record.simulated_clients),
+    }
     return report_page(
         ChangesDocument(
             settings=settings_document(federation).model_copy(update=run_settings),
