@@ -113,7 +113,10 @@ def test_no_upgrade_is_offered_for_images_that_the_spec_names(world):
 
 SPECS = {
     "plain": {},
-    "tree": {"learnerGroups": [{"name": "a", "replicas": 2, "aggregator": {"learners": 2}}]},
+    "tree": {
+        "learner": {"entrypoint": "mod:Class", "sourceRef": {"name": "code"}},
+        "learnerGroups": [{"name": "a", "replicas": 2, "aggregator": {"learners": 2}}],
+    },
     "custom": {
         "learner": {"entrypoint": "mod:Class", "sourceRef": {"name": "code"}},
         "aggregation": {"deterministic": True},
