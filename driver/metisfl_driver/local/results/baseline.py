@@ -23,12 +23,23 @@ def trivial_baseline(record: RunRecord) -> TrivialBaseline | None:
         return _mean_baseline(record)
     if baseline := _held_out_majority_baseline(record):
         return baseline
-    if target is None or record.statistics is None:
+    if target is None or record.statistics is None or not _is_of_tested_sites(record.statistics, record):
         return None
     # A learner may predict something other than the target's classes, such as groups of them.
     if any(matrix.classes == target.values for matrix in record.result.partial_confusion_matrices):
         return _training_majority_baseline(record.statistics, target)
     return None
+
+
+def _is_of_tested_sites(statistics: StatisticsDocument, record: RunRecord) -> bool:
+    """Return whether no site is missing from either the statistics or the result's metrics.
+
+    The most frequent class differs between sites, so a baseline of other sites can flatter a model.
+    """
+    learners = record.document.learners
+    held_out = sum(learner.test_examples for learner in learners)
+    is_tested_by_all = all(metric.examples >= held_out for metric in record.result.metrics)
+    return is_tested_by_all and statistics.learners >= sum(learner.test_examples > 0 for learner in learners)
 
 
 def _mean_baseline(record: RunRecord) -> TrivialBaseline | None:

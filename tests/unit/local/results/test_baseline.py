@@ -36,13 +36,18 @@ def test_a_classifier_is_compared_with_the_most_frequent_class():
     assert baseline.value == pytest.approx(DummyClassifier().fit(y, y).score(y, y))
 
 
-@pytest.mark.parametrize(("classes", "expected"), [(CLASSES, 0.89), (None, None)])
-def test_with_hidden_cells_the_statistics_give_the_baseline_of_a_model_of_the_target(classes, expected):
+@pytest.mark.parametrize(
+    ("classes", "counted", "tested", "expected"),
+    [(CLASSES, 4, 360, 0.89), (None, 4, 360, None), (CLASSES, 3, 360, None), (CLASSES, 4, 270, None)],
+)
+def test_with_hidden_cells_the_statistics_of_the_same_sites_give_the_baseline(classes, counted, tested, expected):
     categories = [CategoryCount(values=["no"], count=890), CategoryCount(values=["maybe", "yes"], count=110)]
     column = ColumnStatistics(name="y", learners=3, categories=categories)
-    statistics = StatisticsDocument(learners=3, rows=1000, min_count=11, columns=[column])
+    statistics = StatisticsDocument(learners=counted, rows=1000, min_count=11, columns=[column])
     matrix = PartialConfusionMatrix(version=1, source="Learners", counts=[[None] * 3] * 3, classes=classes)
-    run = run_with({"type": "Category", "values": CLASSES}, statistics, partial_confusion_matrices=[matrix])
+    metrics = [MetricValue(name="accuracy", value=0.9, version=1, examples=tested)]
+    target = {"type": "Category", "values": CLASSES}
+    run = run_with(target, statistics, partial_confusion_matrices=[matrix], metrics=metrics)
     baseline = trivial_baseline(run)
     assert (baseline and baseline.value) == expected
 
