@@ -545,6 +545,7 @@ def _shares(committed: CommittedState, accounts: _Accounts, learner: str) -> dic
         "weight_share": entry.weight_share,
         "last_version": entry.last_version,
         "result_rounds": result.entries[learner].rounds if is_earlier else None,
+        "result_code_sha256": committed.code.in_round(learner, result.version) if is_earlier else None,
     }
 
 

@@ -39,6 +39,10 @@ class CodeRecord:
         entries = self.of(learner)
         return entries[-1].sha256 if entries else ""
 
+    def in_round(self, learner: str, number: int) -> str:
+        """The digest that the learner had in a round; empty if it is not known."""
+        return next((entry.sha256 for entry in reversed(self.of(learner)) if entry.first_round <= number), "")
+
     def add(self, entry: LearnerCode, *, replace: bool) -> None:
         """Add an entry. With `replace`, the learner's earlier entries are forgotten."""
         if previous_sha256 := self.latest(entry.learner):

@@ -171,6 +171,11 @@ class LearnerDocument(_Document):
         exclude_if=_is_unset,
         description="If the run's result is not the newest version: its `contributions` up to the result",
     )
+    result_code_sha256: str | None = Field(
+        default=None,
+        exclude_if=_is_unset,
+        description="If the run's result is not the newest version: its `codeSha256` in the result's round",
+    )
     last_seen: datetime | None = Field(default=None, description="When the controller last heard from it")
 
 

@@ -74,9 +74,14 @@ function updateLearners(table, { run, absent }, learners, [name, ...counts]) {
     ...(run || absent ? [] : [{ title: "now", cell: activityCell }]),
     ...(hasErrors ? [{ title: "last error", kind: "error", cell: ({ message }) => message }] : []),
     ...counts,
-    ...(hasCode ? [{ title: "code", cell: ({ codeSha256 = "" }) => codeSha256.slice(0, 10) }] : []),
+    ...(hasCode ? [{ title: "code", cell: (learner) => codeOf(learner, run).slice(0, 10) }] : []),
     ...(Object.keys(run?.restarts ?? {}).length ? [{ title: "restarts", number: true, cell: ({ id }) => run.restarts[id] ?? 0 }] : []),
   ], learners, ({ id }) => id);
+}
+
+/** A report shows the code that made the result, and the live page the code that runs now. */
+function codeOf({ codeSha256 = "", resultCodeSha256 = codeSha256 }, run) {
+  return run ? resultCodeSha256 : codeSha256;
 }
 
 /** Until the run has ended, the shares describe its newest version, so the report of an earlier result leaves them out. */

@@ -176,3 +176,12 @@ def test_an_analysis_without_code_has_no_warning_about_the_releases_of_its_sites
     study.join("ab", OLD)
     study.join("bc", NEW)
     assert list(study.committed.warnings) == []
+
+
+def test_each_round_has_the_code_with_which_a_site_last_joined_before_it():
+    study = Study(OLD)
+    study.join("a", OLD)
+    study.committed.latest.version = 5
+    study.restart(NEW)
+    study.join("a", NEW)
+    assert [study.committed.code.in_round("a-0", number) for number in (1, 2, 5, 6)] == ["", OLD, OLD, NEW]
