@@ -2,7 +2,8 @@
 
 `metisfl.run` runs a federation from Python, `metisfl.submit` starts a federation in a cluster, and `metisfl.simulate`
 simulates one. `metisfl.predict` and `metisfl.evaluate` apply a run's result to new data. `metisfl.find_model` finds
-the result in a run's folder, and `metisfl.read_model` reads a trained model.
+the result in a run's folder, `metisfl.open_model` adds the code that made it, and `metisfl.read_model` reads a trained
+model.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ __all__ = [
     "__version__",
     "evaluate",
     "find_model",
+    "open_model",
     "predict",
     "read_model",
     "run",
@@ -45,6 +47,7 @@ _FORWARDED = {
     "SubmittedFederation": "metisfl_driver.submission.handle",
     "evaluate": "metisfl_driver.prediction.python_api",
     "find_model": "metisfl.wire.model_files",
+    "open_model": "metisfl_driver.prediction.python_api",
     "predict": "metisfl_driver.prediction.python_api",
     "read_model": "metisfl.wire.model_files",
     "run": "metisfl_driver.local.python_api",

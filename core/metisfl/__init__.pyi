@@ -1,7 +1,7 @@
 from metisfl.wire.model_files import find_model, read_model
 from metisfl_driver.local.python_api import RunError, RunResult, run
 from metisfl_driver.prediction import PredictionError
-from metisfl_driver.prediction.python_api import Predictions, evaluate, predict
+from metisfl_driver.prediction.python_api import Predictions, evaluate, open_model, predict
 from metisfl_driver.prediction.scores import Scores
 from metisfl_driver.submission.handle import SubmittedFederation
 from metisfl_driver.submission.python_api import submit
@@ -18,6 +18,7 @@ __all__ = [
     "__version__",
     "evaluate",
     "find_model",
+    "open_model",
     "predict",
     "read_model",
     "run",

@@ -18,6 +18,18 @@ _PASSWORD_IN_CODE = re.compile(_PASSWORD_IS + rb"['\"][^\s'\"${<]{6,}['\"]")
 _PASSWORD_IN_SETTINGS = re.compile(_PASSWORD_IS + rb"['\"]?[^\s'\",${<]{6}")
 """Placeholders such as ${PASSWORD}, and short values such as null, are no passwords."""
 
+_LIKELY_SECRETS = (
+    # The tokens of Hugging Face, GitHub, OpenAI and AWS can be recognised wherever they are.
+    rb"\b(hf_[A-Za-z0-9]{30}|gh[opsu]_[A-Za-z0-9]{30}|github_pat_\w{30}|sk-[\w-]{32}|AKIA[A-Z0-9]{16})",
+    # A password is assigned with a type, to an item of os.environ, or as the default of an option.
+    rb"(?i)(passw(or)?d|_pass|pwd)(['\"]\]? *[:=]|(: *str)? *=|['\"], *default=) *['\"][^\s'\"${<]{6,}['\"]",
+    rb"(?i)(getenv|\.get)\(['\"]\w*passw(or)?d['\"], *['\"][^\s'\"${<]{6,}['\"]",
+    # Keys and tokens also occur in dictionaries and vocabularies, so only a long value with a digit counts.
+    rb"(?i)(key|token|secret)['\"]?\]?(: *str)? *[:=] *['\"]?(?=[a-z/+-]{0,64}\d)[a-z0-9/+-]{24}",
+    # These are the connection strings of ODBC and PostgreSQL, and the signature in a URL.
+    rb"(?i)(;|\b(host|port|user|dbname)=[^\s,]+ ) *(pwd|password|accountkey)=[^\s;'\"${<%]{6}",
+    rb"(?i)[?&](sig|(x-amz-|x-goog-)?signature|token)=[\w%-]{16}",
+)
 _SIGNED_URL = re.compile(r"://.*\?")
 _SHORTEST_SECRET = 8
 
@@ -33,8 +45,13 @@ def has_credentials(content: bytes, *, is_code: bool) -> bool:
     return bool(_KEY_CONTENT.search(content) or password.search(content))
 
 
+def may_have_secret(content: bytes, *, is_code: bool) -> bool:
+    """Return whether a text is better not stored. This finds more than `has_credentials`, and is wrong more often."""
+    return has_credentials(content, is_code=is_code) or any(re.search(each, content) for each in _LIKELY_SECRETS)
+
+
 def is_secret_parameter(name: str, value: str) -> bool:
     """Return whether a parameter may be a secret. A short value, as in `max_tokens: 512`, is none."""
     if is_name_of_key(name) and len(value) >= _SHORTEST_SECRET:
         return True
-    return _SIGNED_URL.search(value) is not None or has_credentials(f"{name}: {value}".encode(), is_code=False)
+    return _SIGNED_URL.search(value) is not None or may_have_secret(f"{name}: {value}".encode(), is_code=False)

@@ -19,7 +19,7 @@ from typing import Annotated, Self
 from pydantic import AfterValidator, BaseModel, ConfigDict
 
 from metisfl.code_digest import OWN_PACKAGES, Code, code_of
-from metisfl.credentials import has_credentials, is_secret_parameter
+from metisfl.credentials import is_secret_parameter, may_have_secret
 from metisfl.encryption.keys import contains_key
 from metisfl.spec import FederationSpec
 from metisfl.spec.best import BestSpec
@@ -185,7 +185,7 @@ def _applies(first_round: int, version: int | None) -> bool:
 
 
 def _has_secret(content: bytes) -> bool:
-    return has_credentials(content, is_code=True) or contains_key(content)
+    return may_have_secret(content, is_code=True) or contains_key(content)
 
 
 def _without_secrets(parameters: dict[str, str]) -> dict[str, str]:

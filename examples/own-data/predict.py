@@ -3,16 +3,20 @@
 import sys
 
 import torch
-from model import build_model
 from safetensors.torch import load_file
 
+from metisfl import open_model
 from metisfl_learner.tables import read_inputs
 
-model = build_model()
-model.load_state_dict(load_file(sys.argv[1]))
+# For a file in the folder of its run, this imports the code that made it, even if you have edited model.py since.
+with open_model(sys.argv[1]) as file:
+    from model import build_model
+
+    model = build_model()
+model.load_state_dict(load_file(file))
 model.eval()
 
-inputs = read_inputs(sys.argv[1], sys.argv[2])
+inputs = read_inputs(file, sys.argv[2])
 with torch.no_grad():
     benign = model(torch.from_numpy(inputs)).softmax(dim=1)[:, 1]
 for row, probability in enumerate(benign[:5], start=1):

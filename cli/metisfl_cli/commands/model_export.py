@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-import sys
+import shlex
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
@@ -215,22 +215,15 @@ def _with_code_of_run(
     context: click.Context, federation: Federation, provenance: Provenance, *, is_current: bool
 ) -> Federation:
     """Let this process import the code that made the model, and return the federation with its entrypoint."""
-    from metisfl.code_digest import code_of
-    from metisfl_driver.prediction.code import current_code, kept_code
+    from metisfl_driver.prediction.code import code_for_program
 
+    learner = federation.spec.learner
     notify = partial(click.echo, err=True)
-    copy = provenance.copy
-    entrypoint = federation.spec.learner.entrypoint
-    today = code_of(entrypoint, sys.path)
-    if is_current or copy is None or not copy.code.files or copy.code.sha256 == today.sha256:
-        context.with_resource(current_code(provenance, entrypoint, [], notify))
-        return federation
-
-    notify("using the run's copy of the code, because it has changed since; --current-code uses today's instead")
-    # The code may look for its data and settings beside its own files.
-    beside = [file.parents[name.count("/")] for name, file in today.files.items()][:1]
-    context.with_resource(kept_code(provenance, copy, beside, notify))
-    learner = federation.spec.learner.model_copy(update={"entrypoint": copy.entrypoint})
+    code, entrypoint = code_for_program(
+        provenance, learner.entrypoint, notify, is_current=is_current, option="--current-code"
+    )
+    context.with_resource(code)
+    learner = learner.model_copy(update={"entrypoint": entrypoint})
     return federation.model_copy(update={"spec": federation.spec.model_copy(update={"learner": learner})})
 
 
@@ -246,8 +239,10 @@ def _warn_of_other_parameters(
 
     A parameter such as LoRA's alpha changes a model's predictions, but not the names and shapes of its tensors.
     """
+    from metisfl.credentials import is_secret_parameter
     from metisfl.kept_code import CodeCopy, CodeFiles
     from metisfl_cli.learners import learners_of
+    from metisfl_learner.tables.options import PREFIX
 
     if (run_parameters := _kept_parameters(provenance.copy, chosen)) is not None:
         # A copy lacks secrets, so it is compared with one of today's parameters.
@@ -262,10 +257,19 @@ def _warn_of_other_parameters(
 
     # The symmetric difference has the parameters that only one side sets, or that have different values.
     differing_names = {name for name, _ in run_parameters.items() ^ parameters.items()}
-    names = sorted(differing_names - given.keys())
-    if names:
-        click.echo(
-            f"warning: the run had other values of the parameters {', '.join(names)}; if the model depends on them, "
-            "export it again with -p NAME=VALUE",
-            err=True,
-        )
+    # Reading options only describe the files on this machine.
+    names = sorted(name for name in differing_names - given.keys() if not name.startswith(PREFIX))
+    if not names:
+        return
+    changes = []
+    for name in names:
+        if name not in run_parameters:
+            changes.append(f"without {name}")
+        else:
+            value = "VALUE" if is_secret_parameter(name, run_parameters[name]) else run_parameters[name]
+            changes.append(f"with -p {shlex.quote(f'{name}={value}')}")
+    click.echo(
+        f"warning: the run had other values of the parameters {', '.join(names)}; if the model depends on them, "
+        f"export it again {', '.join(changes)}",
+        err=True,
+    )

@@ -5,7 +5,7 @@ from __future__ import annotations
 import importlib
 import sys
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -40,6 +40,24 @@ def current_code(provenance: Provenance, entrypoint: str, folders: Sequence[Path
     is_in_folders = bool(code_of(entrypoint, folders).files)
     with _importing(folders, code.files if is_in_folders else (), entrypoint):
         yield
+
+
+def code_for_program(
+    provenance: Provenance, entrypoint: str, notify: Notify, *, is_current: bool, option: str
+) -> tuple[AbstractContextManager[None], str]:
+    """Choose the code for a program that has the project in its search path, and may need the project's other files.
+
+    Returns a context in which that code is imported, and its entrypoint. `option` is how the user sets `is_current`.
+    """
+    copy = provenance.copy
+    today = code_of(entrypoint, sys.path)
+    if is_current or copy is None or not copy.code.files or copy.code.sha256 == today.sha256:
+        return current_code(provenance, entrypoint, [], notify), entrypoint
+
+    notify(f"using the run's copy of the code, because it has changed since; {option} uses today's instead")
+    # The code may look for its data and settings beside its own files.
+    beside = [file.parents[name.count("/")] for name, file in today.files.items()][:1]
+    return kept_code(provenance, copy, beside, notify), copy.entrypoint
 
 
 def _warn_if_other(provenance: Provenance, sha256: str, what: str, notify: Notify) -> None:

@@ -83,6 +83,8 @@ class TableModel:
 
         if isinstance(data, list | tuple):
             raise PredictionError("this model reads one table at a time")
+        if isinstance(data, np.ndarray | Mapping):
+            raise PredictionError("this model needs the path of a table, or a pandas DataFrame with the columns' names")
         if labelled and self.why_no_scores:
             raise PredictionError(f"the model cannot be scored, because {self.why_no_scores}")
         notify = self.reader.notify

@@ -1,4 +1,4 @@
-"""`metisfl.predict` and `metisfl.evaluate`."""
+"""`metisfl.predict`, `metisfl.evaluate` and `metisfl.open_model`."""
 
 from __future__ import annotations
 
@@ -13,11 +13,14 @@ from typing import Any, TextIO
 from numpy.typing import NDArray
 
 from metisfl.display.formatting import printable
+from metisfl.script_command import ENTRYPOINT as SCRIPT
+from metisfl.wire.model_files import find_model
 from metisfl_driver.prediction import Notify, PredictionError
+from metisfl_driver.prediction.code import code_for_program
 from metisfl_driver.prediction.models import Batch, Model, load_model
 from metisfl_driver.prediction.output import check_output, collect, write_csv, write_lines
 from metisfl_driver.prediction.scores import Scores, score_classes, score_numbers
-from metisfl_driver.prediction.stored import open_result
+from metisfl_driver.prediction.stored import Provenance, open_result
 
 
 @dataclass(frozen=True)
@@ -90,6 +93,26 @@ def evaluate(
     ):
         scores = score_classes(batches, model.classes) if model.classes else score_numbers(batches)
         return replace(scores, held_out=model.held_out)
+
+
+@contextmanager
+def open_model(run: str | os.PathLike[str], *, current_code: bool = False) -> Iterator[Path]:
+    """Yield the file that `find_model` returns, and let the `with` block import the code that made this model.
+    **This executes the run's code.** Import the project's modules inside of the block.
+
+    If the run has no copy of its code, or if `current_code` is true, the block imports today's code, with a warning
+    if that differs. Nothing can be checked for a file outside of its run, or for the model of a training script.
+    Raises FileNotFoundError and PredictionError.
+    """
+    file = find_model(run)
+    provenance = Provenance.of_model(file)
+    entrypoint = provenance.entrypoint
+    if entrypoint is None or entrypoint == SCRIPT:
+        yield file
+        return
+    code, _ = code_for_program(provenance, entrypoint, _notifier(), is_current=current_code, option="current_code=True")
+    with code:
+        yield file
 
 
 @contextmanager

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import sqlite3
 import tarfile
 from collections.abc import Iterator, Mapping
@@ -76,6 +77,15 @@ class Provenance:
         return self.history.copy_of(self.version)
 
     @property
+    def entrypoint(self) -> str | None:
+        """The learners' class, if the result is in the folder of a run. Raises PredictionError."""
+        if self.copy is not None:
+            return self.copy.entrypoint
+        if self.folder is None or not self.folder.federation.is_file():
+            return None
+        return _settings_in(self.folder).entrypoint
+
+    @property
     def project(self) -> Path | None:
         """The project from which the run was started on this machine, if it still exists."""
         with suppress(RunFolderError):
@@ -142,6 +152,11 @@ def _result_in_files(path: Path, project: Path | None) -> StoredResult:
         try:
             model = find_model(path)
         except FileNotFoundError as error:
+            if folder.history.is_file():
+                raise PredictionError(
+                    f"the run in {path} is not complete, and has saved no model. To use its result so far, save an "
+                    f"archive with `metisfl export {shlex.quote(str(folder.root))} -o run.tar`, and name that instead"
+                ) from error
             raise PredictionError(str(error)) from error
         provenance = Provenance.of_model(model)
     project = project or provenance.project or Path.cwd()
@@ -202,13 +217,17 @@ def _code_in_folder(folder: RunFolder) -> CodeHistory:
         raise PredictionError(f"{file} cannot be read, and has the run's code: {error}") from error
 
 
+def _settings_in(folder: RunFolder) -> CodeCopy:
+    try:
+        return CodeCopy.of(load_federation(folder.federation).spec, CodeFiles())
+    except SpecError as error:
+        raise PredictionError(f"{folder.federation} cannot be read: {error}") from error
+
+
 def _settings_without_copy(path: Path, folder: RunFolder | None, project: Path) -> CodeCopy:
     """Return the settings of the Federation that a run's folder has, or else those of the project."""
     if folder is not None and folder.federation.is_file():
-        try:
-            return CodeCopy.of(load_federation(folder.federation).spec, CodeFiles())
-        except SpecError as error:
-            raise PredictionError(f"{folder.federation} cannot be read: {error}") from error
+        return _settings_in(folder)
     try:
         return CodeCopy.of(Definition.read(project).federation.spec, CodeFiles())
     except DefinitionError as error:

@@ -13,6 +13,15 @@ from typing import Any, NoReturn
 from metisfl import logs
 from metisfl_learner.learner import Learner, LearnerContext, PartitionPlace
 
+_SET_BY_SITE = "<set by the site>"
+
+
+class _Parameters(dict[str, str]):
+    """The parameters of a run. They lack those that external sites have set themselves, such as the table's path."""
+
+    def __missing__(self, name: str) -> str:
+        return _SET_BY_SITE
+
 
 class _TableRequested(BaseException):
     def __init__(self, source: Any, options: dict[str, Any]) -> None:
@@ -36,7 +45,7 @@ def options_in_code(
     context = _ContextWithoutTable(
         learner_id="predictor-0",
         federation="",
-        parameters=parameters,
+        parameters=_Parameters(parameters),
         partition=PartitionPlace(0, 1),
         state_dir=None,
         logger=logs.logger("metisfl_learner"),
@@ -44,7 +53,8 @@ def options_in_code(
     try:
         learner_class(context)
     except _TableRequested as requested:
-        return requested.options, isinstance(requested.source, str | PathLike)
+        known = {name: value for name, value in requested.options.items() if _SET_BY_SITE not in repr(value)}
+        return known, isinstance(requested.source, str | PathLike) and len(known) == len(requested.options)
     except Exception:  # noqa: BLE001 - the training data may be gone, and the caller warns
         return {}, False
     return {}, False

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import runpy
 import shutil
 import sqlite3
 import sys
@@ -12,6 +13,7 @@ from types import ModuleType
 
 import numpy as np
 import pytest
+import torch
 from torch import nn
 
 import metisfl
@@ -60,6 +62,7 @@ def test_an_archive_has_the_code_of_its_result_and_no_data_or_secrets(patients):
     Path("project/patients.json").write_text('[{"name": "Ada Lovelace"}]')
     Path("project/scratch.py").write_text("ROWS = ['Ada Lovelace']")
     secrets = {"db": "postgres://me:hunter22@db/x", "hf_token": "hunter22", "url": "https://s3/x?signature=hunter22"}
+    secrets["source"] = "DSN=ward;UID=me;PWD=hunter22"
     train(
         network(2),
         {**secrets, "max_tokens": "512"},
@@ -119,6 +122,49 @@ def test_without_a_copy_todays_code_is_used_and_a_change_is_a_warning(patients, 
     assert "learner.py) differs from the code that made this model" in capsys.readouterr().err
 
 
+@pytest.mark.parametrize(
+    ("line", "is_kept"),
+    [
+        (f'login("hf_{"aB" * 17}")', False),
+        (f'wandb.login(key="{"3f" * 20}")', False),
+        (f'os.environ["AWS_SECRET_ACCESS_KEY"] = "{"wJalr/K7MD" * 4}"', False),
+        ('os.environ["PGPASSWORD"] = "hunter22"', False),
+        ('password: str = "hunter22"', False),
+        ('DB_PASS = "hunter22"', False),
+        ('os.getenv("DB_PASSWORD", "hunter22")', False),
+        ('parser.add_argument("--password", default="hunter22")', False),
+        ('connect("DRIVER={SQL Server};UID=me;PWD=hunter22")', False),
+        ('connect("host=db user=me password=hunter22")', False),
+        (f'read_csv("https://store/rows.csv?sv=2024&sig={"a1" * 20}")', False),
+        ('connect(host=host, user=user, password=os.environ["DB_PASSWORD"])', True),
+        ('connect(f"host=db user=me password={password}")', True),
+        ('columns = ["user", "password", "diagnosis"]', True),
+        ('pad_token = "[PAD]"; key = "encoder.layers.11.attention.weight"; sort_key = length_of_example_in_2d', True),
+    ],
+)
+def test_code_is_only_kept_without_a_secret(line, is_kept):
+    Path("learner.py").write_text(line)
+    assert bool(CodeFiles.read("learner:MyLearner", [Path()]).files) == is_kept
+
+
+@pytest.mark.parametrize("keeps_code", [True, False])
+def test_the_script_of_a_frameworks_template_is_not_silently_changed_by_an_edit(keeps_code, capsys, monkeypatch):
+    monkeypatch.syspath_prepend(project("torch").absolute())
+    monkeypatch.setattr(sys, "argv", ["predict.py", "run"])
+    monkeypatch.delitem(sys.modules, "learner", raising=False)
+    original = runpy.run_path("project/learner.py")
+    torch.manual_seed(0)
+    model = original["build_model"]()
+    train(model, keeps_code=keeps_code)
+    use_tanh()
+
+    variables = runpy.run_path("project/predict.py")
+    sys.modules.pop("learner", None)
+    x, _ = original["load_data"](site=1000)
+    assert torch.equal(variables["model"](x), model(x)) == keeps_code
+    assert ("differs from the code that made this model" in capsys.readouterr().err) != keeps_code
+
+
 def test_a_models_file_alone_needs_its_project(patients, capsys):
     project()
     train(network(2), table=TABLE)
@@ -149,7 +195,7 @@ def test_an_export_uses_the_runs_code_with_the_projects_other_files(patients):
     kept = command("model", "export", "project", "run", "-o", "kept")
     assert Path("kept/mark").read_text() == "ReLU()", kept.output
     assert "using the run's copy of the code" in kept.stderr
-    assert "other values of the parameters table.missing.age;" in kept.stderr
+    assert "warning" not in kept.stderr
     assert "parameters={'table.missing.age': '0'}" in kept.stdout
     current = command("model", "export", "project", "run", "-o", "current", "--current-code")
     assert Path("current/mark").read_text() == "Tanh()", current.output

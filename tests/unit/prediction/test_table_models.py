@@ -64,6 +64,21 @@ def test_reading_options_in_the_code_apply_too(patients, capsys):
     assert "warning: MyLearner does not simply pass a file" in command("predict", "run", "new.csv").stderr
 
 
+def test_the_options_in_the_code_apply_although_only_the_sites_know_their_files(patients):
+    project()
+    edit("project/learner.py", 'context.parameters["data"],', 'context.parameters["file"], missing=["unknown"],')
+    train(network(2), table=table(["no", "yes"]))
+    patients.to_csv("new.csv", index=False, na_rep="unknown")
+    result = command("predict", "run", "new.csv")
+    assert result.exit_code == 0, result.output
+    assert "warning" not in result.stderr
+
+    with pytest.raises(metisfl.PredictionError, match="or a pandas DataFrame"):
+        metisfl.predict("run", patients.to_numpy())
+    Path("run/model.safetensors").unlink()
+    assert "is not complete, and has saved no model. To use" in command("predict", "run", "new.csv").stderr
+
+
 def test_an_option_of_one_site_is_named_and_not_applied(patients):
     groups = [{"name": "a", "parameters": {"table.separator": ";"}}, {"name": "b"}]
     classifier(["no", "yes"], learnerGroups=groups)

@@ -2,11 +2,13 @@
 
 import sys
 
-from learner import initial_params, load_data, metrics
-
-from metisfl import find_model, read_model
+from metisfl import open_model, read_model
 from metisfl_learner.adapters.jax import load_params
 
-params = load_params(initial_params(), read_model(find_model(sys.argv[1])))
-x, y = load_data(site=1000)
-print(f"{metrics(params, x, y)['accuracy']:.0%} of {len(y)} new points are right")
+# Inside of this block, imports give the code that made the model, even if you have edited it since.
+with open_model(sys.argv[1]) as file:
+    from learner import initial_params, load_data, metrics
+
+    params = load_params(initial_params(), read_model(file))
+    x, y = load_data(site=1000)
+    print(f"{metrics(params, x, y)['accuracy']:.0%} of {len(y)} new points are right")

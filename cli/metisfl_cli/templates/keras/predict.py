@@ -2,13 +2,15 @@
 
 import sys
 
-from learner import build_model, load_data
-
-from metisfl import find_model, read_model
+from metisfl import open_model, read_model
 from metisfl_learner.adapters.keras import load_weights
 
-model = build_model()
-load_weights(model, read_model(find_model(sys.argv[1])))
-x, y = load_data(site=1000)
-predicted = model.predict(x, verbose=0).argmax(axis=1)
-print(f"{(predicted == y).mean():.0%} of {len(y)} new points are right")
+# Inside of this block, imports give the code that made the model, even if you have edited it since.
+with open_model(sys.argv[1]) as file:
+    from learner import build_model, load_data
+
+    model = build_model()
+    load_weights(model, read_model(file))
+    x, y = load_data(site=1000)
+    predicted = model.predict(x, verbose=0).argmax(axis=1)
+    print(f"{(predicted == y).mean():.0%} of {len(y)} new points are right")

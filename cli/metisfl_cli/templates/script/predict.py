@@ -8,7 +8,8 @@ from torch import nn
 
 from metisfl import find_model
 
-# This is the network of train.py. Importing that file would start a training.
+# This must be the network that train.py had in the run: another activation function, for example, would give wrong
+# results without an error. Importing that file would start a training.
 model = nn.Sequential(nn.Linear(2, 64), nn.ReLU(), nn.Linear(64, 64), nn.ReLU(), nn.Linear(64, 3))
 model.load_state_dict(load_file(find_model(sys.argv[1])))
 model.eval()

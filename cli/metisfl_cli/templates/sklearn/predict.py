@@ -2,11 +2,13 @@
 
 import sys
 
-from learner import build_model, load_data
-
-from metisfl import find_model, read_model
+from metisfl import open_model, read_model
 from metisfl_learner.adapters.sklearn import load_model
 
-x, y = load_data(site=1000)
-model = load_model(build_model(), read_model(find_model(sys.argv[1])), x, classes=[0, 1])
-print(f"{model.score(x, y):.0%} of {len(y)} new points are right")
+# Inside of this block, imports give the code that made the model, even if you have edited it since.
+with open_model(sys.argv[1]) as file:
+    from learner import build_model, load_data
+
+    x, y = load_data(site=1000)
+    model = load_model(build_model(), read_model(file), x, classes=[0, 1])
+    print(f"{model.score(x, y):.0%} of {len(y)} new points are right")

@@ -130,7 +130,8 @@ def test_a_learner_with_the_same_frozen_tensors_need_not_load_them(export):
 def test_parameters_that_the_run_had_and_the_export_lacks_are_named(export):
     Path("run").rmdir()
     write_run(Path("run"), 1, learner={"parameters": {"alpha": "32", "data": "here"}})
-    assert "other values of the parameters alpha;" in export("Tuned", "-p", "data=there").output
+    warned = export("Tuned", "-p", "data=there").output
+    assert "parameters alpha; if the model depends on them, export it again with -p alpha=32\n" in warned
     assert "warning" not in export("Tuned", "-p", "data=there", "-p", "alpha=32", "-o", "again").output
 
 
