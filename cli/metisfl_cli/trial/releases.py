@@ -15,12 +15,32 @@ from metisfl_site.offers.description import Description
 
 ADDED = {
     "context.seed": "0.5.0",
+    "table(divide=)": "0.5.0",
+    "read_inputs(strict=)": "0.5.0",
+    "metisfl_learner.PrivateTraining": "0.5.0",
+    "metisfl_learner.tables.Examples": "0.5.0",
+    "metisfl_learner.tables.Table": "0.5.0",
     "context.partition_of": "0.6.0",
     "context.protects_updates": "0.6.0",
     "metisfl_learner.images": "0.6.0",
+    "metisfl_learner.tables.NewRows": "0.6.0",
+    "metisfl_learner.tables.read_new_rows": "0.6.0",
+    "rounds(input_names=)": "0.6.0",
+    "federate(input_names=)": "0.6.0",
     "context.is_trained_on": "0.7.0",
+    "context.state": "0.7.0",
+    "metisfl_learner.NewExample": "0.7.0",
+    "metisfl_learner.Predictor": "0.7.0",
+    "metisfl_learner.TrainedModel": "0.7.0",
+    "metisfl_learner.adapters.torch.torch_predictor": "0.7.0",
+    "metisfl_learner.images.image_reader": "0.7.0",
+    "rounds(version=)": "0.7.0",
+    "federate(version=)": "0.7.0",
 }
-"""The first release with each name that a learner's code may use. Descriptions exist since 0.4.0."""
+"""The first release with each name that a learner's code may use. Descriptions exist since 0.4.0.
+
+A test requires an entry for what the Python reference has gained since the last release.
+"""
 
 
 def earlier_release(description: Description) -> Version | None:
@@ -38,17 +58,21 @@ def obstacles(release: Version, spec: FederationSpec, files: Mapping[str, bytes]
         if release < Version(need.capability.since):
             lack = f"its release {release} does not {need.capability.meaning}"
             yield f"{need.reason}, and {lack}: {need.otherwise}, or upgrade the site"
+    has_evaluating_site = any(group.external and group.evaluates_only for group in spec.learner_groups)
     for file, content in files.items():
         used = _used_names(content) if file.endswith(".py") else set()
+        if not has_evaluating_site:
+            used.discard("context.is_trained_on")  # Only evaluators call it.
         for name, since in ADDED.items():
             if name in used and release < Version(since):
                 yield f"{file} uses {name}, which its release {release} lacks: change the code, or upgrade the site"
 
 
 def _used_names(source: bytes) -> set[str]:
-    """Return the modules that code imports and the attributes of `context` that it reads.
+    """Return what code imports, the attributes of `context` that it reads, and the keyword arguments of its calls.
 
-    Names are left out if the code allows for their absence, with `hasattr` or in a `try` statement.
+    Names are left out if the code allows for their absence, with `hasattr` or in a `try` statement, and if they are in
+    code that no site runs.
     """
     try:
         with warnings.catch_warnings(action="ignore"):
@@ -63,13 +87,19 @@ def _used_names(source: bytes) -> set[str]:
             case ast.Try(handlers=[_, *_]):
                 pending += [*node.handlers, *node.finalbody]
                 continue
+            case ast.FunctionDef(name="create_predictor") | ast.If(test=ast.Name(id="TYPE_CHECKING")):
+                continue
             case ast.Attribute(value=ast.Name(id="context") | ast.Attribute(attr="context"), attr=name):
                 used.add(f"context.{name}")
             case ast.Call(func=ast.Name(id="hasattr"), args=[_, ast.Constant(value=str(name))]):
                 tested.add(f"context.{name}")
+            case ast.Call(func=ast.Name(id=name) | ast.Attribute(attr=name), keywords=keywords):
+                used.update(f"{name}({keyword.arg}=)" for keyword in keywords)
             case ast.Import(names=aliases):
                 used.update(alias.name for alias in aliases)
             case ast.ImportFrom(module=str(module), names=aliases):
                 used.update([module, *(f"{module}.{alias.name}" for alias in aliases)])
         pending += ast.iter_child_nodes(node)
+    if any(name.partition(".")[0] == "flwr" for name in used):
+        used.discard("context.state")  # Flower's context has this attribute too.
     return used - tested

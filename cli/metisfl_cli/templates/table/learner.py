@@ -6,7 +6,7 @@ A categorical target gives a classifier, and a numeric one a regression.
 import torch
 from torch import nn
 
-from metisfl_learner.adapters.torch import TorchLearner, torch_predictor
+from metisfl_learner.adapters.torch import TorchLearner
 
 
 def build_network(inputs, outputs):
@@ -66,4 +66,7 @@ class MyLearner(TorchLearner):
     @classmethod
     def create_predictor(cls, trained):
         """`metisfl predict` and `metisfl evaluate` call this. It must work without the training data."""
+        # Imported here, because sites of release 0.6.0 lack this. They never call this method.
+        from metisfl_learner.adapters.torch import torch_predictor
+
         return torch_predictor(build_model(trained), trained)
