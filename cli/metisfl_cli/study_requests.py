@@ -8,7 +8,7 @@ import os
 import shutil
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
@@ -20,6 +20,7 @@ from metisfl.host.files import PRIVATE, replacing, write_private
 from metisfl_driver.local.definition import Definition
 from metisfl_driver.local.folder.checks import resumable_run
 from metisfl_driver.local.folder.marker import RunIdentity
+from metisfl_driver.local.folder.origin import Origin
 from metisfl_driver.local.folder.run_folder import CHOOSE_ANOTHER, RunFolderError
 from metisfl_driver.local.inputs.model_key import key_file_of
 from metisfl_driver.submission.files import Reason
@@ -139,7 +140,12 @@ class Submission:
 
     def _copy(self, study: StudyFolder) -> int:
         """Write the files as a new revision, and return its number. The service ignores it until it is requested."""
-        revision = 1 + max((int(path.name) for path in study.root.iterdir() if path.name.isdecimal()), default=0)
+        names = [path.name for path in study.root.iterdir()]
+        # If the copies were deleted, the run's result must not count as that of a new revision with the same number.
+        with suppress(RunFolderError):
+            if (origin := Origin.read(study.run)) is not None:
+                names.append(origin.project.name)
+        revision = 1 + max((int(name) for name in names if name.isdecimal()), default=0)
         for name, content in self.files.items():
             file = study.revision(revision) / name
             make_directory(file.parent)

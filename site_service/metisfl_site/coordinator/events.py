@@ -44,9 +44,9 @@ def of_study(
     for site, since in attendance.left.items():
         yield Event("left", f"{site} has left the study {name}", since, name, site)
     if progress.state is State.COMPLETE:
-        yield Event("ended", f"the study {name} is complete", progress.revision, name)
+        yield Event("ended", f"the study {name} is complete", progress.began, name)
     if progress.state is State.FAILED:
-        yield Event("failed", f"the study {name} has failed; see: metisfl coordinator list", progress.revision, name)
+        yield Event("failed", f"the study {name} has failed; see: metisfl coordinator list", progress.began, name)
     if not progress.state.is_active:
         return
 

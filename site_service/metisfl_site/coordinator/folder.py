@@ -81,6 +81,9 @@ class Progress(SpecModel):
 
     requested: AwareDatetime | None = None
     revision: int = 0
+    began: AwareDatetime | None = None
+    """When the revision was first requested. Its number is used again if a study is removed and started anew."""
+
     state: State = State.STARTING
     ending: str = ""
     """How the study has become complete, or why it has failed."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import os
 import threading
 import time
 from collections import defaultdict
@@ -34,6 +35,9 @@ _BUSY_TICK_SECONDS = 0.1
 """The interval while a command waits for the service."""
 
 _RESPONSE_SECONDS = 5
+
+_STARTING_AT_ONCE = max(2, os.cpu_count() or 1)
+"""If all studies started together after a reboot, each would take so long that it could miss its deadline."""
 
 
 class Service:
@@ -99,10 +103,18 @@ class Service:
                         self._folder, name, self._spec_at_start, self._inbox.fetched_at
                     )
         now = datetime.now(UTC)
-        for name, study in self._studies.items():
-            earlier = study.progress
+        starting = {name for name, study in self._studies.items() if study.is_starting}
+        # The latest request comes first, because its command may be waiting for the answer.
+        for study in sorted(self._studies.values(), key=lambda each: each.progress.requested or now, reverse=True):
+            name, earlier = study.files.name, study.progress
             with self._problems.reporting(f"the study {name}", Exception):
-                study.step(now)
+                if study.is_removed:
+                    if study.stop():
+                        del self._studies[name]
+                    continue
+                study.step(now, may_start=len(starting) < _STARTING_AT_ONCE)
+                if study.is_starting:
+                    starting.add(name)
                 progress = study.progress
                 if progress.state is not earlier.state:
                     _log.info("%s", escaped(": ".join(filter(None, [name, progress.state, progress.ending]))))

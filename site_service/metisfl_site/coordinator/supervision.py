@@ -35,6 +35,9 @@ from metisfl_site.offers.serving.attempts import Attempts
 _START_SECONDS = 300
 """How long a run may take until it listens, and an offer until it is in the inbox."""
 
+_TURN_SECONDS = 60
+"""How long a study that starts may keep others from starting."""
+
 _FETCH_SECONDS = 65
 """How long a changed study stays closed for sites that have not fetched its offer. By default, they poll twice."""
 
@@ -97,13 +100,26 @@ class SupervisedStudy:
             return None
         return Route(run.port, self._callers) if self._changed_at is None else None
 
-    def step(self, now: datetime) -> None:
+    @property
+    def is_starting(self) -> bool:
+        """Whether the run has just been started, and does not listen yet or is being offered."""
+        run = self._run
+        if run is None or (run.bundles and self._announcement is None):
+            return False
+        return time.monotonic() - run.command.started_at < _TURN_SECONDS
+
+    @property
+    def is_removed(self) -> bool:
+        """Whether somebody has deleted the study's request."""
+        return self.request is not None and not self._request_file.exists()
+
+    def step(self, now: datetime, *, may_start: bool) -> None:
         """Start and stop processes as the request asks. Raises OfferError and OSError, after doing what is possible."""
         try:
             self._read_request()
         finally:
             if (request := self.request) is not None:
-                self._follow_run(request, now)
+                self._follow_run(request, now, may_start=may_start)
                 self._follow_announcement(request, now)
                 self._save()
 
@@ -126,7 +142,7 @@ class SupervisedStudy:
         if request is None or request.at == self.progress.requested:
             return
         if request.revision != self.progress.revision:
-            self._note(revision=request.revision, state=State.STARTING, ending="")
+            self._note(revision=request.revision, began=request.at, state=State.STARTING, ending="")
         self._note(requested=request.at, is_announced=False, problem="")
 
     def _note(self, **changes: object) -> None:
@@ -139,7 +155,7 @@ class SupervisedStudy:
 
     # ---- the run
 
-    def _follow_run(self, request: Request, now: datetime) -> None:
+    def _follow_run(self, request: Request, now: datetime, *, may_start: bool) -> None:
         if (run := self._run) is not None:
             if (status := run.command.exit_status()) is not None:
                 self._run = None
@@ -153,7 +169,7 @@ class SupervisedStudy:
         if self._run is None and self.progress.state.is_active and not self._has_concluded(request):
             if request.stopped:
                 self._note(state=State.STOPPED)
-            elif self._attempts.is_due(("run", request.revision)):
+            elif may_start and self._attempts.is_due(("run", request.revision)):
                 self._start(request)
 
     def _start(self, request: Request) -> None:

@@ -1,6 +1,7 @@
 """The commands and the service's supervision. Offers are real, and a stand-in prepares the folder of each run."""
 
 import json
+import shutil
 from contextlib import chdir
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -191,6 +192,36 @@ def test_repeated_failures_end_in_a_state_that_names_the_cause_and_stop_no_other
     stage.start_study("bad")
     stage.settle()
     assert len(stage.names_routed()) == 2
+
+
+def test_studies_take_turns_to_start_and_one_that_hangs_keeps_no_other_from_starting(stage, monkeypatch):
+    monkeypatch.setattr(service, "_STARTING_AT_ONCE", 1)
+    stage.failing["hanging"] = None, ""
+    for study in ("one", "two"):
+        stage.start_study(study)
+    stage.settle(1)
+    assert len(stage.runs) == 1
+    stage.settle()
+    assert len(stage.names_routed()) == 2
+
+    stage.start_study("hanging")
+    stage.restart()
+    stage.settle()
+    assert [run.logs.name for run in stage.runs] == ["hanging"]
+    monkeypatch.setattr(supervision, "_TURN_SECONDS", 0)
+    stage.settle()
+    assert len(stage.names_routed()) == 2
+
+
+def test_the_name_of_a_study_that_was_deleted_can_be_used_again(stage):
+    stage.failing["one"] = 3, ""
+    for _ in range(2):
+        stage.start_study("one")
+        stage.settle(12)
+        shutil.rmtree(stage.folder.study("one").root)
+        stage.settle()
+    assert len(stage.runs) == 2 * 5
+    assert stage.events() == [("failed", "one", None)] * 2
 
 
 def test_damaged_files_invalid_settings_and_a_full_folder_are_reported_and_stop_no_study(stage, monkeypatch):
