@@ -109,13 +109,18 @@ class Watch:
     def _show(self, found: Json) -> None:
         """Show the controller's progress and new warnings, or else why the controller cannot be asked."""
         if not holds(found, "ControllerAvailable"):
-            self._note(main_condition(found))
+            # The caller prints the ending. One from before the last edit may no longer hold.
+            if not (holds(found, "Complete") or holds(found, "Failed")):
+                self._note(main_condition(found))
+            elif not is_current(found):
+                self._note("waiting for the operator to see the last change")
             return
         try:
             document = self.source.progress()
             rounds = self._log.follow(document, self.source.rounds)
         except ClusterError as error:
-            self._note(str(error))
+            if not has_ended(found):  # After the end, the operator may have removed the controller.
+                self._note(str(error))
             return
 
         self.display.update(Snapshot(document, rounds, {}, datetime.now(UTC)))

@@ -398,6 +398,17 @@ def test_watch_ends_with_the_federation() -> None:
     ]
 
 
+def test_watch_does_not_announce_the_earlier_end_of_a_run_that_continues() -> None:
+    expired = ("ControllerAvailable", "False", "Expired", "removed")
+    conditions = [expired, ("Complete", "True", "MaxRoundsReached", "done"), ("Progressing", "False", "Completed", "")]
+    edited, complete = federation(*conditions), federation(*conditions)
+    edited["metadata"]["generation"] = 2
+    edited["status"]["conditions"][-1]["observedGeneration"] = 1
+    display = Told()
+    assert Watch(Story(edited, federation(SERVING, TRAINING), complete), display, lambda _: None).run() is complete
+    assert display.lines == ["open digits", "waiting for the operator to see the last change", "round 3"]
+
+
 @pytest.mark.parametrize(("polls", "asks"), [(3, False), (30, True)])
 def test_watch_gives_the_operator_time_for_the_first_status(polls: int, asks: bool) -> None:
     new = {key: value for key, value in federation().items() if key != "status"}
