@@ -150,6 +150,18 @@ def test_the_figures_are_those_of_the_best_version(browser: Browser, show: Shown
     assert browser.run("return document.querySelectorAll('#curves line.result').length") == 2
 
 
+def test_a_figure_says_if_a_site_has_not_evaluated_the_result(browser: Browser, show: Shown) -> None:
+    run = overfitted()
+    evaluated = run.result.metrics[0].examples
+    learners = [
+        learner(f"site-{index}").model_copy(update={"test_examples": examples, "contributions": count})
+        for index, (examples, count) in enumerate([(evaluated, 2), (34, 1), (500, 0)])
+    ]
+    show(run.model_copy(update={"document": run.document.model_copy(update={"learners": learners})}))
+    remark = f"version 2, mean over sites, on {evaluated} of {evaluated + 34} held-out examples"
+    assert browser.text("#figures").splitlines()[:3] == ["accuracy", "0.97", remark]
+
+
 def test_with_personal_tensors_the_figures_are_those_of_the_last_version(browser: Browser, show: Shown) -> None:
     show(overfitted(has_personal_tensors=True))
     assert browser.text("#figures").splitlines()[3:6] == ["loss", "0.555", "version 4, mean over sites"]

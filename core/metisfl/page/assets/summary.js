@@ -95,10 +95,13 @@ function statusText({ federation, learners }) {
 function showFigures(state) {
   const { federation, run, members, final, learners, absent, hasRounds, result } = state;
   const { metrics = [], evaluatorMetrics = [] } = state.measured;
-  const metric = (label, { value, error, version, pooled }) =>
-    ({ label, value: `${number(value)}${error ? ` ± ${number(error, 2)}` : ""}`, remark: `version ${version}, ${pooled ? "pooled" : "mean over sites"}` });
+  const metric = (label, { value, error, version, pooled }, coverage = "") =>
+    ({ label, value: `${number(value)}${error ? ` ± ${number(error, 2)}` : ""}`, remark: `version ${version}, ${pooled ? "pooled" : "mean over sites"}${coverage}` });
+  // The metric of a result that an absent site has not evaluated can be much better than that of all sites.
+  const heldOut = [...learners.values()].reduce((sum, { contributions, testExamples }) => sum + (contributions ? testExamples : 0), 0);
+  const coverage = ({ examples, error }) => (result && !error && examples > 0 && examples < heldOut ? `, on ${examples} of ${heldOut} held-out examples` : "");
   const figures = [
-    ...metrics.slice(0, MAX_LEARNER_METRICS).map((each) => metric(each.name, each)),
+    ...metrics.slice(0, MAX_LEARNER_METRICS).map((each) => metric(each.name, each, coverage(each))),
     ...evaluatorMetrics.slice(0, MAX_EVALUATOR_METRICS + (hasRounds ? 0 : MAX_LEARNER_METRICS))
       .map((each) => metric(`evaluators' ${each.name}`, each)),
   ];
