@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import importlib
 import io
 import sys
@@ -14,6 +15,7 @@ from typing import Any
 
 _MODULE = "given_learner"
 _PICKLE = "given_learner.pickle"
+_CachedFunction: Any = type(functools.cache(len))
 _LOADER = '''"""The learner class that was given to metisfl.run."""
 
 import pickle
@@ -114,8 +116,14 @@ def _pickled(learner: type) -> bytes:
         def reducer_override(self, value: Any) -> Any:
             if id(value) in special_modules:
                 return importlib.import_module, (special_modules[id(value)],)
-            if isinstance(value, type | FunctionType) and _is_global_of_program(value):
+            if isinstance(value, (type, FunctionType, _CachedFunction)) and _is_global_of_program(value):
                 defined.append(value)
+            # A cached function would be pickled as a name in __main__, and a cached property can contain a lock.
+            if isinstance(value, _CachedFunction) and value.__module__ == "__main__":
+                parameters = value.cache_parameters()
+                return lambda function: functools.lru_cache(**parameters)(function), (value.__wrapped__,)
+            if type(value) is functools.cached_property:
+                return functools.cached_property, (value.func,), {"attrname": value.attrname}
             return super().reducer_override(value)
 
     file = io.BytesIO()

@@ -70,3 +70,43 @@ def test_a_learner_may_mention_a_submodule_that_has_a_class_of_its_own_as_torch_
     subprocess.run([sys.executable, "-c", WITH_PACKAGE], cwd=tmp_path, check=True, timeout=60)
     learner = [sys.executable, "-c", "from given_learner import Mine; Mine().train()"]
     assert subprocess.check_output(learner, cwd=tmp_path, text=True, timeout=90).split() == ["7"]
+
+
+WITH_CACHES = """
+import functools
+from pathlib import Path
+from metisfl_driver.local.inputs.learner_code import code_of
+
+@functools.cache
+def factorial(n):
+    return n * factorial(n - 1) if n else 1
+
+class Mine:
+    @functools.cached_property
+    def data(self):
+        return [factorial(4)]
+
+    @functools.lru_cache(maxsize=2)
+    def rows(self):
+        return [factorial(3)]
+
+    def train(self):
+        print(*self.data, *self.rows(), self.data is self.data, factorial.cache_info().misses)
+        print(self.rows.cache_info().maxsize)
+
+factorial(9)
+for name, content in code_of(Mine).files.items():
+    Path(name).write_bytes(content if isinstance(content, bytes) else content.encode())
+"""
+
+
+def test_a_learner_may_use_the_caches_of_functools(tmp_path):
+    subprocess.run([sys.executable, "-c", WITH_CACHES], cwd=tmp_path, check=True, timeout=60)
+    learner = [sys.executable, "-c", "from given_learner import Mine; Mine().train()"]
+    assert subprocess.check_output(learner, cwd=tmp_path, text=True, timeout=90).split() == [
+        "24",
+        "6",
+        "True",
+        "5",
+        "2",
+    ]
