@@ -149,7 +149,9 @@ def _try_first_learner(
         yield "warning: no step was taken, as is usual until the loss scale fits; check again without float16"
     elif np.array_equal(initial, trained):
         yield "warning: train() returned the weights that it was given; it must return those of the trained model"
-    if not trial.same_metrics(metrics_before, trial.metrics_of(learner, initial)):
+    # Personal layers, and a personal model in context.state, are meant to change the metrics.
+    has_own_values = learner.learner.has_personal_weights or bool(learner.context.state)
+    if not has_own_values and not trial.same_metrics(metrics_before, trial.metrics_of(learner, initial)):
         yield (
             "warning: evaluate() returned other metrics for the same weights once the learner had trained; it must "
             "measure the weights that it is given"

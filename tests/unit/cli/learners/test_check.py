@@ -45,6 +45,22 @@ class Forgetful(Line):
     def evaluate(self, weights):
         return super().evaluate(self.kept)
 
+class PersonalLayer(Line):
+    has_personal_weights = True
+    bias = 0
+    def train(self, weights, task):
+        self.bias += 1
+        return super().train(weights, task)
+    def evaluate(self, weights):
+        return super().evaluate({"w": weights["w"] + self.bias})
+
+class PersonalState(Line):
+    def train(self, weights, task):
+        self.context.state["bias"] = 1
+        return super().train(weights, task)
+    def evaluate(self, weights):
+        return super().evaluate({"w": weights["w"] + self.context.state.get("bias", 0)})
+
 class Undefined(Line):
     def measure(self, weights, x, y):
         return {"loss": np.nan if weights["w"][0] > 0.5 else 1.0}
@@ -175,6 +191,13 @@ def test_mistakes_are_named(learner: str, told: str, folder: Path) -> None:
     result = check(changed(folder, "lines:Line", f"lines:{learner}"))
     assert result.exit_code == 0, result.output
     assert told in result.output
+
+
+@pytest.mark.parametrize("learner", ["PersonalLayer", "PersonalState"])
+def test_personal_values_may_change_the_metrics(learner: str, folder: Path) -> None:
+    result = check(changed(folder, "lines:Line", f"lines:{learner}"))
+    assert result.exit_code == 0, result.output
+    assert "returned other metrics" not in result.output
 
 
 @pytest.mark.parametrize(
