@@ -644,10 +644,11 @@ class Learner(ABC):
     {"columns": ["age", "weight"], "classes": ["benign", "malignant"], "vocabulary": tokens}. The controller refuses a
     learner whose list differs from the federation's. The controller receives columns and classes as text, and other
     lists only as hashes. The adapters for PyTorch, Lightning and Transformers declare the class names of a torchvision
-    or Hugging Face data set, or else the model's `id2label`. They also declare the vocabulary of a tokenizer that the
-    collator, the data set or the model refers to. They declare nothing if layers other than normalisation layers are
-    personal (trained but never sent). JaxLearner and KerasLearner declare the columns of data frames. KerasLearner also
-    declares a data set's `class_names` and the vocabularies of its layers. For SklearnLearner, see its description."""
+    or Hugging Face data set, the `classes` of your own data set, or else the model's `id2label`. They also declare the
+    vocabulary of a tokenizer that the collator, the data set or the model refers to. They declare nothing if layers
+    other than normalisation layers are personal (trained but never sent). JaxLearner and KerasLearner declare the
+    columns of data frames. KerasLearner also declares a data set's `class_names` and the vocabularies of its layers.
+    For SklearnLearner, see its description."""
 
     has_untrained_weights: bool = True
     """False if `initial_weights` returns weights that were trained on this learner's data. Such weights are used only

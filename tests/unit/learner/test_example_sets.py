@@ -3,6 +3,7 @@
 import os
 import random
 from dataclasses import replace
+from types import SimpleNamespace
 
 import numpy as np
 import pandas as pd
@@ -13,7 +14,7 @@ from torch.utils.data import ConcatDataset, DataLoader, Dataset, Subset, SubsetR
 
 from metisfl_learner.adapters.torch import TorchLearner
 from metisfl_learner.checks.example_sets.comparison import compare_train_and_test, compare_with_earlier
-from metisfl_learner.checks.example_sets.description import ExampleSet, LearnerExamples
+from metisfl_learner.checks.example_sets.description import ExampleSet, LearnerExamples, class_names
 from metisfl_learner.checks.example_sets.fingerprints import count_examples
 from metisfl_learner.checks.example_sets.records import TrainedExamples, compare_with_peers
 from metisfl_learner.tasks.execution import prepare
@@ -221,3 +222,11 @@ def test_a_partial_overlap_is_found_in_a_table_of_mixed_types(column, first_trai
     table = pd.DataFrame(X).assign(sex=column)
     examples = described((table[first_trained:], Y[first_trained:]), (table[:40], Y[:40]))
     assert reasons(compare_train_and_test, examples) == expected
+
+
+@pytest.mark.parametrize(
+    ("classes", "names"),
+    [(["well", "ill"], ["well", "ill"]), (["ill", "well", "ill"], []), ([1, 0], []), (Y, []), (2, []), (None, [])],
+)
+def test_the_attribute_classes_counts_only_if_it_lists_names(classes, names):
+    assert class_names(SimpleNamespace(classes=classes)) == names

@@ -103,4 +103,10 @@ def class_names(dataset: Any) -> list[str]:
         class_label = getattr(label, "feature", label)  # With a label for each token, the column is a list of labels.
         return list(getattr(class_label, "names", ()))
     names = getattr(dataset, "class_names", None)
-    return [str(name) for name in names] if isinstance(names, list | tuple) else []
+    if isinstance(names, list | tuple):
+        return [str(name) for name in names]
+    # Some data sets have the label of each example under this name.
+    names = getattr(dataset, "classes", None)
+    if isinstance(names, list | tuple) and all(isinstance(name, str) for name in names):
+        return list(names) if len(set(names)) == len(names) else []
+    return []
