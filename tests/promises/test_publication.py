@@ -218,3 +218,44 @@ def test_a_table_is_listed_with_the_results_that_show_the_total_which_it_has_rou
     assert ([cell.count for cell in line.cells], team["model"].terms[1].rows) == ([64, None], 67)
     (listed,) = publication_of(AnalysesDocument(team)).similar_rows
     assert listed.startswith("Compare baseline with overall, model: the table 'baseline' hides or rounds cells of")
+
+
+def trial_with_missing_outcomes(missing):
+    """Return 600 patients, of whom the first `missing` women lack their outcomes."""
+    frame = patients(600)
+    frame["sex"] = pd.Categorical.from_codes(np.arange(600) % 2, ["f", "m"])
+    frame["relapse"] = pd.Categorical.from_codes(1 * (np.arange(600) % 7 < 2), ["no", "yes"])
+    frame.loc[frame.index[frame.sex == "f"][:missing], ["relapse", "pressure"]] = np.nan
+    return frame
+
+
+RELAPSE = {"type": "Glm", "family": "Binomial", "outcome": "relapse", "terms": ["arm", "age"]}
+BY_SEX = {"subgroups": {"of": "arm", "by": "sex"}}
+
+
+@pytest.mark.parametrize("missing", [0, 3, 60])
+def test_a_table_is_listed_with_the_models_that_reveal_a_few_missing_outcomes(missing):
+    frame = trial_with_missing_outcomes(missing)
+    team = {
+        "baseline": run(frame, type="Table", by="arm", columns=["sex"]),
+        "outcomes": run(frame, type="Table", by="arm", columns=["relapse", "pressure"]),
+        "women": run(frame[frame.sex == "f"], type="Table", by="arm", columns=["relapse"]),
+        "odds": run(frame, **RELAPSE),
+        "linear": run(frame, **RELAPSE | {"family": "Gaussian", "outcome": "pressure"}),
+        "sexes": run(frame, **RELAPSE | BY_SEX),
+    }
+    listed = publication_of(AnalysesDocument(team)).similar_rows
+    pairs = [line.partition(":")[0].removeprefix("Compare ") for line in listed if line.startswith("Compare")]
+    assert pairs == ["outcomes with odds, linear, sexes", "women with sexes", "sexes with baseline"] * (missing == 3)
+
+
+def test_a_model_is_listed_if_an_interval_reveals_the_hidden_events_of_a_subgroup():
+    frame = trial_with_missing_outcomes(0)
+    cell = frame.index[(frame.sex == "f") & (frame.arm == "drug")]
+    frame.loc[cell, "relapse"] = np.where(np.arange(len(cell)) < 4, "yes", "no")
+    publication = publication_of(AnalysesDocument({"sexes": run(frame, **RELAPSE | BY_SEX)}))
+    women = publication.analyses.root["sexes"].subgroups[0]
+    others = (women.rows, women.reference_events, women.reference_rows - women.reference_events)
+    assert (women.events, round(1 / (women.standard_error**2 - sum(1 / count for count in others)))) == (None, 4)
+    (listed,) = publication.similar_rows
+    assert listed.startswith("Small counts of events are hidden beside a ratio in sexes,")

@@ -1,7 +1,7 @@
 """Finds the results that together reveal a small count. Pure.
 
 Each result hides its own small counts. But the table of all patients minus that of the women is the table of the men,
-a model of all sites minus one without a site has that site's events, and a model can show a total that a table rounds.
+a model of all sites minus one without a site has that site's events, and a model can show a count that a table rounds.
 """
 
 from __future__ import annotations
@@ -12,7 +12,8 @@ from itertools import combinations
 from typing import NamedTuple, TypeAlias
 
 from metisfl.analyses.built_in import listed
-from metisfl.api.analyses import AnalysisResult, Cell, RegressionResult, TableResult
+from metisfl.api.analyses import AnalysisResult, Cell, RegressionResult, SubgroupEffect, TableResult, Term
+from metisfl.disclosure.counts import rounded_count
 
 REASON = "SmallDifference"
 
@@ -61,6 +62,8 @@ def small_differences(results: Mapping[str, AnalysisResult]) -> Iterator[SmallDi
     yield from _between_tables(tables, counts)
     yield from _between_models(models, counts)
     yield from _revealed_totals(tables, rows, counts)
+    yield from _revealed_outcomes(tables, models)
+    yield from _between_tables_and_subgroups(tables, models, counts)
 
 
 def _between_tables(tables: Mapping[str, TableResult], counts: Mapping[str, _Counts]) -> Iterator[SmallDifference]:
@@ -127,6 +130,51 @@ def _revealed_totals(
             yield SmallDifference(name, revealing, message)
 
 
+def _revealed_outcomes(
+    tables: Mapping[str, TableResult], models: Mapping[str, RegressionResult]
+) -> Iterator[SmallDifference]:
+    """Yield each table that rounds counts of an outcome which a model, or one of its subgroups, shows exactly.
+
+    A table rounds them if a few outcomes are missing. The rows are taken to be the same if all shared counts agree.
+    """
+    for name, table in tables.items():
+        cells = {place: cell for place, cell in _table_cells(table) if cell.count is not None}
+        revealing = {}
+        for other, model in models.items():
+            for counts in _outcome_counts(model):
+                shared = [(cells[place], count) for place, count in counts.items() if place in cells]
+                agree = all(cell.count == (rounded_count(count) if cell.rounded else count) for cell, count in shared)
+                if agree and any(cell.rounded for cell, _ in shared):
+                    revealing[other] = model.outcome
+        if revealing:
+            message = (
+                f"the table '{name}' hides or rounds cells of {_once([*revealing.values()])}, but they follow from the "
+                f"rows and events in {listed([*revealing])}; publish the table without these columns, or set "
+                "table.analysedRows to Complete"
+            )
+            yield SmallDifference(name, [*revealing], message)
+
+
+def _between_tables_and_subgroups(
+    tables: Mapping[str, TableResult], models: Mapping[str, RegressionResult], counts: Mapping[str, _Counts]
+) -> Iterator[SmallDifference]:
+    """Yield each model whose subgroups have a few rows less than the same cells of a table that has all its rows."""
+    for name, model in models.items():
+        cells = _subgroup_rows(model)
+        wholes = [
+            other
+            for other, table in tables.items()
+            if _criteria(table) <= _criteria(model)
+            and _columns_with_small(_differences(counts[other], cells), model.min_count)
+        ]
+        if wholes:
+            message = (
+                f"subtracting the rows of the subgroups of '{name}' from the cells of {listed(wholes, 'or')} gives a "
+                f"count below {model.min_count}; publish '{name}' without its counts"
+            )
+            yield SmallDifference(name, wholes, message)
+
+
 def _differences(one: _Counts, other: _Counts) -> _Counts:
     return {place: count - other[place] for place, count in one.items() if place in other}
 
@@ -148,22 +196,24 @@ def _have_other_rows(differences: list[int], min_count: int) -> bool:
     return max(differences) >= min_count and min(differences) <= -min_count
 
 
-def _criteria(model: RegressionResult) -> set[str]:
-    return {criterion for exclusion in model.excluded for criterion in exclusion.criteria}
+def _criteria(result: RegressionResult | TableResult) -> set[str]:
+    return {criterion for exclusion in result.excluded for criterion in exclusion.criteria}
 
 
 def _is_withheld(cell: Cell) -> bool:
     return cell.count is None or cell.rounded
 
 
-def _table_counts(table: TableResult) -> _Counts:
-    counts = {}
+def _table_cells(table: TableResult) -> Iterator[tuple[_Place, Cell]]:
     groups = [(table.by, group.name) if table.by else None for group in table.groups]
     for line in table.characteristics:
         for group, cell in (*zip(groups, line.cells, strict=True), (None, line.total)):
-            if cell is not None and cell.count is not None and not cell.rounded:
-                counts[_Place(line.column, line.kind, line.value, group)] = cell.count
-    return counts
+            if cell is not None:
+                yield _Place(line.column, line.kind, line.value, group), cell
+
+
+def _table_counts(table: TableResult) -> _Counts:
+    return {place: cell.count for place, cell in _table_cells(table) if cell.count is not None and not cell.rounded}
 
 
 def _model_counts(model: RegressionResult) -> _Counts:
@@ -188,3 +238,58 @@ def _model_counts(model: RegressionResult) -> _Counts:
             counts[_Place(column, kind, value, (model.outcome, True))] = with_event
             counts[_Place(column, kind, value, (model.outcome, False))] = rows - with_event
     return counts
+
+
+class _Group(NamedTuple):
+    """The exact counts of a model for one value of a category, or for all rows if `value` is None."""
+
+    value: tuple[str, str] | None
+    rows: int | None
+    events: int | None
+
+
+def _compared_groups(term: Term, counted: Term | SubgroupEffect) -> list[_Group]:
+    """Return the two groups that a term compares. `counted` is the term itself, or its effect in a subgroup."""
+    if counted.counts_rounded or not (term.column and term.value and term.reference):
+        return []
+    return [
+        _Group((term.column, term.value), counted.rows, counted.events),
+        _Group((term.column, term.reference), counted.reference_rows, counted.reference_events),
+    ]
+
+
+def _groups_by_subgroup(model: RegressionResult) -> dict[tuple[str, str], list[_Group]]:
+    """Return the compared groups within each subgroup, by the subgroup's column and value."""
+    terms = {term.name: term for term in model.terms}
+    groups: dict[tuple[str, str], list[_Group]] = {}
+    for effect in model.subgroups or ():
+        groups.setdefault((effect.by, effect.subgroup), []).extend(_compared_groups(terms[effect.term], effect))
+    return groups
+
+
+def _subgroup_rows(model: RegressionResult) -> _Counts:
+    """Return the rows of the compared groups within the subgroups, as a table by either column has them."""
+    counts = {}
+    for subgroup, groups in _groups_by_subgroup(model).items():
+        for value, rows, _ in groups:
+            if value is not None and rows is not None:
+                counts[_Place(subgroup[0], "Value", subgroup[1], value)] = rows
+                counts[_Place(value[0], "Value", value[1], subgroup)] = rows
+    return counts
+
+
+def _outcome_counts(model: RegressionResult) -> Iterator[_Counts]:
+    """Yield the counts that a table of the outcome has for a model's rows, and then for those of each subgroup."""
+    whole = [_Group(None, model.rows, model.events)]
+    for term in model.terms:
+        whole += _compared_groups(term, term)
+    for groups in (whole, *_groups_by_subgroup(model).values()):
+        counts = {}
+        for value, rows, events in groups:
+            if rows is None:
+                continue
+            counts[_Place(model.outcome, "Number", None, value)] = rows
+            if events is not None:
+                counts[_Place(model.outcome, "Value", model.event_value, value)] = events
+                counts[_Place(model.outcome, "Value", model.event_reference, value)] = rows - events
+        yield counts

@@ -9,7 +9,16 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import combinations
 
 from metisfl.analyses.differences import small_differences
-from metisfl.api.analyses import AnalysesDocument, AnalysisResult, CustomResult, ProblemReason, TreesResult
+from metisfl.api.analyses import (
+    AnalysesDocument,
+    AnalysisResult,
+    CustomResult,
+    ProblemReason,
+    RegressionResult,
+    SubgroupEffect,
+    Term,
+    TreesResult,
+)
 from metisfl.api.documents import _Document
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.api.views import ResultView
@@ -74,6 +83,12 @@ def publication_of(
     similar_rows = list(_similar_rows_notes(rows, min_count))
     for difference in small_differences(team_results):
         similar_rows.append(f"Compare {difference.analysis} with {', '.join(difference.others)}: {difference.message}.")
+    names = [name for name, result in built_in_results.items() if _has_ratio_of_hidden_events(result)]
+    if names:
+        similar_rows.append(
+            f"Small counts of events are hidden beside a ratio in {', '.join(names)}, but a reader can often compute "
+            "them from its confidence interval. To avoid this, merge the values that have a few events with others."
+        )
     return Publication(
         analyses=public,
         statistics=statistics,
@@ -85,6 +100,20 @@ def publication_of(
 
 def _withholds_numbers(result: AnalysisResult) -> bool:
     return any(problem.reason in _WITHHOLDING for problem in result.problems)
+
+
+def _has_ratio_of_hidden_events(result: AnalysisResult) -> bool:
+    """Return whether a model compares two groups, and hides the events of one because of a small count.
+
+    The variance of a log ratio is about the sum of the reciprocals of the counts, so the smallest count dominates it.
+    """
+    if not isinstance(result, RegressionResult) or result.events is None:
+        return False
+    effects: list[Term | SubgroupEffect] = [*result.terms, *(result.subgroups or ())]
+    return any(
+        effect.counts_rounded and effect.ratio and effect.reference and None in (effect.events, effect.reference_events)
+        for effect in effects
+    )
 
 
 def _published(result: AnalysisResult) -> AnalysisResult:
