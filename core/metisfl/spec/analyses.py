@@ -439,7 +439,10 @@ def _performance_misfits(entry: AnalysisSpec) -> Iterator[str]:
     if entry.sites is Sites.INTERCEPTS:
         yield f"{option} needs a model that predicts at any site; remove sites"
     if entry.weights is not None or entry.errors is Errors.CLUSTERED:
-        yield f"{option} treats all rows as equal and independent, so it excludes weights and errors Clustered"
+        yield (
+            f"{option} treats all rows as equal and independent, so it excludes weights and errors Clustered; set it "
+            "in a separate analysis without them"
+        )
     if entry.validation is None:
         return
     if (entry.validation.from_ is None) == (entry.validation.coefficients is None):
