@@ -18,6 +18,8 @@ class Coverage:
     """The sites on which one analysis rests. A group behind an aggregator counts as one site."""
 
     contributors: int
+    """The number of contributors, without those that the analysis leaves out on purpose."""
+
     sites: int
     """The number of contributors that have rows which the analysis can use."""
 

@@ -255,7 +255,29 @@ class CensusOf:
         if self._table.has_complete_rows or entry.where or self._criteria[None]:
             lacking = []
         constant = [name for name in entry.reads(self._table) if flags[entry.where, name].only_value.any()]
+        if self._selects_sites(total, entry, contributors - sites):
+            contributors = sites
         return Coverage(contributors, sites, lacking, constant if entry.entrypoint else [])
+
+    def _selects_sites(self, total: Summands, entry: AnalysisSpec, unused: int) -> bool:
+        """Return whether the analysis's `where` leaves out the `unused` sites on purpose, as `centre != 'a'` does.
+
+        It must read only categories, because a limit on a number may exclude a site that uses another unit. It must
+        also keep all rows of the other sites, which only a census with masks tells.
+        """
+        if entry.where is None:
+            return False
+        categories = {column.name for column in self._table.columns if column.values}
+        read = {name for criterion in self._criteria[entry.where] for name in criterion.columns}
+        differing = dict(zip(map(frozenset, self._pairs), total.counts[self._pairs_at : self._flow_at], strict=True))
+        flags = self._flags(total)
+        with_values = max((flags[entry.where, name].has_values for name in entry.reads(self._table)), default=0)
+        return (
+            read <= categories
+            and differing.get(frozenset((None, entry.where))) == unused
+            and with_values == self.has_rows(total, entry)
+            and not any(exclusion.undecided for exclusion in self.excluded(total, entry))
+        )
 
     def _flags(self, total: Summands) -> dict[tuple[str | None, str], _Flags]:
         """Return the flags of each column in a total, by the `where` of the rows and the column's name."""

@@ -39,7 +39,8 @@ class ProblemReason(StrEnum):
     SITES_LEFT_OUT = "SitesLeftOut"
     """Some sites have no row that the analysis can use, for example because they never measure one of its columns. The
     message names the columns that a site lacks. It also names the site, except with masks or after a restart of the
-    controller."""
+    controller. With masks, it is not reported if another analysis has all rows, and a `where` on categorical columns
+    only leaves out whole sites."""
     TOO_FEW_ROWS = "TooFewRows"
     """There is no model, because there are fewer than minCount rows, or fewer than three rows for each term. Trees need
     twice minCount rows, and also have this problem if they find no split."""

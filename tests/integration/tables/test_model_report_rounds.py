@@ -54,7 +54,7 @@ async def test_consenting_sites_are_shown_left_out_and_used_to_validate(tmp_path
     _, age, arm = (term["estimate"] for term in results["risk"]["terms"])
     first = ROWS[ROWS.site == 0]
     expected = roc_auc_score(first.ill, age * first.age + arm * first.arm.cat.codes)
-    assert [problem["reason"] for problem in results["check"]["problems"]] == ["SitesLeftOut"]
+    assert [(results[name]["sites"], results[name]["problems"]) for name in ("without", "check")] == [(3, []), (1, [])]
     assert results["check"]["performance"]["auc"]["estimate"] == pytest.approx(expected, abs=2e-3)
 
 
