@@ -69,6 +69,9 @@ class CodeCopy(_Document):
     """The code and the settings that a run has used from some round on."""
 
     entrypoint: str
+    script: str = ""
+    """The module of the training script, if `code` is that of a script."""
+
     code: CodeFiles = CodeFiles()
     parameters: dict[str, dict[str, str]] = {}
     """The parameters of each learner group that trains, without secrets. They include the reading options."""
@@ -87,6 +90,7 @@ class CodeCopy(_Document):
         groups = spec.training_groups or spec.learner_groups
         return cls(
             entrypoint=spec.learner.entrypoint,
+            script=script_module(spec.learner.command or ()),
             code=code,
             parameters={group.name: _without_secrets(spec.learner.parameters | group.parameters) for group in groups},
             best=spec.best,
@@ -158,6 +162,14 @@ class CodeHistory(_Document):
         digests = self.digests_of(version)
         confirmed = [copy for copy in (*earlier, *reversed(later)) if copy.code.sha256 in digests]
         return next(iter(confirmed or earlier), None)
+
+
+def script_module(command: Sequence[str]) -> str:
+    """Return the name of the project's first Python file in a command as that of a module, or "" if it names none."""
+    file = next((PurePosixPath(word) for word in command if word.endswith(".py")), None)
+    if file is None or file.is_absolute() or ".." in file.parts:
+        return ""
+    return ".".join(file.with_suffix("").parts)
 
 
 @contextmanager

@@ -6,7 +6,7 @@ import sqlite3
 from collections.abc import Sequence
 from pathlib import Path
 
-from metisfl.kept_code import CodeCopy, CodeFiles
+from metisfl.kept_code import CodeCopy, CodeFiles, script_module
 from metisfl.spec import FederationSpec
 from metisfl_controller.state.database import transaction
 
@@ -26,7 +26,8 @@ class CodeCopies:
             return
         # The files are only read at the start, because learners that run do not notice later edits either.
         if self._code is None:
-            self._code = CodeFiles.read(spec.learner.entrypoint, self._folders)
+            module = script_module(spec.learner.command or ()) or spec.learner.entrypoint
+            self._code = CodeFiles.read(module, self._folders)
         document = CodeCopy.of(spec, self._code).to_json()
 
         with transaction(database):

@@ -13,6 +13,7 @@ from typing import Any, TextIO
 from numpy.typing import NDArray
 
 from metisfl.display.formatting import printable
+from metisfl.kept_code import CodeHistory
 from metisfl.script_command import ENTRYPOINT as SCRIPT
 from metisfl.wire.model_files import find_model
 from metisfl_driver.prediction import Notify, PredictionError
@@ -101,12 +102,16 @@ def open_model(run: str | os.PathLike[str], *, current_code: bool = False) -> It
     **This executes the run's code.** Import the project's modules inside of the block.
 
     If the run has no copy of its code, or if `current_code` is true, the block imports today's code, with a warning
-    if that differs. Nothing can be checked for a file outside of its run, or for the model of a training script.
+    if that differs. Nothing can be checked for a file outside of its run, or for a script without a copy.
     Raises FileNotFoundError and PredictionError.
     """
     file = find_model(run)
     provenance = Provenance.of_model(file)
     entrypoint = provenance.entrypoint
+    if (copy := provenance.copy) and copy.script and copy.code.files:
+        # Learners report the digest of the class that runs their script, which says nothing about the script.
+        provenance = replace(provenance, history=CodeHistory(copies=provenance.history.copies))
+        entrypoint = copy.script
     if entrypoint is None or entrypoint == SCRIPT:
         yield file
         return

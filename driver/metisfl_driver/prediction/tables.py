@@ -11,7 +11,7 @@ import numpy as np
 
 from metisfl.spec.derived import Recipe
 from metisfl.tables.preparation import is_missing
-from metisfl.text import plural
+from metisfl.text import listed, plural
 from metisfl_driver.prediction import Notify, PredictionError
 from metisfl_learner.tables.clipping import CLIPPED, clip, describe_clipped, without_bounds
 from metisfl_learner.tables.derivation import Derivation
@@ -19,6 +19,9 @@ from metisfl_learner.tables.errors import TableError
 from metisfl_learner.tables.options import PREFIX, FileOptions
 from metisfl_learner.tables.reading import TableRows, name_of, read_pieces
 from metisfl_learner.tables.splitting import EVALUATE_ON
+
+_MANY_ROWS = 10
+"""From this many rows on, a column without any value suggests a faulty export rather than single missing values."""
 
 
 @dataclass(frozen=True)
@@ -73,6 +76,7 @@ class TableReader:
 
         clipped: Counter[str] = Counter()
         invalid: list[str] = []
+        empty, rows_read = [column.name for column in tolerant], 0
         try:
             parameters = {name: value for name, value in self.parameters.items() if name != EVALUATE_ON}
             pieces = read_pieces(
@@ -87,6 +91,8 @@ class TableReader:
             for piece in pieces:
                 rows, counts = clip(piece, tolerant)
                 clipped.update(counts)
+                empty = [name for name in empty if is_missing(rows.columns[name]).all()]
+                rows_read += len(rows.numbers)
                 derivation = Derivation(rows, recipe, clips=True)
                 invalid = invalid or derivation.replaced(names)
                 selected = derivation.table(names)
@@ -95,6 +101,9 @@ class TableReader:
             raise PredictionError(f"{error}{self._advice(str(error))}") from None
         if clipped:
             self.notify(f"warning: {CLIPPED} ({describe_clipped(name_of(source), clipped)})")
+        if empty and rows_read >= _MANY_ROWS:
+            where = f"{name_of(source)} has no value in {listed([repr(name) for name in empty])}"
+            self.notify(f"warning: {where}; the model gets a missing value for every row")
         if invalid:
             self.notify(f"warning: derived values that are not valid were replaced; at least {'; '.join(invalid)}")
 

@@ -67,8 +67,9 @@ def inputs(frame):
     return torch.tensor(np.column_stack([age, weight, frame.ward == "a", frame.ward == "b"]).astype(np.float32))
 
 
-def federation(parameters=(), **spec):
-    learner = {"entrypoint": ENTRYPOINT, "parameters": {"data": "gone.csv", **dict(parameters)}}
+def federation(parameters=(), command=None, **spec):
+    code = {"command": command} if command else {"entrypoint": ENTRYPOINT}
+    learner = {**code, "parameters": {"data": "gone.csv", **dict(parameters)}}
     return {
         "apiVersion": "metisfl.dev/v1alpha1",
         "kind": "Federation",

@@ -165,6 +165,18 @@ def test_the_script_of_a_frameworks_template_is_not_silently_changed_by_an_edit(
     assert ("differs from the code that made this model" in capsys.readouterr().err) != keeps_code
 
 
+def test_the_model_of_a_training_script_is_not_changed_by_an_edit(capsys, monkeypatch):
+    monkeypatch.syspath_prepend(project("script").absolute())
+    monkeypatch.setattr(sys, "argv", ["predict.py", "run"])
+    model = runpy.run_path("project/network.py")["build_network"]()
+    train(model, command=["torchrun", "--standalone", "./train.py"])
+    Path("project/network.py").write_text(Path("project/network.py").read_text().replace("ReLU", "Tanh"))
+
+    x = torch.randn(20, 2)
+    assert torch.equal(runpy.run_path("project/predict.py")["model"](x), model(x))
+    assert "warning" not in capsys.readouterr().err
+
+
 def test_a_models_file_alone_needs_its_project(patients, capsys):
     project()
     train(network(2), table=TABLE)

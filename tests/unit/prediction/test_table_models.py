@@ -143,6 +143,17 @@ def test_unknown_values_are_counted_once_over_all_pieces(regression, patients, m
     np.testing.assert_allclose(pd.read_csv("out.csv").prediction, expected, rtol=1e-5)
 
 
+def test_a_column_without_any_value_is_named_unless_there_are_few_rows(regression, patients, monkeypatch):
+    monkeypatch.setattr(pieces, "PIECE_BYTES", 500)
+    patients["weight"] = np.nan
+    patients.loc[1:, "age"] = np.nan
+    patients.loc[0, "age"] = 40
+    patients.to_csv("new.csv", index=False)
+    assert "new.csv has no value in 'weight';" in command("predict", "run", "new.csv", "-o", "out.csv").stderr
+    patients[:2].to_csv("new.csv", index=False)
+    assert "warning" not in command("predict", "run", "new.csv", "-o", "out.csv").stderr
+
+
 def test_text_stays_text_in_a_spreadsheet(patients, monkeypatch):
     monkeypatch.setattr(pieces, "PIECE_BYTES", 500)
     classifier(["=1+1", "@home"])

@@ -4,6 +4,7 @@ import os
 from pathlib import Path
 
 import torch
+from network import build_network
 from torch import nn
 from torch.utils.data import DataLoader, DistributedSampler, TensorDataset
 
@@ -22,7 +23,7 @@ def spirals(seed, count):
 site = script.context().partition.index
 train = spirals(2 * site, 512)
 test = spirals(2 * site + 1, 100)
-network = model = nn.Sequential(nn.Linear(2, 64), nn.ReLU(), nn.Linear(64, 64), nn.ReLU(), nn.Linear(64, 3))
+network = model = build_network()
 rank = int(os.environ.get("RANK", 0))
 ranks = int(os.environ.get("WORLD_SIZE", 1))
 if ranks > 1:
