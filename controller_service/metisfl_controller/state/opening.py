@@ -240,11 +240,16 @@ def _continue_run(state: OpenedState, start: Start) -> None:
         ).rowcount
         is_running = database.execute("SELECT 1 FROM federation WHERE state = ''").fetchone() is not None
         has_new_code = is_running and record_source(database, start.source_sha256)
-        if has_new_code or reopened:
+        # If a learner's process has ended the run, the controller was stopped, and has recorded no end.
+        has_earlier_model = database.execute(
+            "SELECT 1 FROM versions WHERE created_at < ?", (start.continue_before,)
+        ).fetchone()
+        is_continued = reopened or (is_running and has_earlier_model)
+        starts_anew = is_continued and _may_replace_initial_model(state, start.federation)
+        if has_new_code or reopened or starts_anew:
             # All learners are new, so the open round begins again.
             state.masked_sums.discard_content()
             forget_request(state.directory)
-        starts_anew = reopened and _may_replace_initial_model(state, start.federation)
         if starts_anew:
             _forget_initial_model(database)
     state.masked_sums.clean()

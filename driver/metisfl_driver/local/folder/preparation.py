@@ -81,7 +81,7 @@ def prepare_run(
         _write_federation(folder, federation, run.uid)
         _create_credentials(folder, federation, run.uid)
 
-        if folder.has_ended():
+        if folder.has_ended() or folder.has_stopped_untrained():
             _mark_as_continued(folder)
         if is_another_study:
             _remove_results(folder)

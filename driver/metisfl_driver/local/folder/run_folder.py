@@ -211,13 +211,20 @@ class RunFolder:
 
     def has_ended(self) -> bool:
         """Whether the run in the folder is complete or has failed. Raises RunFolderError."""
+        return bool(self._read_summary().get("final"))
+
+    def has_stopped_untrained(self) -> bool:
+        """Whether the run has stopped with an initial model, but without a finished round. Raises RunFolderError."""
+        return self._read_summary().get("rounds") == [] and self.has_model()
+
+    def _read_summary(self) -> dict[str, Any]:
         try:
             summary: dict[str, Any] = json.loads(self.summary.read_text(encoding="utf-8"))
         except FileNotFoundError:
-            return False
+            return {}
         except (OSError, ValueError) as error:
             raise RunFolderError(f"{self.summary} cannot be read; {CHOOSE_ANOTHER}") from error
-        return bool(summary.get("final"))
+        return summary
 
     def check_room(self) -> None:
         """Check that the disk has space for another version of the model. Raises DiskError if it has not."""

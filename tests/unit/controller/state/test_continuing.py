@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -60,6 +61,19 @@ def test_only_a_continued_run_without_rounds_takes_a_new_initial_model(tmp_path:
             store.commit_initial(other, other.pack(ARRAYS))
         with opened(tmp_path, federation=training, continue_before=before) as store:
             assert store.snapshot().layout == other
+
+
+def test_a_run_that_was_stopped_from_outside_takes_a_new_initial_model_once(tmp_path: Path) -> None:
+    training = federation({})
+    with opened(tmp_path, federation=training) as store:
+        first = store.commit_initial(LAYOUT, model())
+    before = math.nextafter(first.created_at, math.inf)
+    other = Layout.of(ARRAYS)
+    with opened(tmp_path, federation=training, continue_before=before) as store:
+        assert store.snapshot().latest is None
+        store.commit_initial(other, other.pack(ARRAYS))
+    with opened(tmp_path, federation=training, continue_before=before) as store:
+        assert store.snapshot().layout == other
 
 
 def test_the_lineage_names_the_code_of_each_round(tmp_path: Path) -> None:

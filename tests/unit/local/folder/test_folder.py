@@ -68,6 +68,17 @@ def test_a_run_that_failed_half_way_may_be_resumed(tmp_path: Path) -> None:
     assert prepare_run(folder, federation(), resume=True) == uid
 
 
+@pytest.mark.parametrize("rounds", [[], [{"number": 1}]])
+def test_a_run_that_a_learner_has_ended_before_its_first_round_counts_as_continued(tmp_path: Path, rounds) -> None:
+    folder = RunFolder(tmp_path / "out")
+    prepare_run(folder, federation(), resume=False)
+    folder.versions.mkdir()
+    (folder.versions / "v000000.safetensors").touch()
+    folder.summary.write_text(json.dumps({"final": False, "rounds": rounds}))
+    prepare_run(folder, federation(), resume=True)
+    assert folder.continued.exists() is (not rounds)
+
+
 @pytest.mark.parametrize("resume", [True, False])
 def test_a_run_that_has_ended_stays_as_it_is(tmp_path: Path, resume: bool) -> None:
     folder = RunFolder(tmp_path / "out")
