@@ -12,7 +12,7 @@ from metisfl.disclosure.counts import hidden_cells
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.table import TableSpec
 from metisfl.wire.sums import Summands
-from metisfl_controller.conductor.view import _without_small_cells
+from metisfl_controller.conductor.pooled_figures import _without_small_cells
 from tests.support.analyses_in_memory import patients, reasons, run
 from tests.unit.analyses.totals import total_of
 

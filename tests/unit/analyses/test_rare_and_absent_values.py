@@ -142,7 +142,7 @@ def test_a_hazard_ratio_of_an_arm_without_events_maximises_the_penalised_likelih
     best = minimize(lambda b: -model.loglike(b) - np.log(-model.hessian(b)[0, 0]) / 2, [-1.0]).x
     analysis = analysis_of(own, **COX | {"terms": ["arm"]})
     coding = Coding(analysis.model.design, {}, has_intercept=False)
-    found = Fitter(analysis.model).alone(rows_of(own, analysis.columns), coding)
+    found = Fitter(analysis.model).alone(rows_of(own, analysis.columns), coding).values
     assert found[:, 0] == pytest.approx([best[0], (-model.hessian(best)[0, 0]) ** -0.5], rel=1e-3)
 
 

@@ -142,6 +142,7 @@ def test_waiting_for_a_submitted_federation_decrypts_its_models_with_the_key(ser
     write_federation(**CKKS)
     complete = {"conditions": [{"type": "Complete", "status": "True", "reason": "MaxRoundsReached", "message": ""}]}
     found = yaml.safe_load(Path("federation.yaml").read_text()) | {"status": complete}
+    found["metadata"]["namespace"] = "lab"
     document = federation_document(rounds(1))
     document = document.model_copy(update={"best": BestVersion(version=1, metric="loss", source="Learners", value=1)})
     lists = [

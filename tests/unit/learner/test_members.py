@@ -31,9 +31,9 @@ FIRST = {
 """The public members with which each class was first released. Do not add to those of a released class."""
 
 LATER = {
-    "Learner": "check_one_batch evaluate_before_training evaluate_without_training example_sets export_model "
-    "federation_ended frozen_weights has_personal_weights has_untrained_weights input_names load_frozen_weights "
-    "personal_weights ties train_labels train_without_copy",
+    "Learner": "check_one_batch create_predictor evaluate_before_training evaluate_without_training example_sets "
+    "export_model federation_ended frozen_weights has_personal_weights has_untrained_weights input_names "
+    "load_frozen_weights personal_weights ties train_labels train_without_copy",
     "TorchLearner": "loss_terms outputs_and_targets set_examples",
     "NumpyLearner": "set_examples",
 }

@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import sys
+from pathlib import Path
 
 import numpy as np
 import pandas as pd
@@ -10,7 +11,9 @@ import pytest
 @pytest.fixture(autouse=True)
 def in_empty_folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(sys, "path", [*sys.path])
+    # Other tests leave their own module `learner` behind.
+    monkeypatch.setattr(sys, "path", [folder for folder in sys.path if not Path(folder, "learner.py").exists()])
+    monkeypatch.delitem(sys.modules, "learner", raising=False)
 
 
 @pytest.fixture
