@@ -256,7 +256,7 @@ async def begin_again(table: Any, *held: tuple[str, dict[str, Any]]) -> list[Any
 
 async def test_an_older_version_is_served_while_somebody_trains_from_it(controller: Scenes) -> None:
     """Also when it is not in memory any more, and after a restart; a version that nobody uses goes."""
-    process = controller(**asynchronous())
+    process = controller(**asynchronous(mixing="1"))  # Without mixing, the fast learner would wait for the slow one.
     table = await process.start()
     fast, slow = await begin_again(table, ("a-0", {}), ("a-1", {}))
     await fast.delivers(await fast.task("INITIALISE"), weights(0))
