@@ -8,7 +8,9 @@ import json
 import re
 import textwrap
 from collections.abc import Callable, Iterable, Iterator
+from copy import deepcopy
 from enum import StrEnum
+from itertools import groupby
 from typing import Any
 
 from pydantic import BaseModel
@@ -46,15 +48,13 @@ Pydantic classes that validate the object. `kubectl explain mfed.spec.protocol` 
 numbers are strings (`"0.05"`), because Kubernetes objects contain no floats. Fields described "as in a pod" have the
 format of the Kubernetes API, and the API server validates them when pods are created.
 
-Fields marked *fixed* cannot change after the federation is created. Changes to all other fields take effect when the
-next round begins. In a cluster, it can take up to a minute until the controller reads its new configuration. If you
-change images, resources or other pod options, the pods are replaced, and no finished work is lost.
+Fields marked *fixed* cannot [change](../operations/changes.md) after the federation is created. A nested field marked
+*required* is only required if you set its parent. If you break one of the rules below, the error has further details.
 """
 _CONDITIONS = """\
 ## Conditions
 
-Each condition is a `metav1.Condition`. Its `status` is True or False, its `reason` is one of those below, its `message`
-is an explanation, and `observedGeneration` is the generation of the spec that it refers to.
+Each [condition](#statusconditions) has one of the reasons below.
 """
 _REASONS = """\
 ## Reasons
@@ -75,15 +75,16 @@ _DOCUMENTS: dict[str, type[BaseModel]] = {
     "GET /v1/models": ModelDocument,
     "GET /v1/audit": AuditDocument,
 }
-_BOUNDS = (("minimum", "≥ {}"), ("maximum", "≤ {}"), ("maxLength", "at most {} characters"), ("maxItems", "at most {}"))
+_BOUNDS = (("minimum", "≥ {}"), ("maximum", "≤ {}"), ("maxItems", "at most {}"))
 
 
 def api_docs() -> str:
     """The whole page."""
-    root = schema()["properties"]
+    root = deepcopy(schema()["properties"])
+    _refer_to_pod_settings(root["spec"]["properties"])
     parts = [_HEAD]
     for part in ("spec", "status"):
-        parts += _sections(root[part], part)
+        parts += _sections(root[part], part, {})
     parts += [_CONDITIONS, _table(ConditionType, "condition")]
     parts += [_REASONS, "Reasons that the controller sets:\n", _table(RunReason, "reason")]
     states = ", ".join(f"`{state}`" for state in FederationState if not state.final)
@@ -102,34 +103,107 @@ def warnings_docs() -> str:
     return f"{text}{_WARNINGS_MARK}\n{harmless}\n\n## Reasons\n\n{reasons}\n## Problems of analyses\n\n{problems}"
 
 
-def _sections(node: dict[str, Any], path: str) -> Iterator[str]:
-    """One section for each object with fields, the outer ones first."""
-    if "properties" not in node:
-        return
+def _refer_to_pod_settings(fields: dict[str, Any]) -> None:
+    """Replace the controller's fields that a learner group has too with a sentence that names them."""
+    controller, of_group = fields["controller"], fields["learnerGroups"]["items"]["properties"]
+    shared = sorted(name for name, child in controller["properties"].items() if child == of_group.get(name))
+    for name in shared:
+        del controller["properties"][name]
+    names = ", ".join(f"`{name}`" for name in shared)
+    controller["description"] += f"\n\nIt also has these fields of a [learner group](#speclearnergroups): {names}."
+
+
+def _sections(node: dict[str, Any], path: str, paths: dict[str, str]) -> Iterator[str]:
+    """A section for this object, and then those for its fields.
+
+    `paths` has the path of each section by its schema, so that equal objects share a section.
+    """
     yield f"## `{path}`\n"
     if description := _description(node):
         yield f"{description}\n"
+    yield "| field | type | default | meaning |\n|---|---|---|---|"
+    yield from _rows(node, path, paths)
+    yield ""
+    if rules := _rules(node):
+        yield "Rules:\n"
+        yield from _grouped(rules)
+        yield ""
+    for name, child in node["properties"].items():
+        inner = child.get("items", child)
+        inner_path = f"{path}.{_step(name, child)}"
+        if paths.get(json.dumps(inner)) == inner_path:
+            yield from _sections(inner, inner_path, paths)
+
+
+def _rows(node: dict[str, Any], path: str, paths: dict[str, str], prefix: str = "") -> Iterator[str]:
+    """A row for each field. The fields of a small object follow its row, and other objects are added to `paths`."""
     required = node.get("required", [])
     fixed = {each.field for each in FIXED if ".".join(each.path) == path and not each.presence}
-    yield "| field | type | default | meaning |\n|---|---|---|---|"
     for name, child in sorted(node["properties"].items(), key=lambda item: (item[0] not in required, item[0])):
+        field = f"`{prefix}{name}`"
         notes = ""
         if name in required:
             notes += " *required*"
         if name in fixed:
             notes += " *fixed*"
-        yield f"| `{name}`{notes} | {_type(child)} | {_default(child)} | {_about(child)} |"
-    yield ""
-    broken = [rule["message"] for rule in node.get("x-kubernetes-validations", []) if "oldSelf" not in rule["rule"]]
-    if broken:
-        yield "Rules:\n"
-        yield from (f"- {_with_code(message, node)}" for message in broken)
-        yield ""
-    for name, child in node["properties"].items():
-        if child.get("type") == "array":
-            yield from _sections(child["items"], f"{path}.{name}[]")
+        inner = child.get("items", child)
+        inner_path = f"{path}.{_step(name, child)}"
+        has_section = "properties" in inner and not _is_small(inner, inner_path)
+        if has_section:
+            section = paths.setdefault(json.dumps(inner), inner_path)
+            field = f"[{field}](#{re.sub('[^a-z0-9]', '', section.lower())})"
+        text = _first_part(child) if has_section else _description(child)
+        if path.startswith("spec"):  # Only the operator writes the status, so its bounds do not concern the reader.
+            text += _bounds(child)
+        meaning = text.strip().replace("|", "\\|")
+        yield f"| {field}{notes} | {_type(child)} | {_default(child)} | {meaning} |"
+        if "properties" in inner and not has_section:
+            yield from _rows(inner, inner_path, paths, f"{_step(name, child)}.")
+
+
+def _step(name: str, node: dict[str, Any]) -> str:
+    """A field's part of a path."""
+    return f"{name}[]" if "items" in node else name
+
+
+def _is_small(node: dict[str, Any], path: str) -> bool:
+    """Whether an object needs no section. The direct fields of `spec` and `status` always have one."""
+    fields = node["properties"].values()
+    is_flat = not any("properties" in child.get("items", child) for child in fields)
+    return len(fields) <= 2 and is_flat and not _rules(node) and path.count(".") > 1
+
+
+def _rules(node: dict[str, Any]) -> list[str]:
+    """The rules across an object's fields, without the reasons and the advice that their messages add."""
+    rules = []
+    for rule in node.get("x-kubernetes-validations", []):
+        if "oldSelf" not in rule["rule"] and not _is_described(rule["message"], node):
+            statement = rule["message"].partition(": ")[0]
+            is_complete = re.search(" (requires|cannot be|must not) ", statement)
+            rules.append(_with_code(statement if is_complete else rule["message"], node))
+    return rules
+
+
+def _is_described(message: str, node: dict[str, Any]) -> bool:
+    """Whether a rule only names the types that a field is for, and the field's description begins with them too."""
+    rule = re.fullmatch(
+        r"(?:\w+\.)?(\w+) is (?:required )?for (?:types?|rule|codec) (.+?)(?: only|, and not .*)", message
+    )
+    if rule is None:
+        return False
+    beginning = re.split("[:.]|, (?:which|in which)", node["properties"][rule[1]]["description"])[0]
+    return set(re.findall(r"\b[A-Z]\w+", beginning)) - {"For", "Required"} == set(re.findall(r"\b[A-Z]\w+", rule[2]))
+
+
+def _grouped(rules: list[str]) -> Iterator[str]:
+    """A list of rules, in which consecutive requirements of one setting name that setting once."""
+    for subject, group in groupby(rules, key=lambda rule: rule.partition(" requires ")[0]):
+        rules_of_subject = list(group)
+        if len(rules_of_subject) == 1:
+            yield f"- {rules_of_subject[0]}"
         else:
-            yield from _sections(child, f"{path}.{name}")
+            yield f"- {subject} requires:"
+            yield from (f"    - {rule.partition(' requires ')[2]}" for rule in rules_of_subject)
 
 
 def _with_code(message: str, node: dict[str, Any]) -> str:
@@ -165,8 +239,7 @@ def _document(path: str, model: type[BaseModel]) -> str:
 
 def _description(node: dict[str, Any]) -> str:
     """A field's description, with its example set as code."""
-    text, mark, example = node.get("description", "").partition("For example: ")
-    return f"{text}{mark}`{example.removesuffix('.')}`" if example else text
+    return re.sub(r"For example: ([{\[].*[}\]])", r"For example: `\1`", node.get("description", ""))
 
 
 def _type(node: dict[str, Any]) -> str:
@@ -189,13 +262,9 @@ def _default(node: dict[str, Any]) -> str:
     return f"`{json.dumps(node['default'])}`"
 
 
-def _about(node: dict[str, Any]) -> str:
-    bounds = ", ".join(words.format(node[key]) for key, words in _BOUNDS if key in node and key != "maxLength")
-    text = _first_part(node) if "properties" in (node.get("items") or node) else _description(node)
-    parts = [text] if text else []
-    if bounds:
-        parts.append(f"({bounds})")
-    return " ".join(parts).replace("|", "\\|")
+def _bounds(node: dict[str, Any]) -> str:
+    bounds = ", ".join(words.format(node[key]) for key, words in _BOUNDS if key in node)
+    return f" ({bounds})" if bounds else ""
 
 
 def _first_part(node: dict[str, Any]) -> str:
