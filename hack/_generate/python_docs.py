@@ -28,6 +28,15 @@ MODULES = (
     "metisfl_learner.tables",
     *(f"metisfl_learner.adapters.{name}" for name in _ADAPTERS),
 )
+_INTERNAL = {
+    "LearnerContext": ("all_trainable", "earlier_layout", "frozen_scales", "plain_mean", "wrapped_name"),
+    "LightningLearner": ("check_one_batch",),
+    "PrivateTraining": ("clipped_once", "could_be_clipped", "knew_persons", "noise_words", "was_followed"),
+    "Rows": ("empty", "incomplete", "incomplete_persons", "weights"),
+    "TrainingResult": ("privacy_spent", "used_examples"),
+    "TrainingTask": ("privacy_plan", "usage"),
+}
+"""The members that only the project's own adapters, aggregators, analyses and checks need. The page omits them."""
 _WIDTH = 100
 
 
@@ -71,7 +80,8 @@ def _class(definition: griffe.Class) -> Iterator[str]:
         lines.append(_signature(constructor, definition.name))
     yield _code("\n".join(lines))
     yield from _text(definition)
-    members = [each for name, each in definition.members.items() if not name.startswith("_") and not each.is_alias]
+    public = [each for name, each in definition.members.items() if not name.startswith("_") and not each.is_alias]
+    members = [each for each in public if each.name not in _INTERNAL.get(definition.name, ())]
     attributes = [each for each in members if each.is_attribute and _is_listed(each, definition)]
     if attributes:
         rows = (

@@ -605,16 +605,10 @@ class Learner(ABC):
     from after the latest round, and one from before that round. With the Asynchronous protocol, the directory holds
     three checkpoints.
 
-    - If a model update reaches the controller late or not at all, the learner still keeps the state that resulted from
-      that training, such as its optimiser's state. Two parts of the state are exceptions, and change only if the
-      controller accepts the update: SCAFFOLD's control variate, and the weight changes that TopK compression has left
-      out of earlier updates and will send later.
-    - If the federation is restored from an archive, a learner that still has its state directory continues with a copy
-      of the state that it saved there. SCAFFOLD's control variates, however, are reset to zero.
-    - If the federation is rolled back to a round before the learner's oldest checkpoint, the learner has no saved state
-      for that round. It then restores only `context.state`, its personal tensors (those that stay at the site)
-      and its local baseline (a model for comparison, trained on the site's data alone) from its oldest checkpoint. It
-      resets all other state, and warns with `LearnerStateAhead`.
+    If a model update reaches the controller late or not at all, the learner still keeps the state that resulted from
+    that training, such as its optimiser's state. Two parts of the state are exceptions, and change only if the
+    controller accepts the update: SCAFFOLD's control variate, and the weight changes that TopK compression has left out
+    of earlier updates and will send later.
     """
 
     framework: ClassVar[str] = "numpy"
@@ -792,17 +786,8 @@ class Reusable(ABC):
     `context.partition`. Before `train` and `evaluate`, the generators are always seeded again, even outside of
     simulations: see `LearnerContext.fixed_seeds`.
 
-    In the following cases, the simulation cannot reuse an instance. It creates a new instance for each task, and
-    reports the warning `LearnerNotKept`:
-
-    - The constructor uses `learner_id`, `partition`, `state_dir` or `table` of its context.
-    - Two newly created instances differ, for example because the constructor uses an unseeded random generator.
-      Differences in weights that the global model overwrites do not count.
-    - The instance refers to an object that cannot be reset, such as an open file, an iterator, a quantised tensor, a
-      layer with `torch.nn.utils.parametrizations`, or an object of a framework other than NumPy and PyTorch.
-    - The instance, or an object that it refers to, has a method that is decorated with `functools.cache` or
-      `lru_cache`.
-    - A task has made a change that cannot be undone, such as resizing an array in place with `resize`.
+    The constructor must not use `learner_id`, `partition`, `state_dir` or `table` of its context. If the simulation
+    cannot reuse an instance, it creates a new one for each task, and the warning `LearnerNotKept` says why.
     """
 
     @abstractmethod

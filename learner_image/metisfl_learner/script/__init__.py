@@ -1,13 +1,13 @@
 """This module runs an existing training script in a federation (docs/learners/scripts.md).
 
-The script and the learner are separate processes. The learner process (the class `ScriptLearner`) starts the script and
-connects to the controller. The script calls the functions `rounds`, `federate` and `context`, which open no network
-connection. The script and the learner communicate only through a shared folder (see the module `exchange`).
-
 The folder through which the script and the learner exchange models is in the learner's state directory. It needs room
 for three copies of the trained tensors, one copy of the frozen tensors (those that training never changes), and the
 final model, and with `version="result"` for the best one.
 """
+
+# The script and the learner are separate processes. The learner process (the class `ScriptLearner`) starts the script
+# and connects to the controller. The script calls the functions `rounds`, `federate` and `context`, which open no
+# network connection. The script and the learner communicate only through a shared folder (see the module `exchange`).
 
 from __future__ import annotations
 

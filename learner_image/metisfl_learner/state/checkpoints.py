@@ -2,6 +2,14 @@
 
 A round is repeated if its result was lost, for example when a run is killed and resumed. The second training must start
 from the same state as the first. So each training saves a new checkpoint, and the one from before its round is kept.
+
+If the federation is restored from an archive, a learner that still has its state directory continues with a copy of the
+state that it saved there. SCAFFOLD's control variates, however, are reset to zero.
+
+If the federation is rolled back to a round before the learner's oldest checkpoint, the learner has no saved state for
+that round. It then restores only `context.state`, its personal tensors (those that stay at the site) and its local
+baseline (a model for comparison, trained on the site's data alone) from its oldest checkpoint. It resets all other
+state, and warns with `LearnerStateAhead`.
 """
 
 from __future__ import annotations

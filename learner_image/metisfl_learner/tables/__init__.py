@@ -1,11 +1,11 @@
 """This module reads a site's table as `spec.table` declares it (docs/tables/columns.md). Use `read_inputs` to read new
 rows for prediction.
-
-The work is divided among submodules. `files` chooses the reader for the file's format, and `headings` finds the column
-headings. `numbers` and `categories` convert the cells, `other_rows` finds rows that hold no example, such as totals,
-and `table` builds the model's inputs. These submodules need the optional dependencies of the pip extra `tables`, so
-they are imported on first use.
 """
+
+# The work is divided among submodules. `files` chooses the reader for the file's format, and `headings` finds the
+# column headings. `numbers` and `categories` convert the cells, `other_rows` finds rows that hold no example, such as
+# totals, and `table` builds the model's inputs. These submodules need the optional dependencies of the pip extra
+# `tables`, so they are imported on first use.
 
 from __future__ import annotations
 

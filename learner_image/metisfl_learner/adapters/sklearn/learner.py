@@ -77,10 +77,6 @@ class SklearnLearner(Learner):
     `pooled_metrics`: the names of metrics that the controller computes over the examples of all sites, such as `["f1"]`
     or `["rmse"]`. With two classes, the positive class is the one that sorts last.
 
-    With differential privacy, the learner trains a linear model with DP-SGD instead of scikit-learn's solver. It uses
-    the estimator's loss function and regularisation penalty, and the learning rate from `spec.training`
-    (docs/privacy/differential-privacy.md).
-
     With MLPClassifier and MLPRegressor, the optimiser's state is reset in each round. With Lasso and ElasticNet, a site
     does not change the coefficients of columns that are constant in its data. When the sites' MiniBatchKMeans models
     are averaged, each cluster centre is weighted by the number of examples that are assigned to it.

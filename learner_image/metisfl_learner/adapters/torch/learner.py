@@ -124,9 +124,6 @@ class TorchLearner(ModuleLearner):
     - If `training.steps` sets the length of a round and your DataLoader does not shuffle, each round continues at the
       position in the data where the previous round stopped.
     - If your examples cannot be stacked, such as scans of different sizes, set `training.batchSize` to 1.
-    - The learner needs to know how many values `loss` averages over in a batch. It finds this number itself if `loss`
-      is a mean over examples, or calls one of PyTorch's cross-entropy losses (even with reshaped arguments). For any
-      other loss, override `loss_terms` to return the number.
     - If the model has BatchNorm layers and the last batch of an epoch has only one example, that batch is skipped.
     - In each round, the learner creates a new scheduler and advances it past the earlier rounds, assuming that each of
       them had as many steps as the current round. With `training.steps` and `scheduler_interval="epoch"`, the scheduler
