@@ -360,7 +360,7 @@ def _add_decision_command(name: str, text: str) -> None:
 
 _add_decision_command("decline", "Take no part in a study. The coordinator is told, and no code runs.")
 _add_decision_command("pause", "Stop a study's learner for now. The other sites may have to wait for it.")
-_add_decision_command("resume", "Continue a study. It may have been paused, or have failed.")
+_add_decision_command("resume", "Continue a study. It may have been paused or refused, or have failed or ended.")
 _add_decision_command("leave", "Stop taking part in a study. What the site has sent remains in the model.")
 _add_decision_command(
     "revoke",

@@ -70,7 +70,8 @@ class MaskingPolicy(SpecModel):
     uses identity keys."""
 
     require_attestations: bool | None = None
-    """With identity keys: refuse learners and controllers of releases without attestations."""
+    """With identity keys: refuse learners and controllers older than 0.4.0. Such a learner does not sign its model and
+    settings, which weakens the protection of all learners."""
 
 
 class SharedNoisePolicy(SpecModel):

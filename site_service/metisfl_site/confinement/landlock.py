@@ -1,4 +1,7 @@
-"""Restricts files, signals, tracing and Unix sockets with Landlock; see landlock(7)."""
+"""Restricts files, signals, tracing and Unix sockets with Landlock; see landlock(7).
+
+Before Linux 5.19, Landlock does not let a study rename a file into another folder.
+"""
 
 from __future__ import annotations
 
