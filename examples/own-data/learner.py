@@ -9,3 +9,9 @@ class HospitalLearner(TorchLearner):
     def __init__(self, context):
         table = context.table(context.parameters["data"], held_out=0.2)
         super().__init__(context, build_model(), train=table.train, test=table.test)
+
+    @classmethod
+    def create_predictor(cls, trained):
+        from metisfl_learner.adapters.torch import torch_predictor  # Here, because sites of release 0.6.0 lack it.
+
+        return torch_predictor(build_model(), trained)
