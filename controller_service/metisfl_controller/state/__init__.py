@@ -14,6 +14,10 @@
     lock, uid
     restoring/          an archive that is being unpacked; no controller starts meanwhile
 
+The class `Store` commits versions and rounds, and reads their files. `opening.py` opens the state directory, and
+`Store.history` reads the records. The methods of `Store` block, so `CommittedState` runs them in order on a separate
+thread.
+
 `history.sqlite` has a format number, which archives share. For each format of the state directory and of
 bundles, `core/metisfl/formats.py` has a function that converts the previous format. It also explains how to add one.
 `tests/integration/released` opens what earlier releases stored, and checks that the first release reads today's state.
