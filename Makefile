@@ -210,14 +210,14 @@ newest-python: $(READY) ## Run federations on the newest Python, with the newest
 lowest-versions: $(READY) ## Run federations with the lowest versions that pyproject.toml allows
 	PATH="$(abspath $(BIN)):$$PATH" hack/try-versions lowest 3.11
 
-images: ## Build the three images and load them into the cluster, or push them: PUSH=registry/prefix TAG=1.0
-	$(PYTHON) hack/images $(if $(PUSH),--push $(PUSH)) $(if $(TAG),--tag $(TAG))
+images: ## Build the three images and load them into the cluster, or push them: PUSH=registry/prefix TAG=1.0 PLATFORM=linux/amd64
+	$(PYTHON) hack/images $(if $(PUSH),--push $(PUSH)) $(if $(TAG),--tag $(TAG)) $(if $(PLATFORM),--platform $(PLATFORM))
 
 docs: $(READY) ## Make a searchable site of the documentation in build/docs
 	$(BIN)/mkdocs build --strict
 
 release: $(READY) ## Build wheel, source distribution, charts and images of the last commit in dist/
-	$(BIN)/python hack/release
+	$(BIN)/python hack/release $(if $(PLATFORM),--platform $(PLATFORM))
 
 cluster-up: ## Start a single-node Kubernetes (Debian, root, no Docker)
 	hack/cluster up

@@ -77,10 +77,14 @@ def image_id(home: Home, name: str) -> str | None:
 
 
 def push(home: Home, name: str) -> None:
-    """Push a built image to the registry that its name begins with. Plain HTTP is for this machine's own registries."""
-    plain = ["--tls-verify=false"] if name.startswith(("localhost:", "127.0.0.1:")) else []
+    """Push a built image to the registry that its name begins with."""
     with step(f"pushing {name}"):
-        run_visibly(*_buildah(home, "push", *plain, name), timeout=1800)
+        run_visibly(*_buildah(home, "push", *push_options(name), name), timeout=1800)
+
+
+def push_options(name: str) -> list[str]:
+    """The options for buildah and Podman that allow plain HTTP for this machine's own registries, as Docker does."""
+    return ["--tls-verify=false"] if name.startswith(("localhost:", "127.0.0.1:")) else []
 
 
 def save(home: Home, name: str, archive: Path) -> None:

@@ -12,6 +12,8 @@ import subprocess
 import sys
 import tarfile
 import time
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -28,7 +30,7 @@ from metisfl import __version__
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "hack"))
 
 from _cluster import binaries, images, node, shell, transfer
-from _cluster.errors import ClusterError, NotPossibleHereError
+from _cluster.errors import ClusterError
 from _cluster.home import DEFAULT_HOME, Home
 
 pytestmark = pytest.mark.extended
@@ -346,7 +348,7 @@ def test_unset_and_empty_variables_select_the_defaults(names: tuple[str, ...], m
     program, command = script("images"), []
     monkeypatch.setattr(program, "run_visibly", lambda *words, **_: command.extend(words))
     with mock.patch.dict(os.environ, dict.fromkeys(names, ""), clear=True):
-        program.Docker("docker").build("a:dev", Path("Dockerfile"), [])
+        program.Docker().build("a:dev", Path("Dockerfile"), [])
         assert command == ["docker", "build", "-t", "a:dev", "-f", Path("Dockerfile"), ROOT]
         assert list(images.pip_options(os.environ)) == []
         assert Home.from_environment(os.environ).root == Path(DEFAULT_HOME)
@@ -395,39 +397,28 @@ def test_a_build_without_a_registry_stands_on_the_base_image_made_here(
     assert built["dockerfile"] == re.sub("@sha256:[0-9a-f]{64}", "", original) != original
 
 
-def test_a_machine_that_builds_no_images_is_told_what_is_missing(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    program = script("images")
-
-    def refuse() -> None:
-        raise NotPossibleHereError("this is no Debian 12")
-
-    monkeypatch.setattr(program, "answers", lambda _: False)
-    monkeypatch.setattr(program.machine, "require_suitable_machine", refuse)
-    assert program.main([]) == 3
-    assert capsys.readouterr().err == (
-        "hack/images: no docker engine answers: start Docker. Without it: this is no Debian 12\n"
-    )
-
-
 @pytest.mark.parametrize(("status", "told"), [(0, ""), (3, "hack/release: continuing without images\n")])
 def test_a_release_is_complete_without_images(
     status: int, told: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "hack").mkdir()
-    (tmp_path / "hack" / "images").write_text(f"#!/bin/sh\nexit {status}\n")
-    (tmp_path / "hack" / "images").chmod(0o755)
+    (tmp_path / "hack" / "images").write_text(f"raise SystemExit({status})")
     script("release").build_images(tmp_path, tmp_path, "localhost", "1.0")
     assert capfd.readouterr().err == told
 
 
 def test_a_release_fails_when_an_image_cannot_be_built(tmp_path: Path) -> None:
     (tmp_path / "hack").mkdir()
-    (tmp_path / "hack" / "images").write_text("#!/bin/sh\nexit 1\n")
-    (tmp_path / "hack" / "images").chmod(0o755)
+    (tmp_path / "hack" / "images").write_text("raise SystemExit(1)")
     with pytest.raises(subprocess.CalledProcessError):
         script("release").build_images(tmp_path, tmp_path, "localhost", "1.0")
+
+
+def test_a_release_has_images_for_the_named_platform(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    (tmp_path / "hack").mkdir()
+    (tmp_path / "hack" / "images").write_text("import sys; print(*sys.argv[-2:])")
+    script("release").build_images(tmp_path, tmp_path, "localhost", "1.0", "linux/amd64")
+    assert capfd.readouterr().out == "--platform linux/amd64\n"
 
 
 def test_make_venv_says_what_to_do_with_a_python_that_the_pins_do_not_support() -> None:
@@ -438,51 +429,209 @@ def test_make_venv_says_what_to_do_with_a_python_that_the_pins_do_not_support() 
     assert "pip install '.[local,sklearn]'" in problem((3, 99))
 
 
+def test_an_old_python_is_refused_with_advice(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "version_info", (3, 9, 0))
+    with pytest.raises(SystemExit, match="make images PYTHON="):
+        script("images")
+
+
+@dataclass
+class Laptop:
+    """Runs `hack/images` on an arm64 machine whose programs only record their commands."""
+
+    engines: set[str] = field(default_factory=lambda: {"docker"})
+    docker_version: str = "Docker version 28.2.2"
+    context: str = "production"
+    nodes: str = "amd64 amd64"
+    can_run_own_cluster: bool = False
+    builds_fail: bool = False
+    commands: list[str] = field(default_factory=list)
+    variables: Mapping[str, str] | None = None
+    """The added environment variables of the last command."""
+
+    def images(self, *arguments: str) -> int:
+        program = script("images")
+        replaced = {"answers": self.engines.__contains__, "_output_of": self._output_of}
+        with (
+            mock.patch.multiple(program, **replaced, run=self._run, run_visibly=self._run),
+            mock.patch.object(program.machine, "unsuitable", return_value=None if self.can_run_own_cluster else "no"),
+            mock.patch.object(program.images, "build", lambda _, name, *__: self._run("buildah", "build", name)),
+            mock.patch.object(program.images, "push", lambda _, name: self._run("buildah", "push", name)),
+            mock.patch("platform.machine", return_value="arm64"),
+        ):
+            return program.main(["operator", *arguments])
+
+    def _output_of(self, *command: str) -> str:
+        return {
+            ("docker", "--version"): self.docker_version,
+            ("kubectl", "config"): self.context,
+            ("kubectl", "get"): self.nodes,
+            ("minikube", "status"): "Running" if self.context == "minikube" else "",
+        }[command[:2]]
+
+    def _run(self, *words: object, env: Mapping[str, str] | None = None, **_: object) -> None:
+        self.commands.append(" ".join(map(str, words)).removesuffix(f" -f {ROOT}/Dockerfile.operator {ROOT}"))
+        self.variables = env
+        if self.builds_fail and "build" in words:
+            raise ClusterError("the build failed")
+
+
+@pytest.fixture
+def laptop(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Laptop:
+    for variable in (*images.PIP_VARIABLES, "KIND_EXPERIMENTAL_PROVIDER"):
+        monkeypatch.delenv(variable, raising=False)
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    monkeypatch.setenv("METISFL_CLUSTER_HOME", str(tmp_path / "cluster"))
+    return Laptop()
+
+
+PUSH = ("--push", "registry.example/team")
+PUSHED = "registry.example/team/metisfl-operator:dev"
+
+
+def test_a_machine_that_builds_no_images_is_told_what_is_missing(
+    laptop: Laptop, capsys: pytest.CaptureFixture[str]
+) -> None:
+    laptop.engines = set()
+    assert laptop.images() == 3
+    assert "install or start Docker or Podman" in capsys.readouterr().err
+
+
 @pytest.mark.parametrize(
     ("answering", "provider", "chosen"),
     [({"docker", "podman"}, "", "docker"), ({"podman"}, "", "podman"), ({"docker", "podman"}, "podman", "podman")],
 )
 def test_kind_gets_an_archive_from_the_engine_that_it_uses(
-    answering: set[str], provider: str, chosen: str, monkeypatch: pytest.MonkeyPatch
+    answering: set[str], provider: str, chosen: str, laptop: Laptop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    program, commands = script("images"), []
     monkeypatch.setenv("KIND_EXPERIMENTAL_PROVIDER", provider)
-    monkeypatch.setattr(program, "answers", answering.__contains__)
-    monkeypatch.setattr(program, "run_visibly", lambda *words, **more: commands.append((words, more.get("env"))))
-    assert program.main(["operator", "--kind", "metisfl"]) == 0
-    (build, _), (save, _), (load, variables) = commands
-    assert (build[:2], save[:3]) == ((chosen, "build"), (chosen, "save", "--output"))
-    assert load == ("kind", "load", "image-archive", "--name", "metisfl", save[3])
-    assert variables == {"KIND_EXPERIMENTAL_PROVIDER": chosen}
+    laptop.engines = answering
+    assert laptop.images("--kind", "metisfl") == 0
+    build, save, load = laptop.commands
+    assert build == f"{chosen} build -t localhost/metisfl-operator:dev"
+    assert save.startswith(f"{chosen} save --output")
+    assert load == f"kind load image-archive --name metisfl {save.split()[3]}"
+    assert laptop.variables == {"KIND_EXPERIMENTAL_PROVIDER": chosen}
 
 
+@pytest.mark.parametrize("engine", ["docker", "podman"])
 @pytest.mark.parametrize(
     ("context", "status", "loader"),
     [
-        ("k3d-lab", 0, ("k3d", "image", "import", "--cluster", "lab")),
-        ("minikube", 0, ("minikube", "image", "load", "--profile", "minikube")),
-        ("docker-desktop", 0, None),
+        ("k3d-lab", 0, "k3d image import --cluster lab"),
+        ("minikube", 0, "minikube image load --profile minikube"),
         ("", 0, None),
         ("production", 1, None),
     ],
 )
 def test_images_are_loaded_into_the_current_cluster_or_the_command_fails(
-    context: str, status: int, loader: tuple[str, ...] | None, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    engine: str, context: str, status: int, loader: str | None, laptop: Laptop, tmp_path: Path
 ) -> None:
-    program, commands = script("images"), []
-    outputs = {"kubectl": context, "minikube": "Running" if context == "minikube" else ""}
-    monkeypatch.setenv("TMPDIR", str(tmp_path))
-    monkeypatch.setattr(program, "_output_of", lambda name, *_: outputs[name])
-    monkeypatch.setattr(program, "run_visibly", lambda *words, **_: commands.append(words))
-    assert program.main(["operator", "--engine", "docker"]) == status
+    laptop.engines, laptop.context = {engine}, context
+    assert laptop.images() == status
     if loader is None:
-        assert [words[1] for words in commands] == ["build"]
+        assert laptop.commands == [f"{engine} build -t localhost/metisfl-operator:dev"]
     else:
-        assert commands[-1][:-1] == loader
-        assert commands[-1][-1].is_relative_to(tmp_path)
+        assert laptop.commands[-1].startswith(f"{loader} {tmp_path}/")
 
 
-def test_an_old_python_is_refused_with_advice(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sys, "version_info", (3, 9, 0))
-    with pytest.raises(SystemExit, match="make images PYTHON="):
-        script("images")
+@pytest.mark.parametrize(("engine", "status"), [("docker", 0), ("podman", 1)])
+def test_the_cluster_of_docker_desktop_only_sees_the_images_of_docker(engine: str, status: int, laptop: Laptop) -> None:
+    laptop.engines, laptop.context = {engine}, "docker-desktop"
+    assert laptop.images() == status
+    assert len(laptop.commands) == 1
+
+
+@pytest.mark.parametrize(
+    ("engines", "context", "arguments", "chosen"),
+    [
+        ({"podman"}, "", (), "buildah"),
+        ({"podman"}, "minikube", (), "podman"),
+        ({"podman"}, "", (*PUSH, "--platform", "arm64"), "podman"),
+        (set(), "", (*PUSH, "--platform", "arm64"), "buildah"),
+    ],
+)
+def test_podman_leaves_the_images_for_hack_cluster_to_buildah(
+    engines: set[str], context: str, arguments: tuple[str, ...], chosen: str, laptop: Laptop
+) -> None:
+    laptop.engines, laptop.context, laptop.can_run_own_cluster = engines, context, True
+    assert laptop.images(*arguments) == 0
+    assert laptop.commands[0].startswith(f"{chosen} build")
+
+
+@pytest.mark.parametrize("engine", ["docker", "podman"])
+@pytest.mark.parametrize(
+    ("nodes", "arguments", "platform"),
+    [
+        ("amd64 amd64", (), "linux/amd64"),
+        ("arm64 s390x", (), "linux/arm64"),
+        ("", (), "linux/amd64"),
+        ("amd64", ("--platform", "linux/arm64/v8"), "linux/arm64"),
+    ],
+)
+def test_images_are_pushed_for_the_platform_of_the_nodes(
+    engine: str, nodes: str, arguments: tuple[str, ...], platform: str, laptop: Laptop
+) -> None:
+    laptop.engines, laptop.nodes = {engine}, nodes
+    assert laptop.images(*PUSH, *arguments) == 0
+    assert laptop.commands == [f"{engine} build -t {PUSHED} --platform {platform}", f"{engine} push {PUSHED}"]
+
+
+def test_docker_pushes_one_image_for_nodes_of_two_platforms(laptop: Laptop) -> None:
+    laptop.nodes = "arm64 amd64"
+    assert laptop.images(*PUSH) == 0
+    assert laptop.commands == [f"docker buildx build --push -t {PUSHED} --platform linux/amd64,linux/arm64"]
+
+
+@pytest.mark.parametrize("engines", [{"podman"}, {"docker", "podman"}], ids=["podman", "podman-docker"])
+def test_podman_pushes_a_new_manifest_list_for_two_platforms(engines: set[str], laptop: Laptop) -> None:
+    laptop.engines, laptop.docker_version = engines, "podman version 4.3.1"
+    for _ in range(2):
+        assert laptop.images(*PUSH, "--platform", "amd64,arm64") == 0
+    manifest = laptop.commands[0].split()[3]
+    assert laptop.commands[:3] == [
+        f"podman build --manifest {manifest} --platform linux/amd64,linux/arm64",
+        f"podman manifest push --all {manifest} docker://{PUSHED}",
+        f"podman manifest rm {manifest}",
+    ]
+    assert manifest not in laptop.commands[3]
+
+
+@pytest.mark.parametrize(("registry", "is_verified"), [("localhost:5000", False), ("localhost.example:5000", True)])
+def test_podman_only_uses_plain_http_on_this_machine(registry: str, is_verified: bool, laptop: Laptop) -> None:
+    laptop.engines = {"podman"}
+    assert laptop.images("--push", registry) == 0
+    assert ("--tls-verify=false" not in laptop.commands[-1]) is is_verified
+
+
+@pytest.mark.parametrize(("nodes", "needs_emulator"), [("amd64", True), ("arm64", False)])
+def test_a_failed_build_for_another_platform_names_the_emulator(
+    nodes: str, needs_emulator: bool, laptop: Laptop, capsys: pytest.CaptureFixture[str]
+) -> None:
+    laptop.nodes, laptop.builds_fail = nodes, True
+    assert laptop.images(*PUSH) == 1
+    assert len(laptop.commands) == 1
+    assert ("no emulator for linux/amd64" in capsys.readouterr().err) is needs_emulator
+
+
+def test_buildah_pushes_no_image_that_the_nodes_cannot_run(laptop: Laptop, capsys: pytest.CaptureFixture[str]) -> None:
+    laptop.engines, laptop.can_run_own_cluster = set(), True
+    assert (laptop.images(*PUSH), laptop.commands) == (3, [])
+    assert "building for linux/amd64 needs Docker or Podman" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("platform", "words"), [("darwin/arm64", "name linux/amd64 or linux/arm64"), ("amd64,arm64", "can only be pushed")]
+)
+def test_platforms_that_cannot_be_built_are_refused(
+    platform: str, words: str, laptop: Laptop, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with pytest.raises(SystemExit):
+        laptop.images("--platform", platform)
+    assert words in capsys.readouterr().err
+
+
+def test_make_passes_its_variables_to_the_script() -> None:
+    command = ["make", "--dry-run", "images", "PUSH=a.example", "TAG=1", "PLATFORM=arm64"]
+    printed = subprocess.check_output(command, cwd=ROOT, text=True, timeout=60)
+    assert "hack/images --push a.example --tag 1 --platform arm64" in printed
