@@ -50,6 +50,9 @@ from importlib.util import find_spec
 assert all(map(find_spec, ["opacus", "openpyxl", "pandas", "PIL", "pyarrow"])), "an extra is missing"
 from torch._native.common_utils import check_native_jit_disabled
 assert check_native_jit_disabled(), "on CUDA, a backward pass would need a C compiler"
+from importlib.metadata import version
+from metisfl_driver.submission.learner_image import packages
+assert {name: version(name).partition("+")[0] for name in packages()} == packages(), "submit expects other packages"
 print(json.dumps(look))
 """,
     "operator": """

@@ -38,6 +38,13 @@ def test_links_lead_somewhere(page: Path) -> None:
             assert fragment in anchors(file), f"{file.name} has no heading #{fragment}"
 
 
+def test_pip_is_upgraded_before_it_installs_from_pytorchs_index() -> None:
+    """pip 22.3 to 23.1, as in Debian 12, discards typing_extensions and Jinja2 at that index."""
+    for block in (block for page in PAGES for block in page.read_text().split("\n\n")):
+        if line := re.search(r"pip install .*(?<!-extra)--index-url \S*pytorch\.org", block):
+            assert re.search(r"--upgrade-deps|--upgrade pip", block[: line.start()]), block
+
+
 def test_make_targets_that_are_named_exist() -> None:
     targets = set(re.findall(r"^([a-z0-9-]+):", (ROOT / "Makefile").read_text(), re.MULTILINE))
     named = {target for page in PAGES for target in re.findall(r"(?:`|^    )make ([a-z0-9-]+)", page.read_text(), re.M)}

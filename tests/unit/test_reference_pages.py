@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from hack._generate import compatibility_docs, metrics_docs, python_docs, site_docs
+from hack._generate import compatibility_docs, image_packages, metrics_docs, python_docs, site_docs
 
 ROOT = Path(__file__).parents[2]
 
@@ -19,6 +19,7 @@ ROOT = Path(__file__).parents[2]
         pytest.param(compatibility_docs.TARGET, compatibility_docs.compatibility_docs, id="compatibility-docs"),
         pytest.param(metrics_docs.TARGET, metrics_docs.page, id="metrics-docs"),
         pytest.param(site_docs.TARGET, site_docs.page, id="site-docs"),
+        pytest.param(image_packages.TARGET, image_packages.page, id="image-packages"),
     ],
 )
 def test_a_generated_page_is_up_to_date(file, generate):

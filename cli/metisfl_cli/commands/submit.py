@@ -48,7 +48,8 @@ def submit(
 
     This command sends the code and the settings files in DIR, with their subfolders. It leaves out data, keys, the
     output of runs and what .gitignore names. Pods install requirements.txt at their start, with the versions that are
-    installed here. If the Federation exists, the command changes it and lists the changes.
+    installed here, but keep their image's PyTorch if they can. If the Federation exists, the command changes it and
+    lists the changes.
 
     \b
     Examples:

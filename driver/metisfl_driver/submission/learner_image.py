@@ -1,10 +1,10 @@
-"""What the default learner image has, and the requirements that do not work in it. A test compares the constants with
-Dockerfile.learner and constraints.txt."""
+"""What the default learner image has. A test compares the constants with Dockerfile.learner and constraints.txt."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable
 from importlib.metadata import distribution
+from importlib.resources import files
 
 from packaging.requirements import Requirement
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
@@ -17,10 +17,20 @@ PYTHON = "3.11"
 TORCH = "2.13.0"
 """The version of PyTorch in the image, which has its CPU build."""
 
+BUILT_FOR_TORCH = {"torchvision": "0.28.0", "torchaudio": "2.11.1"}
+"""The packages whose builds on PyPI only work with PyTorch's CUDA build, with their versions for `TORCH`."""
+
+CPU_INDEX = "--extra-index-url https://download.pytorch.org/whl/cpu"
+"""The option with which pip finds the CPU builds of PyTorch and of those packages."""
+
 EXTRAS = ("learner", "tables", "ckks", "torch", "images", "privacy", "sklearn", "controller")
 _NOT_FOR_LEARNERS = ("cluster", "dev", "local", "operator", "output", "ray")
-_BUILT_FOR_TORCH = ("torchvision", "torchaudio")
-_CPU_INDEX = "--extra-index-url https://download.pytorch.org/whl/cpu"
+
+
+def packages() -> dict[str, str]:
+    """Return the versions of the image's packages by their canonical names. hack/image-packages writes the list."""
+    text = files("metisfl_driver.submission").joinpath("learner_image.txt").read_text(encoding="utf-8")
+    return dict(line.split("==") for line in text.split())
 
 
 def requirements_of_extras(extras: Iterable[str], where: str) -> list[Requirement]:
@@ -66,25 +76,3 @@ def suits_python(requires_python: str) -> bool:
         return SpecifierSet(requires_python).contains(f"{PYTHON}.99")  # the newest patch release
     except InvalidSpecifier:  # pip ignores it, too
         return True
-
-
-def build_problems(wanted: Iterable[Requirement], versions: Mapping[str, str]) -> Iterator[str]:
-    """Yield a message for each requirement whose build is not on PyPI, or does not fit the image's PyTorch.
-
-    `versions` has the versions of all packages that pods need.
-    """
-    for requirement in wanted:
-        is_image_torch = requirement.name == "torch" and str(requirement.specifier) == f"=={TORCH}+cpu"
-        if "+" in str(requirement.specifier) and not is_image_torch:
-            yield (
-                f"{requirement} is a build that PyPI does not have; remove the line or its part after the +, or name "
-                "the package index with --extra-index-url in the file"
-            )
-    # With another version, pods replace the image's PyTorch by the default build, which fits.
-    if versions.get("torch", TORCH) == TORCH:
-        built_for_torch = [name for name in _BUILT_FOR_TORCH if name in versions]
-        for name in built_for_torch:
-            yield (
-                f"{name} from PyPI needs the CUDA build of PyTorch, and the default learner image has the CPU build; "
-                f"add the line `{_CPU_INDEX}`"
-            )

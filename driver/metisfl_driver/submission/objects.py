@@ -14,10 +14,10 @@ from metisfl import workspace
 from metisfl.display.formatting import size
 from metisfl.federation.source import CONTENT_FIELDS, pinned_name, source_sha256
 from metisfl.text import listed, plural, shortened
-from metisfl_driver.submission import NeedsImageError, SubmissionError
+from metisfl_driver.submission import NeedsImageError, SubmissionError, learner_image
 from metisfl_driver.submission.files import has_records
 from metisfl_driver.submission.project import Project
-from metisfl_driver.submission.requirements import Pinned, pin
+from metisfl_driver.submission.requirements import Pinned, Pods, pin
 
 MAX_BYTES = 1_000_000
 """The size limit for the compressed files and the pins together. A ConfigMap holds 1 MiB."""
@@ -26,6 +26,7 @@ _MAX_UNCOMPRESSED_BYTES = 100 * MAX_BYTES
 _SERVER_FIELDS = ("uid", "generation", "resourceVersion", "creationTimestamp", "managedFields", "ownerReferences")
 _SHOWN_FILES = 40
 _SHOWN_LEFT_OUT = 8
+_SHOWN_PACKAGES = 40
 
 
 @dataclass(frozen=True)
@@ -78,7 +79,7 @@ class Submission:
         if self.controller_source is not None:
             yield f"the controller gets {', '.join(self.project.controller_files)}, and installs nothing"
         if self.pinned is not None:
-            yield from _installation_lines(self.pinned)
+            yield from _installation_lines(self.pinned, _pods(self.project))
         if self.project.other_objects:
             yield f"warning: apply these objects of the file with kubectl: {', '.join(self.project.other_objects)}"
 
@@ -108,12 +109,14 @@ def _source_lines(project: Project, config_map: str) -> Iterator[str]:
         )
 
 
-def _installation_lines(pinned: Pinned) -> Iterator[str]:
-    line = f"pods install {', '.join(pinned.packages)}"
-    if pinned.dependencies:
-        noun = "dependency" if len(pinned.dependencies) == 1 else "dependencies"
-        line += f", with {len(pinned.dependencies)} pinned {noun}"
-    yield line
+def _installation_lines(pinned: Pinned, pods: Pods) -> Iterator[str]:
+    if pinned.installed:
+        condition = ", unless their image has them" if pods.other_image else ""
+        yield f"pods install {listed(pinned.installed, _SHOWN_PACKAGES)}{condition}"
+    if pinned.installed and learner_image.CPU_INDEX in pinned.requirements:
+        yield f"pods download with {learner_image.CPU_INDEX}"
+    if pinned.kept:
+        yield f"pods keep the image's {listed(pinned.kept, _SHOWN_PACKAGES)}"
     for warning in pinned.warnings:
         yield f"warning: {warning}"
 
@@ -122,17 +125,22 @@ def _pin_requirements(project: Project, index_url: str | None) -> Pinned | None:
     """Return the project's pinned requirements; None if pods have nothing to install."""
     if not project.requirements:
         return None
-    pinned = pin(project.requirements, index_url, default_image=_has_default_image(project))
+    pinned = pin(project.requirements, index_url, _pods(project))
     return pinned if pinned.packages else None
 
 
-def _has_default_image(project: Project) -> bool:
-    """Whether any group's pods have the default image, without variables that may give pip another index."""
-    for group in project.federation.spec.learner_groups:
-        may_configure_pip = group.env_from or any(variable.name.startswith("PIP_") for variable in group.env)
-        if group.pods and not group.image and not may_configure_pip:
-            return True
-    return False
+def _pods(project: Project) -> Pods:
+    groups = [group for group in project.federation.spec.learner_groups if group.pods]
+    with_default_image = [group for group in groups if not group.image]
+    may_configure_pip = [
+        bool(group.env_from) or any(variable.name.startswith("PIP_") for variable in group.env)
+        for group in with_default_image or groups
+    ]
+    return Pods(
+        default_image=bool(with_default_image),
+        other_image=len(with_default_image) < len(groups),
+        pip_settings=all(may_configure_pip),
+    )
 
 
 def _federation_manifest(project: Project, namespace: str | None) -> dict[str, Any]:

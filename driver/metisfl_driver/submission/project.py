@@ -111,7 +111,7 @@ class Project:
                 outside.add(data)
         return sorted(outside)
 
-    def dockerfile(self, base: str) -> str:
+    def dockerfile(self, base: str, pip_options: Sequence[str] = ()) -> str:
         """Return a Dockerfile that adds the project's files and requirements to the learner image `base`."""
         folders = defaultdict(list)
         for name in sorted(self.selection.sent):
@@ -121,7 +121,7 @@ class Project:
             target = f"./{folder}/" if folder else "./"
             lines.append(f"COPY --chown=10001:10001 {json.dumps([*names, target])}")
         if self.requirements:
-            lines.append(f"RUN pip install -r {workspace.REQUIREMENTS}")
+            lines.append(" ".join(["RUN pip install -r", workspace.REQUIREMENTS, *pip_options]))
         lines.append(f"ENV PYTHONPATH={workspace.DIRECTORY}")
         return "\n".join(lines)
 

@@ -33,10 +33,9 @@ def submit(
     and what it changes in an existing Federation. The remaining arguments correspond to the options of
     `metisfl submit`.
 
-    The packages in the project's requirements.txt are pinned to the versions that are installed on this machine. If
-    those packages depend on a package that the learner's container image already contains, the image's version is kept,
-    provided that it satisfies the requirements. A dependency is not pinned if it is needed only on the pods' platform,
-    and not on this machine.
+    The packages in the project's requirements.txt are pinned to the versions that are installed on this machine. Where
+    the requirements allow it, pods keep the PyTorch of their container image, and the image's versions of dependencies.
+    A dependency is not pinned if it is needed only on the pods' platform, and not on this machine.
 
     Raises RunError if the project cannot be submitted.
     """

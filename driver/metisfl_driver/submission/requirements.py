@@ -1,4 +1,7 @@
-"""Pins the requirements of a project to the versions on this machine, which are those that `metisfl run` uses."""
+"""Pins the requirements of a project to the versions on this machine, which are those that `metisfl run` uses.
+
+`image_versions` has the exceptions.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +9,7 @@ import json
 import re
 import subprocess
 import sys
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from importlib.metadata import PackageNotFoundError, distribution
 from itertools import product
@@ -20,10 +23,34 @@ from packaging.version import Version
 
 from metisfl import workspace
 from metisfl_driver.submission import SubmissionError, learner_image
-from metisfl_driver.submission.requirements_file import RequirementsFile, refuse_credentials
+from metisfl_driver.submission.image_versions import (
+    Release,
+    Resolution,
+    keep_for_python,
+    keep_torch,
+    kept_from_image,
+    torch_objection,
+)
+from metisfl_driver.submission.requirements_file import RequirementsFile, readable_requirements, refuse_credentials
+from metisfl_driver.submission.torch_builds import Index, cuda_warnings, missing_builds, needs_cpu_builds
 
 _RESOLVE_SECONDS = 600
-_INDEX_OPTION = re.compile(r"-i|-f|--(index-url|extra-index-url|find-links)")
+
+
+class Pods(NamedTuple):
+    """What is known about the learners' pods that install the requirements."""
+
+    default_image: bool = True
+    """Whether some pods have the default learner image."""
+
+    other_image: bool = False
+    """Whether some pods have another image, whose packages are unknown."""
+
+    pip_settings: bool = False
+    """Whether variables may give pip another index: in all pods with the default image, or without any, in all pods."""
+
+
+_DEFAULT_PODS = Pods()
 
 
 @dataclass(frozen=True)
@@ -34,10 +61,16 @@ class Pinned:
     """The lines for pip."""
 
     dependencies: dict[str, str]
-    """The versions of the packages that the requirements need, by name."""
+    """The versions of the packages that these lines do not pin, by name. Pods prefer the versions of their image."""
 
     constraints: list[str]
     """The lines of the files that -c names."""
+
+    installed: list[str]
+    """The packages that pods are expected to install, as NAME==VERSION. The requirements precede their dependencies."""
+
+    kept: list[str]
+    """The requirements and PyTorch, if the default image has them, as "NAME VERSION" with any other version here."""
 
     warnings: list[str]
 
@@ -48,71 +81,91 @@ class Pinned:
 
     @property
     def needs_default_index(self) -> bool:
-        return not any(re.match(r"-i|--index-url|--no-index", line) for line in self.requirements)
+        has_own_index = any(re.match(r"-i|--index-url|--no-index", line) for line in self.requirements)
+        return bool(self.installed) and not has_own_index
 
 
-class _Release(NamedTuple):
-    version: str
-    requires_python: str
-
-
-def pin(file: Path, index_url: str | None = None, *, default_image: bool = True) -> Pinned:
+def pin(file: Path, index_url: str | None = None, pods: Pods = _DEFAULT_PODS) -> Pinned:
     """Pin the requirements in `file`. Packages that are not installed get the versions that pip would install now.
 
-    `index_url` is the package index for pods, which this machine need not reach. `default_image` says that pods have
-    the default learner image and pip's default settings; otherwise, what would not work there is only a warning. Raises
-    SubmissionError.
+    `index_url` is the package index for pods, which this machine need not reach. What would not work in the default
+    learner image is only a warning if no pod has that image. Raises SubmissionError.
     """
     refuse_credentials("--index-url", index_url or "")
-    requirements_file = RequirementsFile.read(file)
-    releases, warnings = _find_releases(file, requirements_file)
-    versions = {name: release.version for name, release in releases.items()}
-    wanted = [requirement for requirement, _ in requirements_file.wanted]
-    named_in_file = {str(canonicalize_name(requirement.name)) for requirement in wanted}
-    options = list(requirements_file.options)
+    listed = RequirementsFile.read(file)
+    options = list(listed.options)
     if index_url:
         options.append(f"--index-url {index_url}")  # For pip, the last of these options applies.
+    here, warnings = _resolve(file, listed)
 
-    problems, build_warnings = _check_builds(wanted, versions, options, default_image=default_image)
-    warnings += build_warnings
+    index = Index.of(options, pip_settings=pods.pip_settings)
+    resolution = here
+    if pods.default_image:
+        resolution = keep_for_python(keep_torch(here, has_cpu_builds=index is not Index.OTHER))
+    adds_cpu_index = pods.default_image and index is Index.PYPI and needs_cpu_builds(resolution)
+    if adds_cpu_index:
+        options.append(learner_image.CPU_INDEX)
 
-    python_problems = _python_problems(releases)
+    named = {str(canonicalize_name(requirement.name)) for requirement, _ in listed.wanted}
+    python_problems = _python_problems(resolution.releases)
+    problems = []
     for name, problem in python_problems.items():
-        if name in named_in_file:
+        if name in named:
             problems.append(f"{problem}; ask for an earlier version, or use another image")
         else:
-            warnings.append(f"{problem}, so pods choose its version" if default_image else problem)
-    if problems and default_image:
+            warnings.append(f"{problem}, so pods choose its version" if pods.default_image else problem)
+    if index is Index.PYPI:
+        problems += missing_builds(resolution, has_cpu_builds=adds_cpu_index)
+    if problems and pods.default_image:
         advice = "if your cluster has another default image, name it in the groups' `image`"
         raise SubmissionError("\n".join([*(f"{file}: {problem}" for problem in problems), advice]))
+    if not adds_cpu_index:
+        warnings += cuda_warnings(resolution, index, default_image=pods.default_image)
+
+    versions = {name: release.version for name, release in sorted(resolution.releases.items())}
     if "keras" in versions and not any(name.startswith("tensorflow") for name in versions):
         warnings.append("Keras needs a backend; add tensorflow-cpu, or set KERAS_BACKEND in the groups' env")
+    if adds_cpu_index:
+        # If pods cannot reach that index, pip must fail instead of taking the builds on PyPI.
+        versions |= {name: f"{versions[name]}+cpu" for name in learner_image.BUILT_FOR_TORCH if name in versions}
 
-    not_dependencies = {*named_in_file, learner_image.OWN}
-    if default_image:
+    not_dependencies = {*(named - _open_requirements(listed, here, resolution, pods)), learner_image.OWN}
+    if pods.default_image:
         not_dependencies.update(python_problems)
+    dependencies = {name: version for name, version in versions.items() if name not in not_dependencies}
+
+    kept = {} if pods.other_image else kept_from_image(resolution, dependencies)
     return Pinned(
-        requirements=[*options, *_requirement_lines(requirements_file, versions, named_in_file)],
-        dependencies={name: version for name, version in sorted(versions.items()) if name not in not_dependencies},
-        constraints=[str(constraint) for constraint in requirements_file.constraints],
+        requirements=[*options, *_requirement_lines(listed, versions, dependencies)],
+        dependencies=dependencies,
+        constraints=[str(constraint) for constraint in listed.constraints],
+        installed=_installed(listed, versions, dependencies, kept),
+        kept=[_kept_text(name, kept[name], here) for name in sorted(kept.keys() & {*named, "torch"})],
         warnings=[*warnings, *problems],
     )
 
 
-def _check_builds(
-    wanted: Iterable[Requirement], versions: Mapping[str, str], options: Sequence[str], *, default_image: bool
-) -> tuple[list[str], list[str]]:
-    """Return the problems and the warnings about builds that PyPI lacks. Another package index may have them."""
-    problems = list(learner_image.build_problems(filter(_applies, wanted), versions))
-    has_other_index = any(_INDEX_OPTION.match(option) for option in options)
-    if not has_other_index:
-        return problems, []
-    if not default_image or any("cpu" in option for option in options):
-        return [], []
-    return [], [f"unless your package index has other builds than PyPI: {problem}" for problem in problems]
+def involves_torch(file: Path) -> bool:
+    """Return whether the requirements in `file` need PyTorch or its packages, as far as the installed packages tell.
+
+    This also works for a file that `pin` refuses, and asks no package index.
+    """
+    requirements = readable_requirements(file)
+    releases, _ = _installed_releases([Requirement(requirement.name) for requirement in requirements], [])
+    needed = Resolution(requirements, [], releases).needed()
+    return not needed.isdisjoint({"torch", *learner_image.BUILT_FOR_TORCH})
 
 
-def _python_problems(releases: Mapping[str, _Release]) -> dict[str, str]:
+def _open_requirements(listed: RequirementsFile, here: Resolution, resolution: Resolution, pods: Pods) -> set[str]:
+    """Return the packages that are pinned like dependencies even if the file names them, so that an image that has them
+    keeps its own versions."""
+    names = {name for name, release in resolution.releases.items() if release != here.releases.get(name)}
+    if not (pods.default_image and torch_objection(resolution)):
+        names.update(["torch", *learner_image.BUILT_FOR_TORCH])
+    return names - {canonicalize_name(requirement.name) for requirement, _ in listed.wanted if _is_exact(requirement)}
+
+
+def _python_problems(releases: Mapping[str, Release]) -> dict[str, str]:
     """Describe the releases that do not support the Python of the default learner image, by their sorted names."""
     problems = {}
     for name, release in sorted(releases.items()):
@@ -124,34 +177,61 @@ def _python_problems(releases: Mapping[str, _Release]) -> dict[str, str]:
     return problems
 
 
-def _requirement_lines(listed: RequirementsFile, versions: Mapping[str, str], named: set[str]) -> list[str]:
-    """Return the lines for pip that follow its options. `named` has the packages that the file names itself."""
+def _requirement_lines(
+    listed: RequirementsFile, versions: Mapping[str, str], dependencies: Container[str]
+) -> list[str]:
+    """Return the lines for pip that follow its options. The lines of `dependencies` are not pinned."""
     lines = []
     if listed.constraints:
         lines.append(f"-c {workspace.OWN_CONSTRAINTS}")
-    lines += [_pinned_line(requirement, line, versions) for requirement, line in listed.wanted]
-    # These are pinned like dependencies, so that an image that has them keeps its own versions.
+    for requirement, line in listed.wanted:
+        is_dependency = canonicalize_name(requirement.name) in dependencies
+        lines.append(line if is_dependency else _pinned_line(requirement, line, versions))
+    named = {canonicalize_name(requirement.name) for requirement, _ in listed.wanted}
     lines += dict.fromkeys(str(needed) for needed in listed.of_extras if canonicalize_name(needed.name) not in named)
     return lines
 
 
-def _find_releases(file: Path, listed: RequirementsFile) -> tuple[dict[str, _Release], list[str]]:
-    """Return the releases of the requirements and their dependencies by name, and a list of warnings.
+def _installed(
+    listed: RequirementsFile, versions: Mapping[str, str], dependencies: Mapping[str, str], kept: Container[str]
+) -> list[str]:
+    """Return the requirements and then the dependencies that pods install, with their versions."""
+    installed: dict[str, str] = {}
+    for requirement in (*(requirement for requirement, _ in listed.wanted), *listed.of_extras):
+        name = str(canonicalize_name(requirement.name))
+        is_as_written = _is_exact(requirement) or name not in versions
+        installed.setdefault(name, str(requirement) if is_as_written else f"{name}=={versions[name]}")
+    for name, version in dependencies.items():
+        installed.setdefault(name, f"{name}=={version}")
+    return [text for name, text in installed.items() if name not in kept]
+
+
+def _kept_text(name: str, version: str, here: Resolution) -> str:
+    release = here.releases.get(name)
+    if release is None or release.version == version:
+        return f"{name} {version}"
+    return f"{name} {version} ({release.version} here)"
+
+
+def _resolve(file: Path, listed: RequirementsFile) -> tuple[Resolution, list[str]]:
+    """Return the releases of the requirements and their dependencies on this machine, and a list of warnings.
 
     Installed releases are used if they meet all requirements. Otherwise, pip is asked what it would install. Raises
     SubmissionError.
     """
     applicable = [requirement for requirement, _ in listed.wanted if _applies(requirement)]
-    for requirement, constraint in product(applicable, filter(_applies, listed.constraints)):
+    constraints = list(filter(_applies, listed.constraints))
+    for requirement, constraint in product(applicable, constraints):
         if _contradicts(requirement, constraint):
             raise SubmissionError(f"{file}: {requirement} contradicts the constraint {constraint}")
 
-    releases, all_installed = _installed_releases([*applicable, *listed.of_extras], listed.constraints)
+    requirements = [*applicable, *listed.of_extras]
+    releases, all_installed = _installed_releases(requirements, constraints)
     if all_installed:
-        return releases, []
+        return Resolution(requirements, constraints, releases), []
 
     try:
-        resolved, needed = _resolve_with_pip(file, listed)
+        resolved = _resolve_with_pip(file, listed)
     except SubmissionError as error:
         # Packages for the pods' platform or index may not exist for this machine.
         all_have_versions = all(
@@ -159,9 +239,11 @@ def _find_releases(file: Path, listed: RequirementsFile) -> tuple[dict[str, _Rel
         )
         if not all_have_versions:
             raise SubmissionError(f"{error}; correct the file, install them, or give exact versions") from error
-        return releases, [f"{error}; pods choose the versions of their dependencies"]
-    dependencies, _ = _installed_releases(needed, listed.constraints)
-    return releases | dependencies | resolved, []
+        warning = f"{error}; pods choose the versions of their dependencies"
+        return Resolution(requirements, constraints, releases), [warning]
+    needed = [requirement for release in resolved.values() for requirement in release.requires]
+    dependencies, _ = _installed_releases(needed, constraints)
+    return Resolution(requirements, constraints, releases | dependencies | resolved), []
 
 
 def _contradicts(requirement: Requirement, constraint: Requirement) -> bool:
@@ -184,9 +266,9 @@ def _applies(requirement: Requirement, extras: Iterable[str] = ()) -> bool:
 
 def _installed_releases(
     requirements: Iterable[Requirement], constraints: Sequence[Requirement]
-) -> tuple[dict[str, _Release], bool]:
+) -> tuple[dict[str, Release], bool]:
     """The installed releases of the requirements and their dependencies, and whether all requirements are met."""
-    releases: dict[str, _Release] = {}
+    releases: dict[str, Release] = {}
     # Each requirement comes with whether the caller has named it. The others are dependencies.
     pending = [(requirement, True) for requirement in requirements]
     all_met = True
@@ -200,7 +282,7 @@ def _installed_releases(
             all_met = False
             continue
 
-        limits = [limit for limit in constraints if canonicalize_name(limit.name) == name and _applies(limit)]
+        limits = [limit for limit in constraints if canonicalize_name(limit.name) == name]
         if is_named:
             limits.append(requirement)
         if not all(limit.specifier.contains(package.version, prereleases=True) for limit in limits):
@@ -211,28 +293,27 @@ def _installed_releases(
         if name_with_extras not in seen:
             seen.add(name_with_extras)
             requires_python = package.metadata.get_all("Requires-Python") or [""]
-            releases[name] = _Release(_public_version(package.version), requires_python[0])
-            pending += [
-                (dependency, False) for dependency in _applicable_requirements(package.requires, requirement.extras)
-            ]
+            requires = _applicable_requirements(package.requires, requirement.extras)
+            of_other_extras = releases[name].requires if name in releases else ()
+            releases[name] = Release(_public_version(package.version), requires_python[0], of_other_extras + requires)
+            pending += [(dependency, False) for dependency in requires]
     return releases, all_met
 
 
-def _applicable_requirements(declared: Iterable[str] | None, extras: Iterable[str]) -> list[Requirement]:
+def _applicable_requirements(declared: Iterable[str] | None, extras: Iterable[str]) -> tuple[Requirement, ...]:
     """Parse the requirements that a package declares, and return those that apply here with these extras."""
-    return [requirement for requirement in map(Requirement, declared or ()) if _applies(requirement, extras)]
+    return tuple(requirement for requirement in map(Requirement, declared or ()) if _applies(requirement, extras))
 
 
-def _resolve_with_pip(file: Path, listed: RequirementsFile) -> tuple[dict[str, _Release], list[Requirement]]:
-    """Return the releases that pip would install, by name, and their requirements. Nothing is installed."""
+def _resolve_with_pip(file: Path, listed: RequirementsFile) -> dict[str, Release]:
+    """Return the releases that pip would install, by name. Nothing is installed."""
     releases = {}
-    needed = []
     for package in _pip_report(file, listed):
         metadata = package["metadata"]
         name = str(canonicalize_name(metadata["name"]))
-        releases[name] = _Release(_public_version(metadata["version"]), metadata.get("requires_python", ""))
-        needed += _applicable_requirements(metadata.get("requires_dist"), package.get("requested_extras", ()))
-    return releases, needed
+        requires = _applicable_requirements(metadata.get("requires_dist"), package.get("requested_extras", ()))
+        releases[name] = Release(_public_version(metadata["version"]), metadata.get("requires_python", ""), requires)
+    return releases
 
 
 def _pip_report(file: Path, listed: RequirementsFile) -> list[dict[str, Any]]:

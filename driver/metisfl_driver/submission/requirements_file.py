@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import tomllib
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Self
@@ -58,6 +59,17 @@ class RequirementsFile:
                 contents.wanted.append((_parse_requirement(where, line), line))
             refuse_credentials(where, line)
         return contents
+
+
+def readable_requirements(file: Path) -> list[Requirement]:
+    """Return the requirements that have a name, without this project. Other lines and unreadable files are skipped."""
+    requirements = []
+    with suppress(SubmissionError):
+        for _, line, is_constraint in _lines(file):
+            with suppress(InvalidRequirement):
+                if not is_constraint and not _OWN_NAME.search(line):
+                    requirements.append(Requirement(line.partition(" --")[0]))
+    return requirements
 
 
 def refuse_credentials(where: str, text: str) -> None:

@@ -13,12 +13,13 @@ from metisfl.spec import Federation
 from metisfl_driver.cluster import federations
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
 from metisfl_driver.cluster.install import default_image
-from metisfl_driver.submission import NeedsImageError, SubmissionError
+from metisfl_driver.submission import NeedsImageError, SubmissionError, learner_image
 from metisfl_driver.submission.added_learners import check_added_learners
 from metisfl_driver.submission.changes import described
 from metisfl_driver.submission.egress import restriction
 from metisfl_driver.submission.objects import Submission
 from metisfl_driver.submission.project import Project
+from metisfl_driver.submission.requirements import involves_torch
 
 _QUEUE_NAME = re.compile(r"[a-z0-9]([-.a-z0-9]{0,61}[a-z0-9])?")
 
@@ -85,8 +86,11 @@ class SubmitArguments:
 
 def dockerfile(project: Project) -> str:
     """Return a Dockerfile for the project, which starts from the image of its learners."""
-    images = (group.image for group in project.federation.spec.learner_groups if group.image)
-    return project.dockerfile(next(images, None) or default_image("learner"))
+    images = [group.image for group in project.federation.spec.learner_groups if group.image]
+    if images:
+        return project.dockerfile(images[0])
+    may_need_cpu_builds = project.requirements is not None and involves_torch(project.requirements)
+    return project.dockerfile(default_image("learner"), [learner_image.CPU_INDEX] if may_need_cpu_builds else [])
 
 
 def send(cluster: Cluster, submission: Submission) -> tuple[Json, list[str]]:

@@ -24,7 +24,7 @@ from tests.unit.submission.conftest import FEDERATION
 @pytest.fixture
 def folder(control_plane: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("KUBECONFIG", str(control_plane.kubeconfig))
-    files = {"federation.yaml": FEDERATION.replace("clinic", "demo"), "learner.py": "", "requirements.txt": "click"}
+    files = {"federation.yaml": FEDERATION.replace("clinic", "demo"), "learner.py": "", "requirements.txt": "pluggy"}
     for name, text in files.items():
         (tmp_path / name).write_text(text)
     return tmp_path

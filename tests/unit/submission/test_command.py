@@ -37,16 +37,16 @@ def files_in(source: dict[str, Any]) -> dict[str, bytes]:
 
 
 def test_a_dry_run_prints_the_objects_and_lists_the_files(project: Write) -> None:
-    folder = project({"pkg/a.py": "A = 1", "table.csv": "1", "requirements.txt": "click"})
+    folder = project({"pkg/a.py": "A = 1", "table.csv": "1", "requirements.txt": "pluggy"})
     source, federation = objects(folder, "-n", "lab")
     assert is_pinned(source)
-    assert files_in(source) == {"learner.py": b"import json\n", "pkg/a.py": b"A = 1", "requirements.txt": b"click"}
+    assert files_in(source) == {"learner.py": b"import json\n", "pkg/a.py": b"A = 1", "requirements.txt": b"pluggy"}
     assert federation["spec"]["learner"]["sourceRef"] == {"name": source["metadata"]["name"]}
     assert parse_federation(federation).metadata.namespace == source["metadata"]["namespace"] == "lab"
     listing = submit(folder, "--dry-run").stderr
     assert "  pkg/a.py\n" in listing
     assert "  table.csv (data" in listing
-    assert "pods install click==" in listing
+    assert "pods install pluggy==" in listing
 
 
 def test_only_other_content_gives_another_config_map(project: Write) -> None:
@@ -141,6 +141,22 @@ def test_above_the_limit_the_dockerfile_is_printed(project: Write) -> None:
     ]
     (federation,) = objects(folder, "--from-image", "example.test/clinic:1")
     assert federation["spec"]["learnerGroups"] == [{"name": "a", "image": "example.test/clinic:1"}]
+
+
+@pytest.mark.parametrize(
+    ("text", "group", "options"),
+    [
+        ("-e ./tool\ntorchvision", "{name: a}", " --extra-index-url https://download.pytorch.org/whl/cpu"),
+        ("opacus", "{name: a}", " --extra-index-url https://download.pytorch.org/whl/cpu"),
+        ("torchvision", "{name: a, image: cuda}", ""),
+        ("-r absent.txt", "{name: a}", ""),
+    ],
+)
+def test_an_image_that_starts_from_the_default_one_gets_cpu_builds(
+    project: Write, text: str, group: str, options: str
+) -> None:
+    folder = project({"requirements.txt": text, "federation.yaml": FEDERATION.replace("{name: a}", group)})
+    assert f"RUN pip install -r requirements.txt{options}\n" in submit(folder, "--dockerfile").stdout
 
 
 def test_the_controller_gets_the_projects_own_rule(project: Write) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import re
 import subprocess
+import sys
 import venv
 from importlib.metadata import version
 from pathlib import Path
@@ -146,23 +147,181 @@ def test_a_version_for_another_python_is_not_sent_to_the_default_image(project: 
     assert (own_image.requirements, len(own_image.warnings)) == (["recent==3.0"], 1)
 
 
-def test_builds_that_do_not_fit_the_default_image_are_refused(project: Write, installed) -> None:
-    installed("torch", f"{learner_image.TORCH}+cpu")
+@pytest.fixture
+def newer_python(installed) -> None:
+    installed("numpy", "9.0", "Requires-Python: >=3.12")
+    installed("scipy", "9.0", "Requires-Python: >=3.12", "Requires-Dist: numpy>=9")
+    installed("fitter", "1.0", "Requires-Dist: scipy>=1", "Requires-Dist: units")
+    installed("units", "2.0")
+
+
+def listing(project: Write, text: str, group: str = "{name: a}") -> list[str]:
+    """Return the lines of `metisfl submit` about packages."""
+    files = {"requirements.txt": text, "federation.yaml": FEDERATION.replace("{name: a}", group)}
+    lines = Submission.of(Project.read(project(files)), None).listing()
+    return [line for line in lines if line.startswith(("pods", "warning"))]
+
+
+@pytest.mark.usefixtures("newer_python")
+def test_the_image_keeps_its_version_if_the_one_here_needs_a_newer_python(project: Write) -> None:
+    numpy = learner_image.packages()["numpy"]
+    assert listing(project, "numpy") == [f"pods keep the image's numpy {numpy} (9.0 here)"]
+    assert listing(project, "fitter") == ["pods install fitter==1.0, units==2.0"]
+    pinned = pinned_for(project, "NumPy>=1.26\nscipy")
+    assert (pinned.requirements, pinned.dependencies["numpy"]) == (["NumPy>=1.26", "scipy"], numpy)
+    assert not pinned.needs_default_index
+    for text in ("numpy>=9", "numpy==9.0"):
+        with pytest.raises(SubmissionError, match=r"numpy 9.0 needs Python >=3.12"):
+            pinned_for(project, text)
+
+
+def test_a_requirement_that_the_image_has_gets_the_version_of_this_machine(project: Write, installed) -> None:
+    installed("pillow", "1.0")
+    installed("viewer", "1.0", "Requires-Dist: pillow")
+    installed("old_viewer", "1.0", "Requires-Dist: pillow<2")
+    assert listing(project, "pillow") == ["pods install pillow==1.0"]
+    assert listing(project, "viewer") == ["pods install viewer==1.0"]
+    assert listing(project, "old_viewer") == ["pods install old-viewer==1.0, pillow==1.0"]
+
+
+TORCH = learner_image.TORCH
+CPU_INDEX = "--extra-index-url https://download.pytorch.org/whl/cpu"
+VISION, AUDIO = (f"{name}=={version}+cpu" for name, version in learner_image.BUILT_FOR_TORCH.items())
+KEEPS_TORCH = f"pods keep the image's torch {TORCH} (9.0.0 here)"
+
+
+@pytest.fixture
+def newer_torch(installed) -> None:
+    installed("torch", "9.0.0", "Requires-Dist: cudnn")
+    installed("cudnn", "1.0")
+    installed("torchvision", "9.0.0", "Requires-Dist: torch>=9")
+    installed("torchaudio", "9.0.0")
+    installed("timm", "1.0", "Requires-Dist: torch", "Requires-Dist: torchvision")
+    installed("trainer", "1.0", "Requires-Dist: torch>=2")
+    installed("attention", "1.0", "Requires-Dist: torch==9.0.0")
+
+
+@pytest.mark.usefixtures("newer_torch")
+@pytest.mark.parametrize(
+    ("text", "installs"),
+    [
+        ("torch>=2.6", None),
+        ("trainer", "trainer==1.0"),
+        ("torchvision", VISION),
+        ("torch\ntorchvision", VISION),
+        ("timm", f"timm==1.0, {VISION}"),
+        ("trainer\ntorchaudio", f"trainer==1.0, {AUDIO}"),
+    ],
+)
+def test_pods_keep_the_images_torch_and_get_the_builds_for_it(project: Write, text: str, installs: str | None) -> None:
+    expected = [f"pods install {installs}"] if installs else []
+    if "+cpu" in (installs or ""):
+        expected.append(f"pods download with {CPU_INDEX}")
+    assert listing(project, text) == [*expected, KEEPS_TORCH]
+    dependencies = pinned_for(project, text).dependencies
+    assert dependencies["torch"] == TORCH
+    assert "cudnn" not in dependencies
+
+
+@pytest.mark.usefixtures("newer_torch")
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        ("torch>=9", "requirements.txt asks for torch>=9"),
+        ("attention\ntorchvision", "attention 1.0 asks for torch==9.0.0"),
+        ("torchvision==9.0.0", "torchvision 9.0.0 asks for torch>=9"),
+    ],
+)
+def test_a_requirement_that_replaces_torch_is_named(project: Write, text: str, cause: str) -> None:
+    installs, warning = listing(project, text)
+    assert "torch==9.0.0" in installs
+    assert "cudnn==1.0" in installs
+    assert "+cpu" not in installs
+    assert warning.startswith(f"warning: {cause}, so each pod replaces the image's PyTorch")
+    assert CPU_INDEX in warning
+    assert not pinned_for(project, f"{CPU_INDEX}\n{text}").warnings
+
+
+@pytest.mark.usefixtures("newer_torch")
+def test_no_index_is_added_for_pods_that_have_their_own(project: Write) -> None:
+    mirror = "--index-url http://127.0.0.1/mirror"
+    with_variable = "{name: a, env: [{name: PIP_INDEX_URL, value: mirror}]}"
+    for pinned in (pinned_for(project, f"{mirror}\ntorchvision"), pinned_for(project, "torchvision", with_variable)):
+        assert CPU_INDEX not in pinned.requirements
+        assert pinned.installed == ["torchvision==9.0.0", "cudnn==1.0", "torch==9.0.0"]
+        assert "replaces the image's PyTorch" in pinned.warnings[0]
+    assert listing(project, "trainer", with_variable) == ["pods install trainer==1.0", KEEPS_TORCH]
+    with_builds = pinned_for(project, "--extra-index-url http://127.0.0.1/cpu\ntorchvision")
+    assert (with_builds.installed, with_builds.warnings) == ([VISION.removesuffix("+cpu")], [])
+
+
+@pytest.mark.usefixtures("newer_torch")
+def test_pods_with_another_image_may_keep_its_torch(project: Write) -> None:
+    pinned = pinned_for(project, "torch\ntorchvision", "{name: a, image: cuda}")
+    assert (pinned.requirements, pinned.dependencies["torchvision"]) == (["torch", "torchvision"], "9.0.0")
+    assert listing(project, "torch", "{name: a, image: cuda}") == [
+        "pods install torch==9.0.0, cudnn==1.0, unless their image has them"
+    ]
+    assert pinned_for(project, "torch", "{name: a}, {name: b, image: other}").needs_default_index
+
+
+def test_builds_that_pypi_lacks_get_an_index_or_a_message(project: Write, installed) -> None:
+    installed("torch", f"{TORCH}+cpu")
     installed("torchvision", "0.1+cpu", "Requires-Dist: torch")
     installed("timm", "1.0", "Requires-Dist: torchvision")
-    for text, message in {"torchvision": "CPU build", "timm": "CPU build", "torchvision==0.1+cpu": "PyPI does"}.items():
-        with pytest.raises(SubmissionError, match=message):
-            pinned_for(project, text)
+    installed("scatter", "1.0+cu130")
+    for text in ("torchvision", "timm", "torchvision==0.1+cpu"):
+        pinned = pinned_for(project, text)
+        assert (pinned.requirements[0], pinned.warnings) == (CPU_INDEX, [])
         assert not pinned_for(project, f"--extra-index-url http://127.0.0.1/cpu\n{text}").warnings
         assert pinned_for(project, f"--index-url http://127.0.0.1/mirror\n{text}").warnings
         assert pinned_for(project, text, "{name: a, env: [{name: PIP_INDEX_URL, value: mirror}]}").warnings
-    assert not pinned_for(project, f"torch=={learner_image.TORCH}+cpu").warnings
+        assert pinned_for(project, text, "{name: a, image: derived}").warnings
+    assert listing(project, f"torch=={TORCH}+cpu") == [f"pods keep the image's torch {TORCH}"]
+    for text in ("scatter==1.0+cu130", "scatter==1.0+cu130\ntorchvision"):
+        with pytest.raises(SubmissionError, match="PyPI does not have"):
+            pinned_for(project, text)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("newer_torch", "newer_python")
+def test_a_pod_installs_what_the_submission_lists(project: Write, tmp_path: Path, monkeypatch) -> None:
+    """This environment stands for the image, and two folders for PyPI and PyTorch's index."""
+    pypi, cpu, source = tmp_path / "pypi", tmp_path / "cpu", tmp_path / "source"
+    vision = learner_image.BUILT_FOR_TORCH["torchvision"]
+    links = [
+        write_wheel(pypi, "timm", "1.0", "torch", "torchvision"),
+        write_wheel(pypi, "torch", "9.0.0"),
+        write_wheel(pypi, "torchvision", "9.0.0", "torch>=9"),
+        write_wheel(pypi, "torchvision", vision, f"torch=={TORCH}"),
+    ]
+    monkeypatch.setenv("PIP_FIND_LINKS", " ".join(map(str, links)))
+    monkeypatch.setattr(learner_image, "CPU_INDEX", f"--find-links {cpu / 'torchvision'}")
+    submission = Submission.of(Project.read(project({"requirements.txt": "timm\ntorch\nnumpy"})), None)
+    source.mkdir()
+    (source / workspace.ARCHIVE).write_bytes(base64.b64decode(submission.source["binaryData"][workspace.ARCHIVE]))
+    for name, content in submission.source["data"].items():
+        (source / name).write_text(content)
+
+    def run_pod() -> subprocess.CompletedProcess[str]:
+        command = [sys.executable, "-m", "metisfl.workspace", source, tmp_path / "files", tmp_path / "packages"]
+        return subprocess.run(command, capture_output=True, text=True, timeout=300)
+
+    failed = run_pod()
+    assert failed.returncode != 0, "without the CPU builds, the pod must not take the build on PyPI"
+    assert f"=={vision}+cpu" in failed.stdout
+    write_wheel(cpu, "torchvision", f"{vision}+cpu", f"torch=={TORCH}")
+    assert run_pod().returncode == 0
+    folders = (tmp_path / "packages").glob("lib/*/site-packages/*.dist-info")
+    assert sorted(folder.stem.replace("-", "==") for folder in folders) == submission.pinned.installed
 
 
 def test_the_facts_about_the_default_image_are_true() -> None:
     text = (ROOT / "Dockerfile.learner").read_text()
     assert f"FROM python:{learner_image.PYTHON}-slim" in text
     assert f"\ntorch=={learner_image.TORCH}\n" in (ROOT / "constraints.txt").read_text()
+    # torchvision's minor version has been 15 above PyTorch's since 2.0. After an update, check torchaudio too.
+    assert learner_image.BUILT_FOR_TORCH["torchvision"].split(".")[1] == str(int(TORCH.split(".")[1]) + 15)
     extras = re.findall(r'(?:ARG FRAMEWORK="|python requirements )([a-z ]+)', text)
     assert set(" ".join(extras).split()) == set(learner_image.EXTRAS)
 

@@ -1,0 +1,122 @@
+"""Decides where pods with the default learner image need other versions than this machine has.
+
+Pods install the versions of this machine, with two exceptions. They keep the image's PyTorch, which is too large to
+download at each start, together with the versions of torchvision and torchaudio that are built for it. They also keep
+the image's version of a package if the one here needs a newer Python. Neither happens against a requirement.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import NamedTuple, Self
+
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
+
+from metisfl_driver.submission import learner_image
+
+
+class Release(NamedTuple):
+    """A version of a package, without its local part such as +cpu."""
+
+    version: str
+    requires_python: str = ""
+    requires: tuple[Requirement, ...] = ()
+    """The dependencies that apply here, with the extras that are asked for. Empty for the image's versions."""
+
+
+@dataclass(frozen=True)
+class Resolution:
+    """The releases that meet the requirements of a project."""
+
+    requirements: Sequence[Requirement]
+    constraints: Sequence[Requirement]
+    releases: Mapping[str, Release]
+    """The releases by their canonical names. One is missing if it is neither installed nor available here."""
+
+    def needed(self) -> set[str]:
+        """Return the names of the requirements, and of their direct and indirect dependencies."""
+        names: set[str] = set()
+        pending = list(self.requirements)
+        while pending:
+            name = canonicalize_name(pending.pop().name)
+            if name not in names and name in self.releases:
+                pending += self.releases[name].requires
+            names.add(name)
+        return names
+
+    def objection(self, name: str, version: str) -> str | None:
+        """Return which requirement excludes this version of a package, as a clause; None if none does."""
+        for source, limit in self._limits():
+            if canonicalize_name(limit.name) != name:
+                continue
+            if limit.url or not limit.specifier.contains(version, prereleases=True):
+                return f"{source} asks for {limit.name}{limit.specifier or ' from a URL'}"
+        return None
+
+    def with_releases(self, changed: Mapping[str, Release]) -> Self:
+        """Use these releases, and drop those that are then not needed."""
+        resolution = replace(self, releases={**self.releases, **changed})
+        needed = resolution.needed()
+        return replace(self, releases={name: each for name, each in resolution.releases.items() if name in needed})
+
+    def _limits(self) -> Iterator[tuple[str, Requirement]]:
+        for requirement in (*self.requirements, *self.constraints):
+            yield "requirements.txt", requirement
+        for name, release in sorted(self.releases.items()):
+            for requirement in release.requires:
+                yield f"{name} {release.version}", requirement
+
+
+def keep_torch(resolution: Resolution, *, has_cpu_builds: bool) -> Resolution:
+    """Use the image's PyTorch if the requirements allow it.
+
+    With `has_cpu_builds`, pods can download the packages that are built for it, so their versions may change too.
+    """
+    changed = {"torch": Release(learner_image.TORCH)}
+    for name, version in learner_image.BUILT_FOR_TORCH.items():
+        if has_cpu_builds and name in resolution.needed() and not resolution.objection(name, f"{version}+cpu"):
+            changed[name] = Release(version, requires=(Requirement("torch"),))
+    kept = resolution.with_releases(changed)
+    return resolution if torch_objection(kept) else kept
+
+
+def torch_objection(resolution: Resolution) -> str | None:
+    """Return which requirement makes pods replace the image's PyTorch, as a clause; None if they keep it."""
+    return resolution.objection("torch", f"{learner_image.TORCH}+cpu")
+
+
+def keep_for_python(resolution: Resolution) -> Resolution:
+    """Use the image's version of each package whose version here needs a newer Python, if the requirements allow it."""
+    in_image = learner_image.packages()
+    candidates = {
+        name: Release(in_image[name])
+        for name, release in resolution.releases.items()
+        if name in in_image and not learner_image.suits_python(release.requires_python)
+    }
+    # The versions here may need each other, as SciPy needs a recent NumPy, so all are changed before the check.
+    changed = resolution.with_releases(candidates)
+    return resolution.with_releases(
+        {name: release for name, release in candidates.items() if not changed.objection(name, release.version)}
+    )
+
+
+def kept_from_image(resolution: Resolution, dependencies: Iterable[str]) -> dict[str, str]:
+    """Return the versions of the needed packages that pods do not install, by name.
+
+    This predicts `metisfl.workspace.prepare`, which uses the image's versions for all `dependencies`, or for none.
+    """
+    in_image = learner_image.packages()
+    preferred = {name: in_image[name] for name in dependencies if name in in_image}
+    same = {name: each.version for name, each in resolution.releases.items() if in_image.get(name) == each.version}
+    kept = same | preferred
+    if any(resolution.objection(name, _with_build(name, version)) for name, version in preferred.items()):
+        kept = same
+    if torch_objection(resolution):
+        kept.pop("torch", None)  # The version may be the same, and the build another.
+    return kept
+
+
+def _with_build(name: str, version: str) -> str:
+    return f"{version}+cpu" if name == "torch" else version
