@@ -31,9 +31,10 @@ class Children:
 
     def __init__(self, logs: Path, environment: Mapping[str, str]) -> None:
         self._logs = logs
-        mark = f"{MARK}={uuid.uuid4().hex}"
+        mark = uuid.uuid4().hex
         self._mark = mark.encode()
-        self._environment = {**os.environ, **environment, MARK: mark.partition("=")[2]}
+        # An inherited mark is kept, so that the process that has started this one also finds these children.
+        self._environment = {**os.environ, **environment, MARK: os.environ.get(MARK, "") + mark}
         self._started: list[tuple[subprocess.Popen[bytes], Path]] = []
 
     def start(self, *command: str) -> subprocess.Popen[bytes]:
@@ -68,9 +69,9 @@ class Children:
         if not self.until(done, deadline):
             raise CompareError(f"gave up waiting for {what}")
 
-    def stop(self) -> None:
+    def stop(self, signals: Sequence[int] = (signal.SIGTERM, signal.SIGKILL)) -> None:
         """End them and all that they started, whatever session that has moved to."""
-        for number in (signal.SIGTERM, signal.SIGKILL):
+        for number in signals:
             for pid in self._alive():
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, number)

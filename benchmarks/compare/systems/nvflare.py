@@ -77,10 +77,8 @@ def simulate(work: Work, directory: Path) -> None:
     run_job(workflow, Returns(), work.learners, directory / "work")
 
 
-def run_job(
-    workflow: FedAvg, executor: Executor, clients: int, workspace: Path, settings: dict[str, Any] | None = None
-) -> None:
-    """Run a job in the simulator, with a process for each client. `settings` apply to the server and the clients."""
+def job_of(workflow: FedAvg, executor: Executor, clients: int, settings: dict[str, Any] | None = None) -> FedJob:
+    """`settings` apply to the server and the clients."""
     job = FedJob(name="compare", min_clients=clients)
     job.set_app_packages(["benchmarks"])
     job.to_server(workflow)
@@ -88,16 +86,24 @@ def run_job(
     if settings:
         job.to_server(settings)
         job.to_clients(settings)
-    _allow_classes(workspace / job.name, type(workflow), type(executor))
+    return job
+
+
+def run_job(
+    workflow: FedAvg, executor: Executor, clients: int, workspace: Path, settings: dict[str, Any] | None = None
+) -> None:
+    """Run a job in the simulator, with a process for each client."""
+    job = job_of(workflow, executor, clients, settings)
+    policy = workspace / job.name / WorkspaceConstants.SITE_FOLDER_NAME / WorkspaceConstants.DEFAULT_RESOURCES_CONFIG
+    policy.parent.mkdir(parents=True)
+    policy.write_text(json.dumps({"format_version": 2, **allowed_classes(type(workflow), type(executor))}))
     SimEnv(num_clients=clients, num_threads=clients, workspace_root=str(workspace)).deploy(job)
 
 
-def _allow_classes(workspace: Path, *classes: type) -> None:
-    """A site loads only classes that its policy names."""
-    policy = workspace / WorkspaceConstants.SITE_FOLDER_NAME / WorkspaceConstants.DEFAULT_RESOURCES_CONFIG
-    policy.parent.mkdir(parents=True)
+def allowed_classes(*classes: type) -> dict[str, list[str]]:
+    """The part of a site's resources without which it refuses to load these classes."""
     own = [f"{each.__module__}.{each.__qualname__}" for each in classes]
-    policy.write_text(json.dumps({"format_version": 2, CLASS_ALLOW_LIST: [*DEFAULT_CLASS_ALLOW_LIST, *own]}))
+    return {CLASS_ALLOW_LIST: [*DEFAULT_CLASS_ALLOW_LIST, *own]}
 
 
 if __name__ == "__main__":

@@ -35,13 +35,15 @@ def _parse_cases(context: click.Context, option: click.Parameter, names: Sequenc
     "--output", type=click.Path(path_type=Path, file_okay=False), default=RESULTS, help="[default: benchmarks/results]"
 )
 def main(cases: Sequence[Case], names: Sequence[str], repeats: int, output: Path) -> None:
-    """Train the same model with this project, Flower and NVIDIA FLARE, one system after the other.
+    """Train the same model with the simulator and the deployment of each system, one after the other.
 
     --case and --system can be repeated. Each run is appended to compare-training.jsonl at once, so the benchmark can
-    be run in parts. For each case and system, the report shows the median of the runs of the latest commit.
+    be run in parts. For each case and system, the report shows the median of the runs of the latest commit. It only
+    shows runs from the machine of the latest run.
 
     The other systems are installed from PyPI into environments under benchmarks/compare/.cache. They run in a network
-    namespace with only loopback, which needs `unshare` and `ip`. Nothing else should run meanwhile.
+    namespace with only loopback, which needs `unshare` and `ip`. Flower's deployments also need `openssl`. Nothing
+    else should run meanwhile.
     """
     try:
         systems = {name: installed(name, tell) for name in names or SYSTEMS}

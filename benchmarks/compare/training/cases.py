@@ -5,13 +5,23 @@ from __future__ import annotations
 import os
 from dataclasses import dataclass
 
-SYSTEMS = {
-    "run": "`metisfl run`",
+SIMULATORS = {
     "simulate": "`metisfl simulate`",
+    "pfl": "pfl-research",
     "flower": "Flower",
     "nvflare": "NVIDIA FLARE",
 }
-"""The name of each system on the command line and in tables."""
+"""The name of each simulator on the command line and in tables. This project comes first."""
+
+DEPLOYMENTS = {
+    "run": "`metisfl run`",
+    "flower-deployment": "Flower",
+    "flower-legacy": "Flower's deprecated API",
+    "nvflare-deployment": "NVIDIA FLARE",
+}
+"""The same for the systems that have TLS and separate processes for each site."""
+
+SYSTEMS = (*SIMULATORS, *DEPLOYMENTS)
 
 RESNET = "ResNet-18"
 
@@ -21,6 +31,12 @@ TIMED_TASKS = {"100k": 120, "1M": 80, "10M": 30, RESNET: 20}
 WARM_UP_ROUNDS = 2
 FEWEST_TIMED_ROUNDS = 2
 MOST_TIMED_ROUNDS = 12
+
+SLOW_ROUND_SECONDS = 15.0
+"""If the last round of the warm-up takes longer than this, it is the only timed round, and the run ends with it."""
+
+LIMIT_SECONDS = 600.0
+"""A run fails if it takes longer than this."""
 
 SPARE_ROUNDS = 2
 """Systems are stopped during these extra rounds, so that all their processes still exist when the timed rounds end.
@@ -64,7 +80,7 @@ class Case:
 
     @property
     def last_round(self) -> int:
-        """The number of the last timed round. The systems' models are compared after it."""
+        """The number of the last timed round. The systems' models are compared after it, and after the warm-up."""
         return WARM_UP_ROUNDS + self.timed_rounds
 
     @property
@@ -73,6 +89,10 @@ class Case:
         return self.last_round + SPARE_ROUNDS
 
 
-FEW = 10
-CASES = (*(Case(FEW, model) for model in TIMED_TASKS), Case(50, "100k"), Case(50, "1M"), Case(25, "10M"))
-"""The larger cases have about as many learners as fit into 24 GiB when each learner is a process with PyTorch."""
+def package_of(system: str) -> str:
+    """The key of another system in `environments.PEERS`."""
+    return system.partition("-")[0]
+
+
+CASES = (Case(10, "100k"), Case(10, "10M"), Case(10, RESNET))
+"""The cases that are measured by default, and shown in the README."""

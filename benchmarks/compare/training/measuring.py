@@ -12,38 +12,49 @@ from benchmarks.compare.attempts import check_nvflare_log, first_success
 from benchmarks.compare.children import Children, CompareError, children
 from benchmarks.compare.output import tell
 from benchmarks.compare.training import reference, usage, work
-from benchmarks.compare.training.cases import CASE_VARIABLE, WARM_UP_ROUNDS, Case
+from benchmarks.compare.training.cases import CASE_VARIABLE, LIMIT_SECONDS, SLOW_ROUND_SECONDS, WARM_UP_ROUNDS, Case
 from benchmarks.compare.training.records import Run
 from benchmarks.compare.training.rounds import FOLDER_VARIABLE
 from benchmarks.compare.training.systems import System
 from benchmarks.suite.records import current_commit
 from metisfl_bench.machine import machine
 
-LIMIT_SECONDS = 600.0
 POLL_SECONDS = 0.01
+
+
+class _End(NamedTuple):
+    """The end of a round, with the time and the CPU time since the start of the command."""
+
+    number: int
+    seconds: float
+    cpu_seconds: float
 
 
 class _Observed(NamedTuple):
     first_round_seconds: float
-    timed_seconds: float
-    timed_cpu_seconds: float
+    before: _End
+    """The end of the round before the timed ones."""
+    last: _End
     memory_bytes: int
+    warm_up_weights: work.Weights
     weights: work.Weights
 
 
 def measure(name: str, system: System, case: Case, plain_cpu_seconds: float) -> Run:
     """Raises CompareError if the system fails, or is not done within LIMIT_SECONDS."""
     observed = first_success(lambda: _run(system, case))
+    before, last = observed.before, observed.last
+    timed_rounds = last.number - before.number
     hardware = machine()
     del hardware["versions"]
     return Run(
         system=name,
         learners=case.learners,
         model=case.model,
-        rounds=case.last_round,
+        rounds=last.number,
         first_round_seconds=observed.first_round_seconds,
-        round_seconds=observed.timed_seconds / case.timed_rounds,
-        task_cpu_seconds=observed.timed_cpu_seconds / (case.timed_rounds * case.learners),
+        round_seconds=(last.seconds - before.seconds) / timed_rounds,
+        task_cpu_seconds=(last.cpu_seconds - before.cpu_seconds) / (timed_rounds * case.learners),
         plain_cpu_seconds=plain_cpu_seconds,
         memory_bytes=observed.memory_bytes,
         day=date.today().isoformat(),
@@ -51,6 +62,7 @@ def measure(name: str, system: System, case: Case, plain_cpu_seconds: float) -> 
         versions=system.versions(),
         machine=hardware,
         changes=reference.changes_of(case.model, observed.weights),
+        warm_up_changes=reference.changes_of(case.model, observed.warm_up_weights),
     )
 
 
@@ -60,30 +72,42 @@ def _run(system: System, case: Case) -> _Observed:
         folder = Path(name)
         variables = {CASE_VARIABLE: case.name, FOLDER_VARIABLE: name}
         with system.launch(case, folder) as launch, children(folder, launch.environment | variables) as started:
-            command = _Command(started, launch.command, log=folder / "0.log")
-            return _observe(command, system, case, folder)
+            command = _Command(started, launch.command, folder)
+            observed = _observe(command, system, case, folder)
+            started.stop(system.stop_signals)
+            return observed
 
 
 def _observe(command: _Command, system: System, case: Case, folder: Path) -> _Observed:
-    first_round = command.wait_for(system.round_file(folder, 1))
-    tell(f"the first round ended after {first_round:.1f} s")
+    def end_of(number: int) -> _End:
+        seconds = command.wait_for(system.round_file(folder, number))
+        return _End(number, seconds, usage.total_cpu_seconds(command.pid))
 
-    began = command.wait_for(system.round_file(folder, WARM_UP_ROUNDS))
-    cpu_before = usage.total_cpu_seconds(command.pid)
-    ended = command.wait_for(system.round_file(folder, case.last_round))
-    cpu_after = usage.total_cpu_seconds(command.pid)
+    def kept_model(number: int) -> Path:
+        """Link the file, because this project deletes old versions, and reading it now would slow the system down."""
+        path = system.model_file(folder, number)
+        command.wait_for(path)
+        link = folder / f"kept-{path.name}"
+        link.hardlink_to(path)
+        return link
+
+    first = end_of(1)
+    tell(f"the first round ended after {first.seconds:.1f} s")
+    warm = end_of(WARM_UP_ROUNDS)
+    warm_model = kept_model(WARM_UP_ROUNDS)
+
+    is_slow = warm.seconds - first.seconds > SLOW_ROUND_SECONDS
+    before, last = (first, warm) if is_slow else (warm, end_of(case.last_round))
     memory = usage.total_memory_bytes(command.pid)
-
-    model_file = system.model_file(case, folder)
-    command.wait_for(model_file)
-    return _Observed(first_round, ended - began, cpu_after - cpu_before, memory, system.read_model(model_file))
+    model = warm_model if is_slow else kept_model(case.last_round)
+    return _Observed(first.seconds, before, last, memory, system.read_model(warm_model), system.read_model(model))
 
 
 class _Command:
     """A running command, and the log of its output."""
 
-    def __init__(self, started: Children, command: list[str], log: Path) -> None:
-        self._log = log
+    def __init__(self, started: Children, command: list[str], folder: Path) -> None:
+        self._folder = folder
         self._began = time.monotonic()
         self._process = started.start(*command)
         self.pid = self._process.pid
@@ -104,11 +128,13 @@ class _Command:
         return time.monotonic() - self._began
 
     def _check(self, awaited: Path) -> None:
-        output = self._log.read_text(errors="replace")
+        output = (self._folder / "0.log").read_text(errors="replace")
         check_nvflare_log(output)
         if self._process.poll() is not None:
             tell(output[-3000:])
             raise CompareError(f"it ended with status {self._process.returncode} before it wrote {awaited.name}")
         if self._seconds() > LIMIT_SECONDS:
+            for log in sorted(self._folder.glob("logs/*.log")):
+                tell(log.read_text(errors="replace")[-1000:])
             tell(output[-3000:])
             raise CompareError(f"it has not written {awaited.name} after {LIMIT_SECONDS:g} s")

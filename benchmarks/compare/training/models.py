@@ -23,8 +23,8 @@ class Problem(ABC):
     loss: nn.Module
 
     @abstractmethod
-    def build(self) -> nn.Module:
-        """Create the model, with weights from PyTorch's global generator."""
+    def build(self, *, initialise: bool) -> nn.Module:
+        """Create the model. With `initialise`, it gets its initial weights from PyTorch's global generator."""
 
     @abstractmethod
     def draw(self, count: int, generator: torch.Generator) -> Examples:
@@ -42,12 +42,13 @@ class Housing(Problem):
     test_examples = 100
     loss = nn.MSELoss()
 
-    def build(self) -> nn.Module:
+    def build(self, *, initialise: bool) -> nn.Module:
         layers = [nn.Linear(13, self.width), nn.Tanh()]
         for _ in range(99):
             hidden = nn.Linear(self.width, self.width)
-            # With the default weights, the gradients vanish into subnormal numbers, which are slow.
-            nn.init.orthogonal_(hidden.weight)
+            if initialise:
+                # With the default weights, the gradients vanish into subnormal numbers, which are slow.
+                nn.init.orthogonal_(hidden.weight)
             layers += [hidden, nn.Tanh()]
         return nn.Sequential(*layers, nn.Linear(self.width, 1))
 
@@ -64,7 +65,7 @@ class Images(Problem):
     test_examples = 16
     loss = nn.CrossEntropyLoss()
 
-    def build(self) -> nn.Module:
+    def build(self, *, initialise: bool) -> nn.Module:
         layers = [_convolution(3, 64, size=7, stride=2), nn.ReLU(), nn.MaxPool2d(3, stride=2, padding=1)]
         layers += [_Block(64, 64, stride=1), _Block(64, 64, stride=1)]
         for channels in (128, 256, 512):

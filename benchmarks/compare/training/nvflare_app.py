@@ -15,19 +15,24 @@ from benchmarks.compare.training.cases import Case
 
 CASE = Case.given()
 
+POLL_SECONDS = 0.1
+"""The pause between polls. With shorter ones, the polls would take CPU time from the tasks."""
+
+WHOLE_MESSAGES = {"np_download_chunk_size": 0}
+"""This setting sends the arrays with the task and the result, instead of in separate downloads."""
+
 
 class WatchedFedAvg(FedAvg):
-    """It stores only the model that is compared."""
+    """It stores only the models that are compared."""
 
     def __init__(self) -> None:
-        super().__init__(num_clients=CASE.learners, num_rounds=CASE.most_rounds, persistor_id="")
+        super().__init__(num_clients=CASE.learners, num_rounds=CASE.most_rounds, persistor_id="", task_check_period=POLL_SECONDS)
 
     def load_model(self) -> FLModel:
         return FLModel(params_type=ParamsType.FULL, params=work.arrays_of(work.initial_model(CASE.model)))
 
     def save_model(self, model: FLModel) -> None:
-        if self._received_count != CASE.learners:
-            raise RuntimeError(f"{self._received_count} of {CASE.learners} updates arrived in a round")
+        rounds.require_all_updates(self._received_count)
         rounds.end_round(self.current_round + 1, lambda: model.params)
 
 

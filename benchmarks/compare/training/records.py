@@ -39,7 +39,7 @@ class Run:
     first_round_seconds: float
     """The time from the start of the command to the end of the first round."""
     round_seconds: float
-    """The mean time of the rounds after the warm-up."""
+    """The mean time of the timed rounds."""
     task_cpu_seconds: float
     """The CPU time of all the system's processes in these rounds, for each learner and round."""
     plain_cpu_seconds: float
@@ -51,6 +51,8 @@ class Run:
     versions: dict[str, str | None]
     machine: dict[str, Any]
     changes: Changes
+    warm_up_changes: Changes | None = None
+    """The changes after the warm-up, by which runs with different numbers of rounds are compared."""
 
     @property
     def case(self) -> Case:
@@ -84,24 +86,30 @@ def append(folder: Path, run: Run) -> None:
 
 
 def read(folder: Path) -> list[Run]:
-    """The runs that count: for each case and system, those with the commit and machine of its latest run."""
+    """The runs that count. They are from the machine of the latest run, so that they can be compared with each other.
+    For each case and system, they are those with the commit of its latest run."""
     path = folder / FILE
     if not path.exists():
         return []
-    runs = [Run(**json.loads(line)) for line in path.read_text().splitlines()]
-    latest = {(run.case, run.system): (run.commit, run.machine) for run in runs}
-    return [run for run in runs if (run.commit, run.machine) == latest[run.case, run.system]]
+    stored = [Run(**json.loads(line)) for line in path.read_text().splitlines()]
+    runs = [run for run in stored if run.machine == stored[-1].machine]
+    latest = {(run.case, run.system): run.commit for run in runs}
+    return [run for run in runs if run.commit == latest[run.case, run.system]]
 
 
 def differences(runs: Iterable[Run]) -> list[Difference]:
-    """Compare each run with all runs of other systems in the same case."""
+    """Compare each run with all runs of other systems in the same case, after the last round that both have."""
     found = []
     for first, second in itertools.combinations(runs, 2):
         if first.case != second.case or first.system == second.system:
             continue
-        for kind in first.changes:
-            fraction = _relative_difference(first.changes[kind], second.changes[kind])
-            found.append(Difference(first.model, kind, fraction))
+        if first.rounds == second.rounds:
+            one, other = first.changes, second.changes
+        elif first.warm_up_changes and second.warm_up_changes:
+            one, other = first.warm_up_changes, second.warm_up_changes
+        else:
+            continue
+        found += [Difference(first.model, kind, _relative_difference(one[kind], other[kind])) for kind in one]
     return found
 
 

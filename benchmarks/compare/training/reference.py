@@ -18,7 +18,7 @@ _SAMPLED_OUTPUTS = 20
 
 def plain_task_seconds(name: str) -> float:
     """The median CPU time of a loop that loads the weights, evaluates, trains, and copies the new weights."""
-    weights = _copied(work.kept_model(name))
+    weights = _copied(work.initial_model(name))
     work.evaluate_and_train(name, 0, weights)  # The first task imports parts of PyTorch.
     seconds: list[float] = []
     while len(seconds) < _FEWEST_TASKS or sum(seconds) < _LOOP_SECONDS:

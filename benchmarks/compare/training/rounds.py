@@ -1,4 +1,4 @@
-"""How the servers of Flower and FLARE show their progress: as this project does, with a file for each round."""
+"""How the other systems show their progress: as this project does, with a file for each round."""
 
 from __future__ import annotations
 
@@ -9,12 +9,10 @@ from typing import Any
 
 import numpy as np
 
-from benchmarks.compare.training.cases import Case
+from benchmarks.compare.training.cases import WARM_UP_ROUNDS, Case
 
 FOLDER_VARIABLE = "COMPARE_FOLDER"
 """The environment variable that names the folder of a run."""
-
-MODEL_FILE = "model.npz"
 
 
 def given_folder() -> Path:
@@ -26,11 +24,28 @@ def marker(folder: Path, number: int) -> Path:
     return folder / f"round-{number}"
 
 
+def model_file(folder: Path, number: int) -> Path:
+    """The model after this round. It is only saved after the warm-up and after the last timed round."""
+    return folder / f"model-{number}.npz"
+
+
+def require_all_updates(count: int) -> None:
+    learners = Case.given().learners
+    if count != learners:
+        raise RuntimeError(f"{count} of {learners} updates arrived in a round")
+
+
 def end_round(number: int, arrays: Callable[[], Mapping[str, Any]]) -> None:
-    """Note that a round has ended. After the last timed round, also save the model that `arrays` returns."""
+    """Note that a round has ended. The model that `arrays` returns is saved before and after the timed rounds."""
     folder = given_folder()
+    if number == WARM_UP_ROUNDS:
+        _save(arrays(), model_file(folder, number))
     marker(folder, number).touch()
     if number == Case.given().last_round:
-        partial = folder / "partial.npz"
-        np.savez(partial, **arrays())
-        partial.replace(folder / MODEL_FILE)
+        _save(arrays(), model_file(folder, number))
+
+
+def _save(arrays: Mapping[str, Any], path: Path) -> None:
+    partial = path.with_name("partial.npz")
+    np.savez(partial, **arrays)
+    partial.replace(path)

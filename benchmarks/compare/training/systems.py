@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import signal
 import sys
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
@@ -19,7 +20,7 @@ import metisfl
 from benchmarks.compare import environments
 from benchmarks.compare.isolation import in_namespace, offline_settings
 from benchmarks.compare.training import rounds, work
-from benchmarks.compare.training.cases import Case
+from benchmarks.compare.training.cases import Case, package_of
 from benchmarks.compare.training.models import PROBLEMS
 
 
@@ -29,6 +30,8 @@ class Launch(NamedTuple):
 
 
 class System(ABC):
+    stop_signals: tuple[int, ...] = (signal.SIGTERM, signal.SIGKILL)
+
     @abstractmethod
     def launch(self, case: Case, folder: Path) -> AbstractContextManager[Launch]:
         """Prepare a run in an empty folder. The command must have ended when the block is left."""
@@ -38,8 +41,8 @@ class System(ABC):
         """The file that appears when this round has ended."""
 
     @abstractmethod
-    def model_file(self, case: Case, folder: Path) -> Path:
-        """The file with the model after the last timed round."""
+    def model_file(self, folder: Path, number: int) -> Path:
+        """The file with the model after this round, which is the last one of the warm-up or the last timed one."""
 
     @abstractmethod
     def read_model(self, path: Path) -> work.Weights: ...
@@ -65,8 +68,8 @@ class Own(System):
     def round_file(self, folder: Path, number: int) -> Path:
         return folder / "run" / "models" / f"v{number:06}.safetensors"
 
-    def model_file(self, case: Case, folder: Path) -> Path:
-        return self.round_file(folder, case.last_round)
+    def model_file(self, folder: Path, number: int) -> Path:
+        return self.round_file(folder, number)
 
     def read_model(self, path: Path) -> work.Weights:
         return metisfl.read_model(path)
@@ -83,35 +86,43 @@ class Peer(System):
     name: str
     python: Path
 
+    # Some would take many seconds to stop by themselves, and their files are in the run's temporary folder.
+    stop_signals = (signal.SIGKILL,)
+
     @contextmanager
     def launch(self, case: Case, folder: Path) -> Iterator[Launch]:
         path = [str(environments.ROOT)]
         if self.name == "nvflare":
             path.insert(0, str(environments.SHORT_WAITS))
         environment = {"PYTHONPATH": os.pathsep.join(path), "OMP_NUM_THREADS": "1", "TMPDIR": str(folder)}
-        command = in_namespace(str(self.python), "-m", f"{__package__}.with_{self.name}")
+        arguments = ["-m", f"{__package__}.with_{self.name.replace('-', '_')}"]
+        if self.name == "pfl":
+            cores = len(os.sched_getaffinity(0))
+            arguments = ["-m", "torch.distributed.run", f"--nproc-per-node={cores}", "--master-addr=127.0.0.1", *arguments]
+            environment["GLOO_SOCKET_IFNAME"] = "lo"
+        command = in_namespace(str(self.python), *arguments)
         with offline_settings() as offline:
             yield Launch(command, environment | offline)
 
     def round_file(self, folder: Path, number: int) -> Path:
         return rounds.marker(folder, number)
 
-    def model_file(self, case: Case, folder: Path) -> Path:
-        return folder / rounds.MODEL_FILE
+    def model_file(self, folder: Path, number: int) -> Path:
+        return rounds.model_file(folder, number)
 
     def read_model(self, path: Path) -> work.Weights:
         with np.load(path) as arrays:
             return dict(arrays)
 
     def versions(self) -> dict[str, str | None]:
-        return environments.versions(self.python, environments.PEERS[self.name].name, "torch")
+        return environments.versions(self.python, environments.PEERS[package_of(self.name)].name, "torch")
 
 
 def installed(name: str, tell: Callable[[str], None]) -> System:
     """The system with this name. Another system is installed if necessary. Raises CompareError."""
-    if name not in environments.PEERS:
+    if package_of(name) not in environments.PEERS:
         return Own(name)
-    python = environments.python_of(name, tell)
+    python = environments.python_of(package_of(name), tell)
     environments.add_package(python, "torch", str(torch.__version__), tell)
     return Peer(name, python)
 

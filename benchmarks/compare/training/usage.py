@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-
-from metisfl_bench.cpu_time import cpu_seconds
 
 _ENDED = (FileNotFoundError, ProcessLookupError)
 
 
 def total_cpu_seconds(root: int) -> float:
-    return _total(root, cpu_seconds)
+    """The CPU time, including that of descendants that have ended."""
+    return _total(root, _cpu_seconds)
 
 
 def total_memory_bytes(root: int) -> int:
@@ -35,6 +35,12 @@ def _children(process: int) -> list[int]:
         with suppress(*_ENDED):
             children += map(int, (thread / "children").read_text().split())
     return children
+
+
+def _cpu_seconds(process: int) -> float:
+    """The user and system time of a process, and of the children that it has waited for. See proc(5)."""
+    fields = Path(f"/proc/{process}/stat").read_text().rpartition(")")[2].split()
+    return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
 
 
 def _proportional_bytes(process: int) -> int:

@@ -4,10 +4,7 @@ from __future__ import annotations
 
 from benchmarks.compare.systems.nvflare import run_job
 from benchmarks.compare.training import rounds
-from benchmarks.compare.training.nvflare_app import CASE, Trainer, WatchedFedAvg
-
-WHOLE_MESSAGES = {"np_download_chunk_size": 0}
-"""This setting sends the arrays with the task and the result, instead of in separate downloads."""
+from benchmarks.compare.training.nvflare_app import CASE, WHOLE_MESSAGES, Trainer, WatchedFedAvg
 
 if __name__ == "__main__":
     run_job(WatchedFedAvg(), Trainer(), CASE.learners, rounds.given_folder() / "work", WHOLE_MESSAGES)

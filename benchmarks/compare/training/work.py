@@ -22,13 +22,18 @@ torch.set_num_threads(1)
 def initial_model(name: str) -> nn.Module:
     """A new model that has the same weights in every process."""
     torch.manual_seed(0)
-    return PROBLEMS[name].build()
+    return PROBLEMS[name].build(initialise=True)
 
 
 @cache
 def kept_model(name: str) -> nn.Module:
-    """The one model that this process uses for all its tasks."""
-    return initial_model(name)
+    """The one model that this process uses for all its tasks. Each task loads its own weights."""
+    return PROBLEMS[name].build(initialise=False)
+
+
+@cache
+def tensor_names(name: str) -> list[str]:
+    return list(kept_model(name).state_dict())
 
 
 @cache
