@@ -236,7 +236,7 @@ bench-compare: $(READY) ## Compare with MetisFL 1.0, Flower and NVIDIA FLARE, fr
 	$(BIN)/python -m benchmarks.compare
 	$(BIN)/python -m benchmarks.report
 
-bench-report: $(READY) ## Write docs/measurements/benchmarks.md, its plots and the README's figures from benchmarks/results
+bench-report: $(READY) ## Write docs/measurements/benchmarks.md, its plot and the README's figures from benchmarks/results
 	$(BIN)/python -m benchmarks.report
 
 crd: $(READY) ## Write the CRD into manifests and chart

@@ -44,12 +44,8 @@ def main(only: tuple[str, ...], quick: bool, repetitions: int, rounds: int, outp
             comparison.aggregate(plan.aggregations(repetitions, quick), results.file_of(folder, "aggregate"))
         if "rules" in parts and any(setup.system in systems for setup in plan.RULES):
             comparison.rules(plan.rules(repetitions, quick), results.file_of(folder, "rules"))
-        if "round" in parts:
-            comparison.round(plan.rounds(rounds, quick), results.file_of(folder, "round"))
-        if "stress" in parts and any(setup.system in systems for setup in plan.STRESS):
+        if "stress" in parts:
             comparison.stress(plan.stress(rounds, quick), results.file_of(folder, "stress"))
-        if "lines" in parts and any(setup.system in systems for setup in plan.LINES):
-            comparison.lines(plan.lines(rounds, quick), results.file_of(folder, "lines"))
     except CompareError as error:
         raise click.ClickException(str(error)) from error
 

@@ -102,15 +102,12 @@ def versions(python: Path, *packages: str) -> dict[str, str | None]:
 
 
 def measure(python: Path, mode: str, setup: Setup, work: Work) -> list[dict[str, Any]]:
-    """Results of a system's own process: `mode` is a part, such as round. Raises CompareError."""
+    """Results of a system's own process: `mode` is a part, such as stress. Raises CompareError."""
     options = setup.options
     if setup.system == "metisfl_cpp":
         # Its learners speak through this project's client; only its controller needs the other interpreter.
         options = (str(python),)
         python = Path(sys.executable)
-    if mode == "lines":
-        # The relay is this project's.
-        options = (sys.executable,)
     command = [str(python), "-m", f"benchmarks.compare.systems.{setup.system}", mode, work.to_json(), *options]
     path = [str(SHORT_WAITS)] * setup.short_waits + [str(ROOT)]
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(path)}

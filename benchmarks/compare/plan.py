@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from benchmarks.compare.work import Work
-from benchmarks.suite.plan import LINES as OWN_LINES
 from metisfl_bench.layouts import LAYOUTS
 
 SYSTEMS = {
     "metisfl": "metisfl-operator",
-    "sockets": "bare TCP sockets",
     "metisfl_cpp": "MetisFL 1.0 (C++)",
     "flower": "Flower",
     "nvflare": "NVIDIA FLARE",
 }
-PARTS = ("aggregate", "rules", "round", "stress", "lines")
+PARTS = ("aggregate", "rules", "stress")
 
 
 @dataclass(frozen=True)
@@ -41,40 +39,17 @@ DEFAULT = Setup("metisfl", "by default: mutual TLS, every version stored", optio
 SAME_WORK = Setup("metisfl", "clear text, nothing stored", options=("--connection", "own"))
 """The other systems neither encrypt nor store models here, and their learners share no connection."""
 
-OTHERS_ROUNDS = (
-    Setup("metisfl_cpp", "clear text, nothing stored", most_learners=50),
-    Setup("flower", "simulation engine", options=("--simulation",), most_learners=50),
-    Setup("flower", "SuperLink, a SuperNode per learner", most_learners=10),
-    Setup("nvflare", "simulator, a process per learner", most_learners=25),
-    Setup("nvflare", "the same, pauses cut to 0.1 s", short_waits=True, most_learners=25),
-)
-
-ROUNDS = (
-    DEFAULT,
-    Setup("metisfl", "clear text, nothing stored"),
-    Setup("metisfl", "the same, a process per learner", options=("--process-per-learner",), most_learners=50),
-    Setup("sockets", "models out and updates back, nothing else"),
-    Setup("sockets", "the same with mutual TLS", options=("--tls",)),
-    *OTHERS_ROUNDS,
-)
-
 OTHERS_STRESS = (
     Setup("metisfl_cpp", most_bytes=1_000_000_000),
-    Setup("flower", "simulation engine", options=("--simulation",), most_bytes=2_500_000_000),
+    Setup("flower", "simulation engine", most_bytes=2_500_000_000),
     Setup("nvflare", "simulator, pauses cut to 0.1 s", short_waits=True, most_learners=50, most_bytes=1_000_000_000),
 )
-"""Each system in its fastest set-up, at the sizes that are expected to fit into 24 GiB."""
+"""The other systems, at the sizes that are expected to fit into 24 GiB."""
 
 STRESS = (SAME_WORK, DEFAULT, *OTHERS_STRESS)
 
-LINES = (Setup("flower", "SuperLink, a SuperNode per learner", most_learners=10),)
-"""This project's side is `metisfl bench lines`, in the suite."""
-
 AGGREGATION_SIZE = (25, 10_000_000)
 RULES_SIZE = (25, 1_000_000)
-ROUND_SIZES = ((10, 100_000), (10, 1_000_000), (25, 1_000_000), (100, 1_000_000), (10, 10_000_000))
-"""Also ten times the learners, and ten times the parameters, of 10 × 1M."""
-ROUND_LAYOUT = "uniform16"
 ROUND_SECONDS = 300.0
 
 STRESS_SIZES = tuple((learners, parameters) for parameters in (10**5, 10**6, 10**7) for learners in (10, 50, 200))
@@ -95,25 +70,9 @@ def rules(repetitions: int, quick: bool) -> list[Work]:
     return [_work(QUICK_RULES_SIZE if quick else RULES_SIZE, "uniform16", repetitions)]
 
 
-def rounds(repetitions: int, quick: bool) -> list[Work]:
-    sizes = (QUICK_SIZE,) if quick else ROUND_SIZES
-    return [_work(size, ROUND_LAYOUT, repetitions) for size in sizes]
-
-
 def stress(repetitions: int, quick: bool) -> list[Work]:
     sizes = (QUICK_SIZE,) if quick else STRESS_SIZES
     return [_work(size, "housing", repetitions) for size in sizes]
-
-
-def lines(repetitions: int, quick: bool) -> list[Work]:
-    """The suite's rows that other systems can do, too: equal lines, without masks."""
-    if quick:
-        return [replace(_work(QUICK_SIZE, ROUND_LAYOUT, repetitions), mbit=100, rtt_ms=20)]
-    return [
-        replace(_work((row.sites, row.parameters), ROUND_LAYOUT, repetitions), mbit=row.mbit[0], rtt_ms=row.rtt_ms)
-        for row in OWN_LINES
-        if row.comparable
-    ]
 
 
 def _work(size: tuple[int, int], layout: str, repetitions: int) -> Work:

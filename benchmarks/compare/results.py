@@ -11,7 +11,7 @@ from typing import Any
 
 from benchmarks.suite.records import current_commit
 
-_IDENTITY = ("system", "setup", "path", "learners", "parameters", "layout", "mbit", "rtt_ms")
+_IDENTITY = ("system", "setup", "path", "learners", "parameters", "layout")
 
 
 @dataclass
@@ -57,5 +57,5 @@ def write_runs(path: Path, runs: Iterable[Results]) -> None:
 
 
 def file_of(folder: Path, part: str) -> Path:
-    """Where the results of a part are: `aggregate`, `rules`, `round`, `stress` or `lines`."""
+    """Where the results of a part are: `aggregate`, `rules` or `stress`."""
     return folder / f"compare-{part}.json"

@@ -11,14 +11,13 @@ import numpy as np
 import metisfl
 from benchmarks.compare.children import CompareError
 from benchmarks.compare.environments import NoInterpreterError, measure, python_of, versions
-from benchmarks.compare.plan import AGGREGATIONS, LINES, ROUNDS, RULES, STRESS, SYSTEMS, Setup
+from benchmarks.compare.plan import AGGREGATIONS, RULES, STRESS, SYSTEMS, Setup
 from benchmarks.compare.results import Results, read_runs, write_runs
 from benchmarks.compare.work import Work
 from metisfl_bench.machine import machine
 
 PACKAGES = {
     "metisfl": ("metisfl-operator", "grpcio", "numba", "numpy"),
-    "sockets": (),
     "metisfl_cpp": ("metisfl", "grpcio", "protobuf"),
     "flower": ("flwr", "numpy"),
     "nvflare": ("nvflare", "grpcio", "numpy"),
@@ -57,14 +56,8 @@ class Comparison:
                 raise CompareError(f"{rule} of {SYSTEMS[other['system']]} computes something else")
         return results
 
-    def round(self, works: Sequence[Work], path: Path) -> Results:
-        return self._run("round", ROUNDS, works, path)
-
     def stress(self, works: Sequence[Work], path: Path) -> Results:
         return self._run("stress", STRESS, works, path)
-
-    def lines(self, works: Sequence[Work], path: Path) -> Results:
-        return self._run("lines", LINES, works, path)
 
     def _run(self, mode: str, setups: Sequence[Setup], works: Sequence[Work], path: Path) -> Results:
         found = {system: versions(python, *PACKAGES[system]) for system, python in self._pythons.items()}
@@ -93,8 +86,6 @@ class Comparison:
             "layout": work.layout,
             "model_bytes": work.model_bytes,
         }
-        if work.mbit:
-            about |= {"mbit": work.mbit, "rtt_ms": work.rtt_ms}
         try:
             measured = self._measured(mode, setup, work)
         except CompareError as error:

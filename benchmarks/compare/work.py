@@ -24,9 +24,6 @@ class Work:
     repetitions: int
     seconds: float = 240.0
     """A round benchmark is given up after this long, start included."""
-    mbit: float = 0.0
-    rtt_ms: float = 0.0
-    """Rate and round-trip time of each learner's line, in the part `lines`."""
 
     @property
     def byzantine(self) -> int:

@@ -17,12 +17,12 @@ _PATH = click.Path(path_type=Path)
 
 @click.command()
 @click.option("--results", type=_PATH, default=RESULTS, help="Folder of results.  [default: benchmarks/results]")
-@click.option("--page", "target", type=_PATH, help="Write only this page and its plots, and leave the README alone.")
+@click.option("--page", "target", type=_PATH, help="Write only this page and its plot, and leave the README alone.")
 def main(results: Path, target: Path | None) -> None:
-    """Write docs/measurements/benchmarks.md, its plots, and the README's figures from the files of results."""
+    """Write docs/measurements/benchmarks.md, its plot, and the README's figures from the files of results."""
     written = target or PAGE
     page.write(results, written)
-    click.echo(f"wrote {written.name} and the plots in {written.parent.name}/images")
+    click.echo(f"wrote {written.name} and the plot in {written.parent.name}/images")
     if target is None:
         README.write_text(page.with_figures(README.read_text(encoding="utf-8"), results), encoding="utf-8")
         click.echo(f"wrote the figures in {README.name}")

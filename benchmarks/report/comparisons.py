@@ -13,7 +13,6 @@ from typing import Any
 
 from benchmarks.compare import plan
 from benchmarks.compare.results import Results, file_of, read_runs
-from benchmarks.compare.work import size_name
 from benchmarks.report import words
 from benchmarks.report.words import MISSING
 
@@ -22,10 +21,6 @@ Query = Mapping[str, Any]
 
 OWN = "metisfl"
 ENGINE: Query = {"system": OWN, "path": "engine"}
-SIZES: dict[str, Query] = {
-    size_name(learners, parameters): {"learners": learners, "parameters": parameters}
-    for learners, parameters in plan.ROUND_SIZES
-}
 
 
 @dataclass(frozen=True)
@@ -36,7 +31,9 @@ class Comparison:
 
     @classmethod
     def read(cls, folder: Path, part: str) -> Comparison:
-        return cls(read_runs(file_of(folder, part)))
+        """Read the runs from the machine of the newest run, so that no table mixes machines."""
+        runs = read_runs(file_of(folder, part))
+        return cls([run for run in runs if run.machine == runs[0].machine])
 
     def entry(self, **query: Any) -> dict[str, Any] | None:
         """All figures of the newest run that has measured this."""
@@ -68,33 +65,6 @@ def name(system: str, how: str = "") -> str:
     return f"{plan.SYSTEMS[system]}: {how}" if how else plan.SYSTEMS[system]
 
 
-def own_rounds(rounds: Comparison) -> str:
-    """The times of this project's set-ups and of bare sockets."""
-    rows = []
-    for setup in plan.ROUNDS:
-        if setup in plan.OTHERS_ROUNDS:
-            continue
-        is_plain_baseline = setup.system != OWN and not setup.options
-        label = plan.SYSTEMS[setup.system] if is_plain_baseline else setup.words
-        rows.append([label, *_round_times(rounds, setup, SIZES)])
-    return words.table(["Set-up", *SIZES], rows)
-
-
-def round_factors(rounds: Comparison, setup: plan.Setup) -> list[float | None]:
-    """For each of SIZES, a set-up's time relative to that of this project's default set-up."""
-    return [rounds.factor({**of(setup), **size}, {**of(plan.DEFAULT), **size}) for size in SIZES.values()]
-
-
-def others_rounds(rounds: Comparison) -> str:
-    """The times of the other systems at the sizes that any of them has."""
-    sizes = {}
-    for label, size in SIZES.items():
-        if any(rounds.seconds(**of(setup), **size) for setup in plan.OTHERS_ROUNDS):
-            sizes[label] = size
-    rows = [[name(setup.system, setup.words), *_round_times(rounds, setup, sizes)] for setup in plan.OTHERS_ROUNDS]
-    return words.table(["System", *sizes], rows)
-
-
 def aggregation(means: Comparison) -> str:
     """A row for each function of each system, and a column for each layout."""
     layouts = means.values("layout")
@@ -116,10 +86,6 @@ def rules(robust: Comparison) -> str:
         cells = [_cell(robust, {"system": system, "path": rule}, own) for system in systems]
         rows.append([rule, *cells])
     return words.table(["Rule", *map(name, systems)], rows) if rows else words.NOT_MEASURED
-
-
-def _round_times(rounds: Comparison, setup: plan.Setup, sizes: Mapping[str, Query]) -> list[str]:
-    return [words.optional_seconds(rounds.seconds(**of(setup), **size)) for size in sizes.values()]
 
 
 def _cell(comparison: Comparison, query: Query, reference: Query) -> str:

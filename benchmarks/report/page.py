@@ -8,7 +8,7 @@ from pathlib import Path
 import jinja2
 
 from benchmarks.compare import plan
-from benchmarks.compare.training import records
+from benchmarks.compare.training import cases, records
 from benchmarks.report import comparisons, plots, sources, stress, tables, words
 from benchmarks.report.comparisons import Comparison
 from benchmarks.report.training import Training
@@ -19,13 +19,13 @@ END = "<!-- end of figures -->\n"
 
 
 def write(results: Path, page: Path) -> None:
-    """Write the page, and its plots into the folder `images` beside it."""
+    """Write the page, and its plot into the folder `images` beside it."""
     page.parent.mkdir(parents=True, exist_ok=True)
     page.write_text(render(results, page.parent / "images"), encoding="utf-8")
 
 
 def render(results: Path, images: Path) -> str:
-    """The page's text. Its plots are drawn into `images`."""
+    """The page's text. Its plot is drawn into `images`."""
     return _render("benchmarks.md.j2", results, images=images)
 
 
@@ -48,6 +48,7 @@ def _render(template: str, results: Path, **context: Path) -> str:
         figures=partial(figures_of, results),
         compared={part: Comparison.read(results, part) for part in plan.PARTS},
         training=Training.read(results),
+        cases=cases,
         records=records,
         plan=plan,
         comparisons=comparisons,

@@ -8,13 +8,14 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from benchmarks.compare.plan import PARTS, SYSTEMS
-from benchmarks.compare.results import file_of, read_runs
 from benchmarks.compare.training import records
+from benchmarks.compare.training.cases import package_of
 from benchmarks.report import words
+from benchmarks.report.comparisons import Comparison
 from benchmarks.suite import plan
 from benchmarks.suite.records import read
 
-_PEERS = {"metisfl_cpp": "metisfl", "flower": "flwr", "nvflare": "nvflare"}
+_PEERS = {"metisfl_cpp": "metisfl", "flower": "flwr", "nvflare": "nvflare", "pfl": "pfl"}
 """The package that has the version of each other system."""
 
 
@@ -42,7 +43,7 @@ def describe(results: Path) -> str:
         return f"All figures are from commit {source.commit}, on {source.day}. The machine: {source.machine}.{others}"
     rows = []
     for source in sources:
-        labels = [result.label for result in found if result.source == source]
+        labels = dict.fromkeys(result.label for result in found if result.source == source)
         rows.append([", ".join(labels), *source])
     return words.table(["Results", "Day", "Commit", "Machine"], rows, left=4) if rows else words.NOT_MEASURED
 
@@ -51,7 +52,7 @@ def _of_training(results: Path) -> Iterator[_Result]:
     """One result for each source, which names the systems with their versions."""
     names: dict[_Source, set[str]] = defaultdict(set)
     for run in records.read(results):
-        package = _PEERS.get(run.system, "metisfl-operator")
+        package = _PEERS.get(package_of(run.system), "metisfl-operator")
         names[_source(run.day, run.commit, run.machine)].add(f"{package} {run.versions[package]}")
     for source, systems in names.items():
         peers = tuple(name for name in sorted(systems) if not name.startswith("metisfl-operator"))
@@ -62,14 +63,15 @@ def _of_suite(results: Path) -> Iterator[_Result]:
     for measurement in plan.measurements():
         record = read(results, measurement.name)
         if record and record.result:
-            yield _Result(_source(record.day, record.commit, record.result["machine"]), f"`{measurement.name}`")
+            command = measurement.arguments[0]
+            yield _Result(_source(record.day, record.commit, record.result["machine"]), f"`bench {command}`")
 
 
 def _of_comparisons(results: Path) -> Iterator[_Result]:
     """Each run names the systems whose figures are shown, which are those that no newer run has measured."""
     for part in PARTS:
         shown: set[tuple[Any, ...]] = set()
-        for run in read_runs(file_of(results, part)):
+        for run in Comparison.read(results, part).runs:
             systems = {system for system, *_ in run.measured - shown}
             shown |= run.measured
             names = {system: _with_version(system, run.versions) for system in SYSTEMS if system in systems}

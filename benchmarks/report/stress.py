@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from benchmarks.compare import plan
 from benchmarks.compare.work import size_name
 from benchmarks.report import comparisons, words
@@ -20,28 +18,17 @@ NAMES = {
 }
 
 
-def rounds(stress: Comparison) -> str:
-    return _table(stress, "seconds_median", words.seconds)
-
-
-def cpu(stress: Comparison) -> str:
-    return _table(stress, "server_cpu_seconds", words.seconds)
-
-
-def memory(stress: Comparison) -> str:
-    return _table(stress, "server_peak_bytes", words.bytes_)
-
-
-def phases(stress: Comparison) -> str:
-    """The parts of a round in this project's default set-up."""
+def servers(stress: Comparison) -> str:
+    """The CPU time of this project's controller with its defaults, and the peak memory of each system's server."""
+    setups = (plan.DEFAULT, *plan.OTHERS_STRESS)
     rows = []
     for label, size in SIZES.items():
-        if entry := stress.entry(**comparisons.of(plan.DEFAULT), **size):
-            dispatch = entry["dispatch_seconds"]
-            phase = entry["phase_seconds"]
-            parts = (dispatch, phase["train"] - dispatch, phase["aggregate"], phase["commit"])
-            rows.append([label, *map(words.seconds, parts)])
-    return words.table(["Size", "Dispatch", "Uploads", "Aggregation", "Commit"], rows) if rows else words.NOT_MEASURED
+        own, *others = (stress.entry(**comparisons.of(setup), **size) for setup in setups)
+        if own:
+            peaks = [words.bytes_(entry["server_peak_bytes"]) if entry else words.MISSING for entry in (own, *others)]
+            rows.append([label, words.seconds(own["server_cpu_seconds"]), *peaks])
+    head = ["Size", "Controller's CPU time", "Controller's memory", *(NAMES[setup] for setup in plan.OTHERS_STRESS)]
+    return words.table(head, rows) if rows else words.NOT_MEASURED
 
 
 def ahead(stress: Comparison, own: plan.Setup) -> str:
@@ -54,17 +41,5 @@ def ahead(stress: Comparison, own: plan.Setup) -> str:
             if factor is not None and factor < 1:
                 sizes.append(label)
         if sizes:
-            clauses.append(f"{NAMES[setup]} is faster at {' and '.join(sizes)}")
+            clauses.append(f"{NAMES[setup]} is faster at {words.listed(sizes)}")
     return ", and ".join(clauses) or "no other system is faster at any measured size"
-
-
-def _table(stress: Comparison, field: str, spoken: Callable[[float], str]) -> str:
-    def cell(entry: Query | None) -> str:
-        return spoken(entry[field]) if entry else words.MISSING
-
-    rows = []
-    for label, size in SIZES.items():
-        entries = [stress.entry(**comparisons.of(setup), **size) for setup in NAMES]
-        if any(entries):
-            rows.append([label, *map(cell, entries)])
-    return words.table(["Size", *NAMES.values()], rows) if rows else words.NOT_MEASURED

@@ -7,7 +7,6 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.report import words
-from benchmarks.report.comparisons import Comparison
 from benchmarks.report.words import MISSING
 from benchmarks.suite import plan
 from benchmarks.suite.records import Record, read
@@ -17,39 +16,18 @@ Cells = Callable[[Result], list[str]]
 
 
 def lines(results: Path) -> str:
-    head = ["Sites × parameters", "Link", "Limit", "Round", "Round / limit", "Flower"]
-    others = Comparison.read(results, "lines")
+    head = ["Sites × parameters", "Link", "Limit", "Round", "Round / limit"]
+
+    def cells(result: Result) -> list[str]:
+        times = [words.seconds(result["limit_seconds"]), words.seconds(result["round_seconds_median"])]
+        return [*times, f"{result['ratio']:.2f}"]
+
     rows = []
     for row in plan.LINES:
-
-        def cells(result: Result, row: plan.Lines = row) -> list[str]:
-            return [
-                words.seconds(result["limit_seconds"]),
-                words.seconds(result["round_seconds_median"]),
-                f"{result['ratio']:.2f}",
-                words.optional_seconds(flower_seconds(others, row)),
-            ]
-
-        rows.append(
-            _row([size_of(row), f"{rates_of(row)}, {row.rtt_ms} ms"], read(results, row.name), cells, len(head))
-        )
+        size = f"{row.sites} × {words.count(row.parameters)}" + (", masked" if row.masked else "")
+        rates = " / ".join(f"{mbit:,}" for mbit in row.mbit)
+        rows.append(_row([size, f"{rates} Mbit/s, {row.rtt_ms} ms"], read(results, row.name), cells, len(head)))
     return words.table(head, rows, left=2)
-
-
-def size_of(row: plan.Lines) -> str:
-    return f"{row.sites} × {words.count(row.parameters)}" + (", masked" if row.masked else "")
-
-
-def rates_of(row: plan.Lines) -> str:
-    return f"{' / '.join(f'{mbit:,}' for mbit in row.mbit)} Mbit/s"
-
-
-def flower_seconds(others: Comparison, row: plan.Lines) -> float | None:
-    """Flower's round with the same sites and lines."""
-    if not row.comparable:
-        return None
-    line = {"mbit": row.mbit[0], "rtt_ms": row.rtt_ms}
-    return others.seconds(system="flower", learners=row.sites, parameters=row.parameters, **line)
 
 
 def large(results: Path) -> str:
@@ -108,12 +86,7 @@ def fanin(results: Path) -> str:
         [f"First round of {everyone}", words.seconds(result["round_of_all_seconds"])],
         [f"Second round of {everyone}", words.seconds(result["second_round_of_all_seconds"])],
         [f"Round of {some}", words.seconds(result["round_seconds_median"])],
-        ["The same gRPC calls to a server that does no work", words.seconds(result["bare_seconds_median"])],
     ]
-    if costs := result.get("milliseconds_per_learner"):
-        for whose, key in (("Controller's", "controller_cpu"), ("Load generator's", "load_cpu")):
-            times = (words.seconds(costs[each][key] / 1000) for each in ("participants", "second_of_all"))
-            rows.append([f"{whose} CPU time per learner, with {some} and {everyone}", " and ".join(times)])
     return words.table([f"With {words.count(result['parameters'])} parameters", "Result"], rows)
 
 

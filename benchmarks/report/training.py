@@ -3,22 +3,28 @@
 from __future__ import annotations
 
 import statistics
-from collections import Counter
-from collections.abc import Callable, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from benchmarks.compare.training import records
-from benchmarks.compare.training.cases import FEW, SYSTEMS, TIMED_TASKS, Case
+from benchmarks.compare.training.cases import CASES, TIMED_TASKS, Case
 from benchmarks.compare.training.records import Run
 from benchmarks.report import words
 
 _SINGLE_RUN = "†"
 
+_NOISE = 1.1
+"""Two systems count as equally fast unless one needs this many times as long as the other."""
+
+Systems = Mapping[str, str]
+"""The systems of one table with their titles, beginning with this project's."""
+
 
 @dataclass(frozen=True)
 class Training:
-    """The runs that count. Any case or system may be missing."""
+    """The runs that count, which are all from one machine. Any case or system may be missing."""
 
     runs: Sequence[Run]
 
@@ -26,19 +32,45 @@ class Training:
     def read(cls, folder: Path) -> Training:
         return cls(records.read(folder))
 
-    def rounds(self) -> str:
-        """The time of a round in each system, and Flower's time as a multiple of this project's."""
-        rows = []
-        for case in self._cases():
-            times = self._cells(case, "round_seconds", words.seconds)
-            rows.append([_label(case), *times, self._flower_over("run", case), self._flower_over("simulate", case)])
-        return words.table(["Learners × model", *SYSTEMS.values(), "Flower / `run`", "Flower / `simulate`"], rows)
+    def main_cases(self) -> Training:
+        return Training([run for run in self.runs if run.case in CASES])
 
-    def cpu(self) -> str:
-        return self._of_few_learners("CPU time / plain loop's", "cpu_ratio", words.times)
+    def rounds(self, systems: Systems) -> str:
+        """The time of a round in each system that was measured, and as a multiple of this project's time."""
+        own = next(iter(systems))
+        measured = [system for system in systems if self._cases(system)]
+        if not measured:
+            return words.NOT_MEASURED
+        rows = [[_label(case), *(self._cell(case, each, own) for each in measured)] for case in self._cases(*measured)]
+        return words.table(["Learners × model", *(systems[system] for system in measured)], rows)
 
-    def start(self) -> str:
-        return self._of_few_learners("End of the first round", "first_round_seconds", words.seconds)
+    def start(self, systems: Systems) -> str:
+        """A sentence that says when the first round ends in the smallest case. It is empty without results."""
+        cases = self._cases(*systems)
+        if not cases:
+            return ""
+        times = [
+            f"{words.seconds(seconds)} in {title}"
+            for system, title in systems.items()
+            if (seconds := self._median(cases[0], system, "first_round_seconds"))
+        ]
+        return f"At {_label(cases[0])}, the start and the first round take {words.listed(times)}."
+
+    def run_against_flower(self) -> str:
+        """A sentence that compares `metisfl run` with Flower's simulation. It is empty without results of both."""
+        labels = defaultdict(list)
+        for case in self._cases("run"):
+            ratio = self._ratio(case, "flower", "run")
+            if ratio is not None:
+                labels[_standing(ratio)].append(_label(case))
+        if not labels:
+            return ""
+        clauses = [f"{standing} at {words.listed(cases)}" for standing, cases in labels.items()]
+        return f"Compared with Flower's *simulation*, `metisfl run` is {words.listed(clauses)}."
+
+    def machine(self) -> str:
+        machine = self.runs[0].machine
+        return f"{machine['cores']} cores ({machine['cpu']})"
 
     def repeats(self) -> str:
         """A sentence that says of how many runs the figures are medians."""
@@ -54,51 +86,51 @@ class Training:
         return f"Each figure is the median of {runs} runs{exception}."
 
     def agreement(self) -> str:
-        """A sentence that says whether the systems have ended with the same model."""
+        """A sentence that says whether the systems have trained the same model."""
         differences = records.differences(self.runs)
         if not differences:
-            return "The final models have not been compared yet."
+            return "The systems' models have not been compared yet."
         if not all(each.is_rounding for each in differences):
             return "**The systems ended with different models, so their times are not comparable.**"
-        return "The systems end with the same model, except for rounding."
+        return "The systems compute the same model, except for rounding."
 
-    def _cases(self) -> list[Case]:
-        """The measured cases: first those with few learners, each in the order of the models."""
+    def _cases(self, *systems: str) -> list[Case]:
+        """The cases that any of these systems has run, by the number of learners and in the order of the models."""
         models = list(TIMED_TASKS)
-        cases = {run.case for run in self.runs}
-        return sorted(cases, key=lambda case: (case.learners > FEW, models.index(case.model), case.learners))
+        cases = {run.case for run in self.runs if run.system in systems}
+        return sorted(cases, key=lambda case: (case.learners, models.index(case.model)))
 
     def _run_counts(self) -> Counter[tuple[Case, str]]:
         return Counter((run.case, run.system) for run in self.runs)
 
-    def _marked(self, text: str, case: Case, *systems: str) -> str:
-        """Mark a figure that depends on a single run of one of these systems, unless all figures do."""
-        counts = self._run_counts()
-        has_single_run = any(counts[case, system] == 1 for system in systems)
-        return f"{text} {_SINGLE_RUN}" if has_single_run and max(counts.values()) > 1 else text
-
-    def _median(self, case: Case, system: str, figure: str) -> float | None:
+    def _median(self, case: Case, system: str, figure: str = "round_seconds") -> float | None:
         values = [getattr(run, figure) for run in self.runs if run.case == case and run.system == system]
         return statistics.median(values) if values else None
 
-    def _cells(self, case: Case, figure: str, spoken: Callable[[float], str]) -> list[str]:
-        cells = []
-        for system in SYSTEMS:
-            median = self._median(case, system, figure)
-            cells.append(words.MISSING if median is None else self._marked(spoken(median), case, system))
-        return cells
+    def _ratio(self, case: Case, system: str, own: str) -> float | None:
+        seconds = self._median(case, system)
+        own_seconds = self._median(case, own)
+        return seconds / own_seconds if seconds and own_seconds else None
 
-    def _flower_over(self, system: str, case: Case) -> str:
-        flower = self._median(case, "flower", "round_seconds")
-        own = self._median(case, system, "round_seconds")
-        if flower is None or own is None:
+    def _cell(self, case: Case, system: str, own: str) -> str:
+        seconds = self._median(case, system)
+        if seconds is None:
             return words.MISSING
-        return self._marked(f"{flower / own:.2f} ×", case, "flower", system)
+        text = words.seconds(seconds)
+        ratio = self._ratio(case, system, own)
+        if system != own and ratio is not None:
+            text += f" ({words.times(ratio)})"
+        counts = self._run_counts()
+        if counts[case, system] == 1 and max(counts.values()) > 1:
+            text += f" {_SINGLE_RUN}"
+        return text
 
-    def _of_few_learners(self, title: str, figure: str, spoken: Callable[[float], str]) -> str:
-        cases = [case for case in self._cases() if case.learners <= FEW]
-        rows = [[_label(case), *self._cells(case, figure, spoken)] for case in cases]
-        return words.table([title, *SYSTEMS.values()], rows) if rows else words.NOT_MEASURED
+
+def _standing(ratio: float) -> str:
+    """Describe this project, given another system's time divided by this project's."""
+    if ratio > _NOISE:
+        return "faster"
+    return "slower" if ratio < 1 / _NOISE else "about as fast"
 
 
 def _label(case: Case) -> str:

@@ -44,6 +44,15 @@ def times(ratio: float) -> str:
     return f"{ratio:.1f} ×" if ratio < 10 else f"{ratio:.0f} ×"
 
 
+def listed(items: Sequence[str]) -> str:
+    """Such as "a, b and c". A comma precedes the "and" if an item also contains that word."""
+    *others, last = items
+    if not others:
+        return last
+    conjunction = ", and" if any(" and " in item for item in items) else " and"
+    return f"{', '.join(others)}{conjunction} {last}"
+
+
 def count(number: int) -> str:
     for size, unit in ((10**9, "B"), (10**6, "M"), (10**3, "k")):
         if number >= size:

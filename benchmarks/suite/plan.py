@@ -27,16 +27,11 @@ class Lines:
     def name(self) -> str:
         return f"lines-{self.sites}x{self.size}" + ("-masked" if self.masked else "")
 
-    @property
-    def comparable(self) -> bool:
-        return len(self.mbit) == 1 and not self.masked
-
 
 LINES = (
     Lines(4, "10M", (100,), 60, 2),
     Lines(20, "10M", (100,), 60, 3),
     Lines(2, "10M", (1000,), 150, 5),
-    Lines(4, "10k", (100,), 200, 7),
     Lines(100, "2500k", (10,), 60, 2),
     Lines(12, "10M", (100, 300, 1000), 60, 2),
     Lines(8, "10M", (100,), 60, 2, masked=True),
@@ -45,8 +40,6 @@ LINES = (
 _STRESS_TEST = ("--layout", "housing", "--connection", "own", "--no-stream")
 
 LARGE = {
-    "20x10M": (20, "10M", 5, _STRESS_TEST),
-    "200x10M": (200, "10M", 2, _STRESS_TEST),
     "500x10M": (500, "10M", 1, (*_STRESS_TEST, "--memory-limit", "2Gi", "--tls")),
     # A budget, and a memory cgroup of 512 MiB more.
     "10x100M": (10, "100M", 5, ("--memory-budget", "3Gi", "--memory-limit", "3584Mi", "--no-stream")),

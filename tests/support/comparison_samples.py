@@ -13,8 +13,8 @@ VERSIONS: dict[str, dict[str, str | None]] = {
     "flower": {"flwr": "1.42.0", "numpy": "2.4.6"},
     "nvflare": {"nvflare": "2.9.0", "grpcio": None},
 }
-SETUPS = {setup.system: setup for setup in reversed(plan.ROUNDS)}
-"""The first set-up of each system."""
+SETUPS = {setup.system: setup for setup in plan.STRESS}
+"""The last set-up of each system."""
 
 
 def run(entries: list[dict[str, Any]]) -> Results:
@@ -43,10 +43,10 @@ def rules() -> Results:
 
 
 def rounds(**seconds: float) -> Results:
-    """A run with these times for 25 × 1M, by system."""
+    """A run with these times for the stress test at 50 × 1M, by system."""
     return run([_entry(system, median, setup=SETUPS[system].words) for system, median in seconds.items()])
 
 
 def _entry(system: str, seconds: float, **fields: str) -> dict[str, Any]:
-    size = {"learners": 25, "parameters": 1_000_000, "layout": "uniform16"}
+    size = {"learners": 50, "parameters": 1_000_000, "layout": "uniform16"}
     return {"system": system, "setup": "", **size, "seconds_median": seconds, **fields}

@@ -1,8 +1,7 @@
 """Python runs this at start when its folder is on PYTHONPATH: no call of `time.sleep` lasts longer than 0.1 s.
 
-Flower and NVIDIA FLARE wait for each other by sleeping for up to 3 s between looks. Measured once more without that,
-their rounds show what the work takes. Shorter still would be unfair to them: many processes that look more often keep
-the cores from those that work.
+The processes of NVIDIA FLARE's simulator sleep for seconds between polls. Without these pauses, its rounds show what
+the work takes. Even shorter pauses would be unfair to it, because the polls would take CPU time from the tasks.
 """
 
 import time

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import sys
 import tempfile
@@ -25,14 +24,13 @@ from flwr.serverapp.strategy import FedAvg
 from flwr.supercore.task_identity import TaskIdentity
 
 from benchmarks.compare import arrays, times
-from benchmarks.compare.children import Children, answers, children, free_ports
+from benchmarks.compare.children import answers, children, free_ports
 from benchmarks.compare.output import tell
 from benchmarks.compare.systems.main import main
 from benchmarks.compare.work import Work
 
 APP = Path(__file__).parents[1] / "flower_app"
 SCRIPTS = Path(sys.executable).parent
-SIMULATION = "--simulation"
 
 
 def aggregation(work: Work) -> list[dict[str, Any]]:
@@ -108,16 +106,12 @@ def _reply(model: Sequence[Any], weight: int) -> Any:
     return Message(content=record, dst_node_id=1, message_type="train")
 
 
-def rounds(work: Work, *options: str) -> dict[str, Any]:
-    """Rounds of its own processes on loopback without TLS: a SuperLink, a SuperNode for each learner, and the ServerApp
-    and ClientApps that they start. With the option SIMULATION, its simulation engine has all learners. If the work has
-    lines, the SuperNodes connect through a relay, and the option is the Python that runs it."""
+def rounds(work: Work) -> dict[str, Any]:
+    """Rounds in its simulation engine, which a SuperLink starts on loopback without TLS."""
     deadline = time.monotonic() + work.seconds
     with tempfile.TemporaryDirectory(prefix="compare-flower-") as name:
         directory = Path(name)
-        link, *ports = free_ports(1 + 2 * work.learners)
-        nodes = ports[: work.learners]
-        lines = ports[work.learners :]
+        (link,) = free_ports(1)
         (directory / "config.toml").write_text(
             f'[superlink]\ndefault = "here"\n[superlink.here]\naddress = "127.0.0.1:{link}"\ninsecure = true\n'
         )
@@ -127,40 +121,19 @@ def rounds(work: Work, *options: str) -> dict[str, Any]:
             "PATH": f"{SCRIPTS}{os.pathsep}{os.environ['PATH']}",
         }
         notes = directory / "times"
-        simulated = SIMULATION in options
         engine = ["--federation-config", f"num-supernodes={work.learners} client-resources-num-cpus=1"]
         with children(directory, environment) as started:
             tell("starting the SuperLink")
             started.start(
                 f"{SCRIPTS}/flower-superlink", "--insecure", "--disable-runtime-dependency-installation",
-                "--host", "127.0.0.1", "--port", str(link), *([SIMULATION] if simulated else []),
+                "--host", "127.0.0.1", "--port", str(link), "--simulation",
             )  # fmt: skip
             started.require(lambda: answers(link), deadline, "the SuperLink")
-            if work.mbit:
-                _start_relay(started, options[0], work, link, lines, deadline)
-            if not simulated:
-                _start_nodes(started, lines if work.mbit else [link] * work.learners, nodes, deadline)
             shapes = [list(shape) for shape in work.shapes]
             config = f"learners={work.learners} rounds={work.repetitions + 1} times='{notes}' shapes='{shapes}'"
             command = [f"{SCRIPTS}/flwr", "run", str(APP), "here", "--run-config", config]
-            started.start(*command, *(engine if simulated else []))
+            started.start(*command, *engine)
             return times.follow(work, notes, started, deadline)
-
-
-def _start_relay(started: Children, python: str, work: Work, link: int, ports: Sequence[int], deadline: float) -> None:
-    lines = [{"mbit": work.mbit, "rtt_ms": work.rtt_ms, "port": port} for port in ports]
-    started.start(python, "-m", "metisfl_bench.relay", json.dumps({"target": link, "lines": lines}))
-    started.require(lambda: answers(ports[-1]), deadline, "the relay")
-
-
-def _start_nodes(started: Children, links: Sequence[int], ports: Sequence[int], deadline: float) -> None:
-    tell(f"starting {len(ports)} SuperNodes")
-    for link, port in zip(links, ports, strict=True):
-        started.start(
-            f"{SCRIPTS}/flower-supernode", "--insecure", "--superlink", f"127.0.0.1:{link}",
-            "--host", "127.0.0.1", "--port", str(port),
-        )  # fmt: skip
-    started.require(lambda: all(answers(port) for port in ports), deadline, "the SuperNodes")
 
 
 if __name__ == "__main__":

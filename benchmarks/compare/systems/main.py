@@ -19,7 +19,7 @@ def main(aggregation: Aggregations, rounds: Callable[..., dict[str, Any]], rules
     mode, work_json, *options = sys.argv[1:]
     work = Work.from_json(work_json)
     try:
-        if mode in ("round", "stress", "lines"):
+        if mode == "stress":
             results = [rounds(work, *options)]
         elif mode == "rules" and rules is not None:
             results = rules(work)

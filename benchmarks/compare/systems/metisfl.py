@@ -33,7 +33,6 @@ if TYPE_CHECKING:
     from metisfl_controller.aggregation.engine import Engine
     from metisfl_controller.aggregation.rule import Rule, Staged
 
-PROCESS_PER_LEARNER = "--process-per-learner"
 ROBUST = (
     AggregationRule.MEDIAN,
     AggregationRule.TRIMMED_MEAN,
@@ -137,8 +136,7 @@ async def _ready(engine: Engine) -> None:
 
 
 def rounds(work: Work, *options: str) -> dict[str, Any]:
-    """`metisfl bench round`: the real controller, and one load process with all learners or, with the option
-    PROCESS_PER_LEARNER, one for each. Nothing is written to disk, as in the other systems here."""
+    """`metisfl bench round`: the real controller, and one load process with all learners."""
     command = [
         str(Path(sys.executable).parent / "metisfl"), "bench", "round", "--json", "--no-stream",
         "--learners", str(work.learners), "--parameters", str(work.parameters),
@@ -157,8 +155,6 @@ def rounds(work: Work, *options: str) -> dict[str, Any]:
         "seconds": result["round_seconds"],
         "server_cpu_seconds": result["controller_cpu_seconds_mean"],
         "server_peak_bytes": 1e6 * result["controller_peak_rss_mb"],
-        "dispatch_seconds": result["dispatch_seconds_median"],
-        "phase_seconds": result["phase_seconds"],
     }
 
 

@@ -26,7 +26,9 @@ class WatchedFedAvg(FedAvg):
     """It stores only the models that are compared."""
 
     def __init__(self) -> None:
-        super().__init__(num_clients=CASE.learners, num_rounds=CASE.most_rounds, persistor_id="", task_check_period=POLL_SECONDS)
+        super().__init__(
+            num_clients=CASE.learners, num_rounds=CASE.most_rounds, persistor_id="", task_check_period=POLL_SECONDS
+        )
 
     def load_model(self) -> FLModel:
         return FLModel(params_type=ParamsType.FULL, params=work.arrays_of(work.initial_model(CASE.model)))

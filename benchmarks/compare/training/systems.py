@@ -98,7 +98,13 @@ class Peer(System):
         arguments = ["-m", f"{__package__}.with_{self.name.replace('-', '_')}"]
         if self.name == "pfl":
             cores = len(os.sched_getaffinity(0))
-            arguments = ["-m", "torch.distributed.run", f"--nproc-per-node={cores}", "--master-addr=127.0.0.1", *arguments]
+            arguments = [
+                "-m",
+                "torch.distributed.run",
+                f"--nproc-per-node={cores}",
+                "--master-addr=127.0.0.1",
+                *arguments,
+            ]
             environment["GLOO_SOCKET_IFNAME"] = "lo"
         command = in_namespace(str(self.python), *arguments)
         with offline_settings() as offline:

@@ -14,7 +14,7 @@ from benchmarks.suite import __main__ as suite
 from benchmarks.suite.records import RESULTS, current_commit, read
 
 ROOT = RESULTS.parents[1]
-QUICK = "lines-4x10k"
+QUICK = "lines-2x10M"
 
 
 @pytest.mark.slow
@@ -25,10 +25,9 @@ def test_what_was_measured_stands_on_the_page(tmp_path: Path) -> None:
 
     text = page.render(tmp_path, tmp_path / "images")
 
-    [row] = [line for line in text.splitlines() if line.startswith("| 4 × 10k | ")]
-    assert "| 406 ms |" in row, "the limit of its line"
+    [row] = [line for line in text.splitlines() if line.startswith("| 2 × 10M | ")]
+    assert "| 940 ms |" in row, "the limit of its line"
     assert f"All figures are from commit {current_commit() or 'unknown'}, " in text
-    assert {path.stem for path in (tmp_path / "images").glob("*.svg")} == {"bench-lines"}
 
 
 def test_a_failure_is_written_down_without_this_machines_paths(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

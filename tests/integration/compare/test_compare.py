@@ -9,6 +9,8 @@ from click.testing import CliRunner
 
 from benchmarks.compare.__main__ import main
 from benchmarks.compare.results import file_of, read_runs
+from benchmarks.compare.training import __main__ as training
+from benchmarks.compare.training import records
 from benchmarks.report import page
 
 
@@ -26,11 +28,10 @@ def test_this_project_is_compared_with_itself(tmp_path: Path) -> None:
         assert 0 < result["max_abs_error"] <= 2e-7
         assert 0 < result["seconds_min"] <= result["seconds_median"]
 
-    [rounds] = read_runs(file_of(tmp_path, "round"))
+    [rounds] = read_runs(file_of(tmp_path, "stress"))
     assert [result["setup"] for result in rounds.results] == [
-        "by default: mutual TLS, every version stored",
         "clear text, nothing stored",
-        "the same, a process per learner",
+        "by default: mutual TLS, every version stored",
     ]
     assert all(result["seconds_min"] > 0 for result in rounds.results)
     assert not aggregations.skipped + rounds.skipped
@@ -39,4 +40,17 @@ def test_this_project_is_compared_with_itself(tmp_path: Path) -> None:
 
     text = page.render(tmp_path, tmp_path / "images")
     assert "metisfl-operator: engine" in text
-    assert str(tmp_path) not in text + file_of(tmp_path, "round").read_text()
+    assert str(tmp_path) not in text + file_of(tmp_path, "stress").read_text()
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_the_deployment_and_the_simulator_train_the_same_model(tmp_path: Path) -> None:
+    systems = ["--system", "run", "--system", "simulate"]
+    outcome = CliRunner().invoke(training.main, ["--case", "2x100k", *systems, "--repeats=1", f"--output={tmp_path}"])
+    assert outcome.exit_code == 0, outcome.output
+
+    run, simulation = records.read(tmp_path)
+    assert [each.is_rounding for each in records.differences([run, simulation])] == [True, True]
+    assert run.warm_up_changes != run.changes
+    assert run.warm_up_changes["weights"] == pytest.approx(simulation.warm_up_changes["weights"], abs=1e-6)

@@ -167,7 +167,7 @@ def test_the_release_is_run(tmp_path: Path) -> None:
     outcome = CliRunner().invoke(main, arguments)
     assert outcome.exit_code == 0, outcome.output
     assert not file_of(tmp_path, "aggregate").exists()
-    (rounds,) = read_runs(file_of(tmp_path, "round"))
+    (rounds,) = read_runs(file_of(tmp_path, "stress"))
     assert rounds.versions["metisfl_cpp"]["metisfl"] == "1.0.0"
     assert not rounds.skipped
     assert [result["repetitions"] for result in rounds.results] == [1]

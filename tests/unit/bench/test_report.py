@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -32,12 +33,6 @@ FANIN = {
     "round_of_all_seconds": 9.0,
     "second_round_of_all_seconds": 8.0,
     "round_seconds_median": 1.0,
-    "bare_seconds_median": 0.6,
-    "milliseconds_per_learner": {
-        "participants": {"controller_cpu": 1.1, "load_cpu": 0.5},
-        "first_of_all": {"controller_cpu": 3.0, "load_cpu": 2.0},
-        "second_of_all": {"controller_cpu": 1.3, "load_cpu": 0.7},
-    },
 }
 LARGE = {
     "model_bytes": 40_000_000,
@@ -70,22 +65,19 @@ def test_figures_come_from_the_files(tmp_path: Path) -> None:
 
     assert all(figure in text for figure in ("93 % of the rate", "30 GB/s", "aggregation reaches 41 %"))
     assert row(text, "Round of 1,000 learners")[1] == "1 s"
-    per_learner = "CPU time per learner, with 1,000 learners and 10,000 learners"
-    assert row(text, f"Controller's {per_learner}")[1] == "1.1 ms and 1.3 ms"
-    assert row(text, f"Load generator's {per_learner}")[1] == "500 µs and 700 µs"
     assert row(text, "Float32")[1:] == ["1 GB/s", "6 GB/s", "800 ms"]
 
 
 def test_large_models_show_their_limits_and_memory(tmp_path: Path) -> None:
     limited = {**LARGE, "model_bytes": 400_000_000, "memory_budget": "3Gi", "memory_limit": 3584 << 20}
     write(tmp_path, "large-10x100M", limited)
-    write(tmp_path, "large-200x10M", {**LARGE, "shared_connection": False})
+    write(tmp_path, "large-4x1B", {**LARGE, "shared_connection": False})
     write(tmp_path, "large-500x10M", {**LARGE, "shared_connection": False, "tls": True})
 
     table = tables.large(tmp_path)
 
     assert row(table, "10 × 100M")[1:] == ["400 MB", "one for all", "3Gi", "3584Mi", "2 s", "512 MB"]
-    assert row(table, "200 × 10M")[1:] == ["40 MB", "one each", "default", "none", "2 s", "512 MB"]
+    assert row(table, "4 × 1B")[1:] == ["40 MB", "one each", "default", "none", "2 s", "512 MB"]
     assert row(table, "500 × 10M")[2] == "one each, mutual TLS"
 
 
@@ -101,17 +93,14 @@ def test_what_is_missing_or_failed_says_so(tmp_path: Path) -> None:
     assert "](images/" not in page.render(tmp_path, tmp_path / "images")
 
 
-def test_lines_stand_beside_flower_behind_the_same_line(tmp_path: Path) -> None:
-    for name in ("lines-4x10M", "lines-20x10M", "lines-8x10M-masked"):
+def test_rounds_on_links_stand_beside_their_limit(tmp_path: Path) -> None:
+    for name in ("lines-4x10M", "lines-8x10M-masked"):
         write(tmp_path, name, LINES)
-    flower = {"system": "flower", "parameters": 10_000_000, "mbit": 100, "seconds_median": 13.0}
-    found = [{**flower, "learners": sites, "rtt_ms": rtt} for sites, rtt in ((4, 60), (20, 5), (8, 60))]
-    write_runs(file_of(tmp_path, "lines"), [samples.run(found)])
 
     table = tables.lines(tmp_path)
 
-    assert row(table, "4 × 10M")[1:] == ["100 Mbit/s, 60 ms", "6.5 s", "7 s", "1.08", "13 s"]
-    assert row(table, "20 × 10M")[-1] == row(table, "8 × 10M, masked")[-1] == "—"
+    assert row(table, "4 × 10M")[1:] == ["100 Mbit/s, 60 ms", "6.5 s", "7 s", "1.08"]
+    assert row(table, "8 × 10M, masked")[3] == "7 s"
     assert row(table, "100 × 2.5M")[2] == "Not measured yet."
 
 
@@ -133,54 +122,59 @@ def test_rules_stand_beside_the_same_ones_of_other_systems() -> None:
 
 def test_another_system_is_compared_with_this_project_in_the_same_run() -> None:
     rounds = Comparison(
-        [samples.rounds(flower=9.0), samples.rounds(metisfl=0.1), samples.rounds(metisfl=0.25, nvflare=3.0)]
+        [samples.rounds(flower=0.01), samples.rounds(metisfl=0.1), samples.rounds(metisfl=0.25, nvflare=0.2)]
     )
 
-    assert row(comparisons.own_rounds(rounds), compared.DEFAULT.words)[1:] == ["—", "—", "100 ms", "—", "—"]
-    assert row(comparisons.others_rounds(rounds), "Flower: simulation engine")[1:] == ["9 s"]
-    assert comparisons.round_factors(rounds, samples.SETUPS["nvflare"]) == [None, None, 12, None, None]
-    assert not any(comparisons.round_factors(rounds, samples.SETUPS["flower"]))
+    assert stress.ahead(rounds, compared.DEFAULT) == "NVIDIA FLARE is faster at 50 × 1M"
 
 
-def test_the_stress_test_shows_each_figure_and_names_a_faster_system(tmp_path: Path) -> None:
+def test_runs_of_another_machine_are_left_out(tmp_path: Path) -> None:
+    newer = replace(samples.rounds(metisfl=0.1), machine={**MACHINE, "cpu": "Another CPU"})
+    write_runs(file_of(tmp_path, "stress"), [newer, samples.rounds(metisfl=0.2, flower=2.0)])
+
+    assert Comparison.read(tmp_path, "stress").runs == [newer]
+
+
+def write_stress(folder: Path) -> None:
     figures = {"learners": 10, "parameters": 10_000_000, "server_cpu_seconds": 0.4, "server_peak_bytes": 3e8}
-    parts = {"dispatch_seconds": 0.5, "phase_seconds": {"train": 1.25, "aggregate": 0.05, "commit": 0.2}}
     found = [
-        {**comparisons.of(compared.SAME_WORK), **figures, "seconds_median": 0.9},
-        {**comparisons.of(compared.DEFAULT), **figures, **parts, "seconds_median": 1.5},
+        {**comparisons.of(compared.SAME_WORK), **figures, "seconds_median": 0.9, "server_cpu_seconds": 0.1},
+        {**comparisons.of(compared.DEFAULT), **figures, "seconds_median": 1.5},
         {"system": "flower", "setup": "simulation engine", **figures, "seconds_median": 1.2, "server_peak_bytes": 2e9},
     ]
-    write_runs(file_of(tmp_path, "stress"), [samples.run(found)])
-    measured = Comparison.read(tmp_path, "stress")
+    write_runs(file_of(folder, "stress"), [samples.run(found)])
 
-    assert row(stress.rounds(measured), "10 × 10M")[1:] == ["900 ms", "1.5 s", "—", "1.2 s", "—"]
-    assert row(stress.cpu(measured), "10 × 10M")[1] == "400 ms"
-    assert row(stress.memory(measured), "10 × 10M")[1:] == ["300 MB", "300 MB", "—", "2 GB", "—"]
-    assert row(stress.phases(measured), "10 × 10M")[1:] == ["500 ms", "750 ms", "50 ms", "200 ms"]
-    readme = page.with_figures(page.BEGIN + page.END, tmp_path)
-    assert "without storing models,\n  no other system is faster" in readme
-    assert "With these defaults, Flower is faster at 10 × 10M." in readme
+
+def test_the_stress_test_shows_each_server_and_names_a_faster_system(tmp_path: Path) -> None:
+    write_stress(tmp_path)
+
+    text = page.render(tmp_path, tmp_path / "images")
+
+    assert "| 10 × 10M | 400 ms | 300 MB | — | 2 GB | — |" in text
+    assert "Without TLS and storage, no other system is faster" in text
+    assert "With both, Flower is faster at 10 × 10M." in text
 
 
 def test_each_result_is_listed_with_its_commit_and_machine(tmp_path: Path) -> None:
     write(tmp_path, "fanin", FANIN)
-    write(tmp_path, "large-200x10M", LARGE)
+    write(tmp_path, "large-10x100M", LARGE)
+    write(tmp_path, "large-4x1B", LARGE)
     write(tmp_path, "lines-4x10M", LINES, commit="def5678")
     newer = samples.rounds(metisfl=0.1, flower=1.0)
     newer.commit = "fff0000"
-    write_runs(file_of(tmp_path, "round"), [newer, samples.rounds(metisfl=0.2, flower=2.0, nvflare=3.0)])
+    write_runs(file_of(tmp_path, "stress"), [newer, samples.rounds(metisfl=0.2, flower=2.0, nvflare=3.0)])
 
     table = sources.describe(tmp_path)
 
     machine = "Some CPU, 2 cores, 8.0 GiB, Linux 6.1, Python 3.11.7"
-    assert row(table, "`fanin`, `large-200x10M`")[1:] == ["2026-01-02", "abc1234", machine]
-    assert row(table, "`lines-4x10M`")[2] == "def5678"
-    assert row(table, "`compare-round` (metisfl-operator, flwr 1.42.0)")[2] == "fff0000"
-    assert row(table, "`compare-round` (nvflare 2.9.0)")[1:] == ["2026-01-31", "0123abc", machine]
+    assert row(table, "`bench fanin`, `bench round`")[1:] == ["2026-01-02", "abc1234", machine]
+    assert row(table, "`bench lines`")[2] == "def5678"
+    assert row(table, "`compare-stress` (metisfl-operator, flwr 1.42.0)")[2] == "fff0000"
+    assert row(table, "`compare-stress` (nvflare 2.9.0)")[1:] == ["2026-01-31", "0123abc", machine]
 
 
 def test_results_of_one_commit_need_no_table(tmp_path: Path) -> None:
-    write_runs(file_of(tmp_path, "round"), [samples.rounds(metisfl=0.2, flower=2.0, nvflare=3.0)])
+    write_runs(file_of(tmp_path, "stress"), [samples.rounds(metisfl=0.2, flower=2.0, nvflare=3.0)])
     write_runs(file_of(tmp_path, "rules"), [samples.rules()])
 
     assert sources.describe(tmp_path) == (
@@ -189,31 +183,26 @@ def test_results_of_one_commit_need_no_table(tmp_path: Path) -> None:
     )
 
 
-def test_plots_are_the_same_for_the_same_results_and_lie_beside_the_page(tmp_path: Path) -> None:
-    results = tmp_path / "results"
-    write(results, "lines-4x10M", LINES)
-    write_runs(file_of(results, "round"), [samples.rounds(metisfl=0.25, nvflare=3.0)])
+def test_the_plot_is_the_same_for_the_same_results_and_lies_beside_the_page(tmp_path: Path) -> None:
+    write_stress(tmp_path)
     for folder in ("first", "second"):
-        page.write(results, tmp_path / folder / "benchmarks.md")
+        page.write(tmp_path, tmp_path / folder / "benchmarks.md")
 
     text = (tmp_path / "first" / "benchmarks.md").read_text()
     assert text == (tmp_path / "second" / "benchmarks.md").read_text()
-    for name, label in (("bench-lines.svg", ">6.5<"), ("compare-round.svg", ">12<")):
-        assert f"](images/{name})" in text
-        first, second = ((tmp_path / folder / "images" / name).read_text() for folder in ("first", "second"))
-        assert first == second
-        assert label in first
+    assert "](images/compare-stress.svg)" in text
+    first, second = ((tmp_path / name / "images" / "compare-stress.svg").read_text() for name in ("first", "second"))
+    assert first == second
+    assert all(f">{seconds}<" in first for seconds in ("900 ms", "1.5 s", "1.2 s"))
 
 
-def test_only_the_figures_of_the_readme_are_replaced(tmp_path: Path) -> None:
-    write(tmp_path, "lines-4x10M", LINES)
-
-    text = page.with_figures(f"before\n{page.BEGIN}outdated\n{page.END}after\n", tmp_path)
+def test_only_the_figures_of_the_readme_are_replaced() -> None:
+    text = page.with_figures(f"before\n{page.BEGIN}outdated\n{page.END}after\n", RESULTS)
 
     assert text.startswith(f"before\n{page.BEGIN}")
     assert text.endswith(f"{page.END}after\n")
     assert "outdated" not in text
-    assert "a round takes 7 s, of which the network needs 6.5 s" in text
+    assert "| 10 × 100k |" in text
 
 
 def test_all_results_belong_to_the_plan() -> None:

@@ -143,6 +143,23 @@ def test_children_end_with_all_that_they_started_in_whatever_session(tmp_path: P
         assert not grandchild.read_bytes()
 
 
+def test_children_end_with_those_of_a_child_that_was_killed_before_it_could_stop_them(tmp_path: Path) -> None:
+    program = (
+        "import pathlib, sys; from benchmarks.compare.children import Children; "
+        "child = Children(pathlib.Path(sys.argv[1]), {}).start('sleep', '600'); "
+        "print(child.pid, flush=True); child.wait()"
+    )
+    (tmp_path / "inner").mkdir()
+    with children(tmp_path, {"PYTHONPATH": str(ROOT)}) as started:
+        started.start(sys.executable, "-c", program, str(tmp_path / "inner"))
+        log = tmp_path / "0.log"
+        assert started.until(lambda: log.read_text().endswith("\n"), time.monotonic() + 60)
+        grandchild = Path(f"/proc/{int(log.read_text())}/environ")
+        started.stop([signal.SIGKILL])
+        with contextlib.suppress(OSError):  # Gone, or ended and not waited for.
+            assert not grandchild.read_bytes()
+
+
 def test_a_second_sigterm_does_not_interrupt_the_stopping_of_children() -> None:
     program = """
 from benchmarks.compare.children import exit_on_sigterm
@@ -195,7 +212,7 @@ def test_a_system_that_fails_says_why(tmp_path: Path, script: str, words: str) -
     python.write_text(f"#!/bin/sh\n{script}\n")
     python.chmod(0o755)
     with pytest.raises(CompareError, match=words):
-        measure(python, "round", Setup("sockets"), WORK)
+        measure(python, "stress", Setup("metisfl"), WORK)
 
 
 def test_another_system_has_only_loopback_and_reports_nothing(tmp_path: Path) -> None:
@@ -206,7 +223,7 @@ def test_another_system_has_only_loopback_and_reports_nothing(tmp_path: Path) ->
     python = tmp_path / "python"
     python.write_text(f"#!{sys.executable}\n{LOOKS_AROUND}")
     python.chmod(0o755)
-    assert measure(python, "round", Setup("flower"), WORK) == [["lo"], "{}\n", "0", "0"]
+    assert measure(python, "stress", Setup("flower"), WORK) == [["lo"], "{}\n", "0", "0"]
 
 
 LOOKS_AROUND = """
@@ -223,4 +240,4 @@ print(json.dumps({"results": [interfaces, configuration, *settings]}))
 def test_without_a_namespace_no_other_system_is_started(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(CompareError, match="only run in a network namespace"):
-        measure(tmp_path / "python", "round", Setup("flower"), WORK)
+        measure(tmp_path / "python", "stress", Setup("flower"), WORK)

@@ -16,25 +16,25 @@ from tests.support import comparison_samples as samples
 def test_runs_come_back_as_they_were_written(tmp_path: Path) -> None:
     runs = [samples.rounds(metisfl=0.1), samples.rounds(metisfl=0.2, flower=1.0)]
 
-    write_runs(tmp_path / "round.json", runs)
+    write_runs(tmp_path / "stress.json", runs)
 
-    assert read_runs(tmp_path / "round.json") == runs
+    assert read_runs(tmp_path / "stress.json") == runs
 
 
 def test_a_run_is_dropped_once_newer_ones_have_measured_all_of_it(tmp_path: Path) -> None:
     runs = [samples.rounds(metisfl=0.1), samples.rounds(flower=1.0), samples.rounds(metisfl=0.2, flower=2.0)]
 
-    write_runs(tmp_path / "round.json", runs)
+    write_runs(tmp_path / "stress.json", runs)
 
-    assert read_runs(tmp_path / "round.json") == runs[:2]
+    assert read_runs(tmp_path / "stress.json") == runs[:2]
 
 
 def test_a_run_that_skips_a_system_keeps_the_earlier_results(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    path, earlier = tmp_path / "round.json", samples.rounds(metisfl=0.2, nvflare=3.0)
+    path, earlier = tmp_path / "stress.json", samples.rounds(metisfl=0.2, nvflare=3.0)
     write_runs(path, [earlier])
     monkeypatch.setattr(runner, "python_of", lambda system, tell: Path(sys.executable))
-    too_many = [Work(learners, 20, "uniform16", ((20,),), repetitions=1) for learners in (50, 60)]
+    too_many = [Work(learners, 20, "uniform16", ((20,),), repetitions=1) for learners in (60, 70)]
 
-    newer = runner.Comparison(["nvflare"], "", print).round(too_many, path)
+    newer = runner.Comparison(["nvflare"], "", print).stress(too_many, path)
 
     assert read_runs(path) == [newer, earlier]

@@ -48,7 +48,7 @@ def test_a_system_without_an_interpreter_is_skipped_at_every_size(
     shim.chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr(environments, "CACHE", tmp_path)
-    results = runner.Comparison(["metisfl_cpp"], "", print).round([_work(2), _work(3)], tmp_path / "round.json")
+    results = runner.Comparison(["metisfl_cpp"], "", print).stress([_work(2), _work(3)], tmp_path / "stress.json")
     assert [(skipped["learners"], skipped["reason"]) for skipped in results.skipped] == [
         (2, "there is no python3.10 or python3.9 on this machine"),
         (3, "there is no python3.10 or python3.9 on this machine"),
@@ -59,7 +59,7 @@ def test_a_system_with_processes_for_each_learner_is_skipped_with_many(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(runner, "python_of", lambda system, tell: Path(sys.executable))
-    results = runner.Comparison(["nvflare"], "", print).round([_work(50)], tmp_path / "round.json")
+    results = runner.Comparison(["nvflare"], "", print).stress([_work(60)], tmp_path / "stress.json")
     assert {skipped["reason"] for skipped in results.skipped} == {
-        "processes for each of 50 learners are too many for this machine"
+        "processes for each of 60 learners are too many for this machine"
     }

@@ -10,7 +10,7 @@ from dataclasses import replace
 import pytest
 
 from benchmarks.compare.training import records, usage
-from benchmarks.compare.training.cases import CASES, Case
+from benchmarks.compare.training.cases import CASES, DEPLOYMENTS, SIMULATORS, SYSTEMS, Case
 from benchmarks.compare.training.records import Run
 from benchmarks.report import page, sources
 from benchmarks.report.training import Training
@@ -19,7 +19,7 @@ from metisfl_bench.memory import memory_bytes
 from tests.support.comparison_samples import MACHINE
 
 CHANGES = {"weights": [0.001, -0.002], "outputs": [4.0, 1.0]}
-VERSIONS = {"metisfl-operator": "0.6.0", "flwr": "1.42.0", "nvflare": "2.9.0"}
+VERSIONS = {"metisfl-operator": "0.6.0", "flwr": "1.42.0", "nvflare": "2.9.0", "pfl": "0.6.0"}
 
 
 def run(system, seconds=1.0, **fields):
@@ -75,6 +75,14 @@ def test_parts_are_merged_and_a_new_commit_replaces_only_what_it_has_measured(tm
     assert records.read(tmp_path) == kept
 
 
+def test_runs_of_another_machine_no_longer_count(tmp_path):
+    newer = run("run", machine={**MACHINE, "cpu": "Another CPU"})
+    for each in (run("flower"), run("run", model="10M"), newer):
+        records.append(tmp_path, each)
+
+    assert records.read(tmp_path) == [newer]
+
+
 def fractions(*runs):
     return {each.kind: each.fraction for each in records.differences(runs)}
 
@@ -94,6 +102,15 @@ def test_only_different_systems_in_the_same_case_are_compared():
     assert records.differences([run("run"), run("run"), run("flower", model="10M")]) == []
 
 
+def test_a_shorter_run_is_compared_with_the_others_after_the_warm_up():
+    early = {"weights": [0.001], "outputs": [2.0]}
+    short = run("flower-deployment", rounds=2, changes=early, warm_up_changes=early)
+    long = run("run", warm_up_changes={"weights": [0.001], "outputs": [1.0]})
+
+    assert fractions(long, short) == {"weights": 0, "outputs": 0.5}
+    assert fractions(run("run"), short) == {}
+
+
 def test_only_the_resnet_may_amplify_rounding_errors():
     assert records.Difference("ResNet-18", "weights", 0.08).is_rounding
     assert not records.Difference("10M", "weights", 0.08).is_rounding
@@ -101,30 +118,48 @@ def test_only_the_resnet_may_amplify_rounding_errors():
 
 
 def test_the_tables_show_medians_and_leave_gaps_for_missing_runs():
-    own = [run("run", seconds) for seconds in (0.4, 9.0, 0.5)]
-    others = [run("simulate", 0.25), run("flower", 1.0), run("nvflare", 8.0, learners=50, model="100k")]
-    training = Training([*others, *own])
+    own = [run("simulate", seconds) for seconds in (0.4, 9.0, 0.5)]
+    others = [run("flower", 1.0), run("nvflare", 8.0, learners=50, model="100k")]
+    deployments = [run("run", 2.0), run("nvflare-deployment", 3.0)]
+    training = Training([*others, *own, *deployments])
 
-    assert rows(training.rounds()) == [
-        "| 10 × 1M | 500 ms | 250 ms † | 1 s † | — | 2.00 × † | 4.00 × † |",
-        "| 50 × 100k | — | — | — | 8 s † | — | — |",
+    assert training.rounds(SIMULATORS).splitlines() == [
+        "| Learners × model | `metisfl simulate` | Flower | NVIDIA FLARE |",
+        "| --- | --: | --: | --: |",
+        "| 10 × 1M | 500 ms | 1 s (2.0 ×) † | — |",
+        "| 50 × 100k | — | — | 8 s † |",
     ]
-    assert rows(training.cpu()) == ["| 10 × 1M | 1.8 × | 1.8 × † | 1.8 × † | — |"]
-    assert rows(training.start()) == ["| 10 × 1M | 12 s | 12 s † | 12 s † | — |"]
+    assert rows(training.rounds(DEPLOYMENTS)) == ["| 10 × 1M | 2 s † | 3 s (1.5 ×) † |"]
+    assert training.start(SIMULATORS) == (
+        "At 10 × 1M, the start and the first round take 12 s in `metisfl simulate` and 12 s in Flower."
+    )
     assert training.repeats() == "Each figure is the median of 3 runs, or from one run if it is marked with †."
 
 
+def test_the_readme_says_where_the_deployment_is_no_faster_than_flowers_simulation(tmp_path):
+    for model, flower in {"100k": 2.0, "1M": 2.0, "10M": 1.05, "ResNet-18": 0.8}.items():
+        records.append(tmp_path, run("run", 1.0, model=model))
+        records.append(tmp_path, run("flower", flower, model=model))
+
+    readme = page.with_figures(page.BEGIN + page.END, tmp_path)
+
+    assert "`metisfl run` is faster at 10 × 100k, about as fast at 10 × 10M and slower at 10 × ResNet-18." in readme
+    assert "10 × 1M" not in readme
+
+
 @pytest.mark.parametrize(
-    ("output", "verdict"), [(3.9992, "end with the same model"), (3.0, "ended with different models")]
+    ("output", "verdict"), [(3.9992, "compute the same model"), (3.0, "ended with different models")]
 )
 def test_the_page_and_the_readme_say_whether_the_models_agree(tmp_path, output, verdict):
-    records.append(tmp_path, run("run", 0.5))
+    records.append(tmp_path, run("simulate", 0.5, model="10M"))
     assert "not been compared yet" in page.render(tmp_path, tmp_path / "images")
-    records.append(tmp_path, run("flower", changes={**CHANGES, "outputs": [output, 1.0]}))
+    for system in SYSTEMS[1:]:
+        records.append(tmp_path, run(system, model="10M", changes={**CHANGES, "outputs": [output, 1.0]}))
 
     for text in (page.render(tmp_path, tmp_path / "images"), page.with_figures(page.BEGIN + page.END, tmp_path)):
         assert verdict in text
-        assert "| 10 × 1M | 500 ms | — | 1 s | — | 2.00 × | — |" in text
+        assert "| 10 × 10M | 500 ms | 1 s (2.0 ×) | 1 s (2.0 ×) | 1 s (2.0 ×) |" in text
+        assert "| 10 × 10M | 1 s | 1 s (1.0 ×) | 1 s (1.0 ×) | 1 s (1.0 ×) |" in text
 
 
 def test_the_sources_name_each_commit_with_its_systems(tmp_path):
@@ -135,6 +170,18 @@ def test_the_sources_name_each_commit_with_its_systems(tmp_path):
 
     assert newer.startswith("| `compare-training` (metisfl-operator 0.6.0) | 2026-01-31 | fff0000 |")
     assert older.startswith("| `compare-training` (flwr 1.42.0) | 2026-01-31 | 0123abc |")
+
+
+def test_the_cpu_time_of_a_system_includes_processes_that_have_ended():
+    grandchild = "import time\nwhile time.process_time() < 0.3: pass"
+    child = f"import subprocess, sys; subprocess.run([sys.executable, '-c', {grandchild!r}]); print(); input()"
+    command = [sys.executable, "-u", "-c", child]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        process.stdout.readline()
+        total = usage.total_cpu_seconds(process.pid)
+        process.communicate(b"\n", timeout=60)
+
+    assert total > 0.25
 
 
 def test_the_memory_of_a_system_includes_its_grandchildren():
