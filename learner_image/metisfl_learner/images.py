@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
-from PIL import Image, ImageFile, ImageOps, UnidentifiedImageError
+from PIL import Image, ImageFile, ImageOps
 
 from metisfl import logs
 from metisfl.text import listed, plural
@@ -38,6 +38,8 @@ _NOT_DECODED = {"BUFR", "EPS", "GRIB", "HDF5", "MPEG", "WMF"}
 _OTHER_IMAGES = {".arw", ".avif", ".cr2", ".cr3", ".dcm", ".dng", ".heic", ".heif", ".jxl", ".nef", ".nii", ".svg"}
 """Images that Pillow only reads with a plug-in or in a newer release. It would take some raw photos for TIFF files."""
 
+_TIFF_SUBFILE_TYPE = 254
+_TIFF_PREVIEW_OR_MASK = 0b101
 _TIFF_BITS_PER_SAMPLE = 258
 
 
@@ -123,13 +125,15 @@ def read_image(file: Path) -> Image.Image:
     """Return the image as a viewer shows it: in RGB, upright, and with transparent parts on white. A white drawing gets
     a black background instead. Of an animation, only the first frame is read.
 
-    Raises ValueError if the file cannot be read, or has more than 8 bits per channel. Such images often use a small
-    part of their range, so that only you can know how to scale them.
+    Raises ValueError if the file cannot be read, is a TIFF file with several pages, or has more than 8 bits per
+    channel. Such images often use a small part of their range, so that only you can know how to scale them.
     """
     try:
         with Image.open(file) as image:
             if _has_wide_channels(image):
                 raise DataError(f"{file} has more than 8 bits per channel; convert it, or scale it in your own code")
+            if image.format == "TIFF" and (pages := _count_pages(image)) > 1:
+                raise DataError(f"{file} has {pages} pages; save each as an image, or read them in your own code")
             upright = ImageOps.exif_transpose(image)
     except OSError as error:
         raise DataError(f"{file} is damaged or cannot be read; replace or remove it: {error}") from None
@@ -189,10 +193,23 @@ def _is_image(file: Path) -> bool:
         try:
             with Image.open(file) as image:
                 image_format = image.format
-        except UnidentifiedImageError:
+        except (OSError, ValueError, Image.DecompressionBombError) as error:
+            if isinstance(error, OSError) and error.errno is not None:
+                raise  # The file itself cannot be read.
+            # Some formats are recognised by two letters, so Pillow takes a text such as "BMI,age" for a damaged image.
             return False
     # Pillow can write these two formats, but not read them.
     return image_format is not None and image_format not in _NOT_DECODED and image_format not in ("PDF", "PALM")
+
+
+def _count_pages(tiff: ImageFile.ImageFile) -> int:
+    """Return the number of pages of a TIFF file. Smaller copies and masks that follow the first page do not count."""
+    pages = 1
+    for frame in range(1, getattr(tiff, "n_frames", 1)):
+        tiff.seek(frame)
+        pages += not tiff.getexif().get(_TIFF_SUBFILE_TYPE, 0) & _TIFF_PREVIEW_OR_MASK
+    tiff.seek(0)
+    return pages
 
 
 def _has_wide_channels(image: ImageFile.ImageFile) -> bool:

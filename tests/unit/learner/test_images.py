@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import numpy as np
 import pytest
-from PIL import Image, features
+from PIL import Image, TiffImagePlugin, features
 
 from metisfl_learner.images import class_folders, describe_files, find_images, images_by_class, read_image
 
@@ -96,3 +96,23 @@ def test_a_site_numbers_the_classes_as_all_others(tmp_path):
         class_folders(context, tmp_path / "site", ["\u00e9lan"])
     assert context.warn.call_args.args[0] == "RowsDropped"
     assert "1 file (1 .heic)" in context.warn.call_args.kwargs["private"]
+
+
+@pytest.mark.parametrize("text", ["BMI,age\n" + "22.5,61\n" * 20, "BMI,", "P1 and P2 were excluded\n", "GIF89a is old"])
+def test_a_text_that_begins_like_an_image_is_skipped(tmp_path, text):
+    image = save(tmp_path / "cat" / "1.png")
+    (tmp_path / "cat" / "notes.txt").write_text(text)
+    assert images_by_class(tmp_path) == ({"cat": [image]}, [tmp_path / "cat" / "notes.txt"])
+
+
+def test_a_tiff_with_several_pages_is_refused_unless_they_are_previews(tmp_path):
+    red, blue = (Image.new("RGB", (4, 4), colour) for colour in ("red", "blue"))
+    red.save(tmp_path / "stack.tif", save_all=True, append_images=[blue, blue])
+    with pytest.raises(ValueError, match=r"stack\.tif has 3 pages"):
+        read_image(tmp_path / "stack.tif")
+
+    with TiffImagePlugin.AppendingTiffWriter(tmp_path / "photo.tif", new=True) as file:
+        red.save(file, "TIFF")
+        file.newFrame()
+        blue.resize((2, 2)).save(file, "TIFF", tiffinfo={254: 1})
+    np.testing.assert_array_equal(read_image(tmp_path / "photo.tif"), red)
