@@ -171,8 +171,22 @@ spec:
                           - Date
                           type: string
                           description: 'Number: becomes one input of the model. Category: becomes one input for each of its
-                            values. Date: only expressions read it, such as a difference in days. Files have YYYY-MM-DD, or
-                            the format in the site''s parameter table.dates. Default: Number.'
+                            values. Date: only its parts and expressions are used, such as a difference in days. Files have
+                            YYYY-MM-DD, or the format in the site''s parameter table.dates. Default: Number.'
+                        parts:
+                          items:
+                            enum:
+                            - Hour
+                            - Weekday
+                            - Month
+                            - Year
+                            type: string
+                          maxItems: 4
+                          minItems: 1
+                          type: array
+                          description: 'Date: each part becomes a column with a name such as NAME_hour, in local time. Hour
+                            (0 to 23), Weekday (Mon to Sun) and Month (Jan to Dec) are categories. Year is a number, to which
+                            min and max apply.'
                         min:
                           maxLength: 24
                           pattern: ^-?[0-9]{1,9}(\.[0-9]{1,12})?([eE]([-+]?0?[0-9]|-1[0-2]))?$
@@ -291,21 +305,25 @@ spec:
                 - columns
                 type: object
                 x-kubernetes-validations:
-                - rule: 'self.columns.all(c, !has(c.type) || c.type == ''Number'' ? !has(c.values) : has(c.values) == (c.type
-                    == ''Category'') && !has(c.min) && !has(c.max))'
+                - rule: 'self.columns.all(c, has(c.parts) ? has(c.type) && c.type == ''Date'' && !has(c.values) : !has(c.type)
+                    || c.type == ''Number'' ? !has(c.values) : has(c.values) == (c.type == ''Category'') && !has(c.min) &&
+                    !has(c.max))'
                   message: a column of type Category needs values and has no min or max; a column of type Number must not
-                    set the field values; a column of type Date must not set any of these three fields
+                    set the field values; a column of type Date has no values, and has min or max only with parts; no other
+                    type has parts
                 - rule: '!(self.scaling == ''Standard'' && self.statistics == ''Disabled'')'
                   message: scaling Standard, the default, requires statistics; with statistics Disabled, set scaling to Range
                     or None
                 - rule: '!(self.scaling == ''Range'') || (self.columns.all(c, has(c.values) || (has(self.target) && c.name
                     == self.target) || (has(self.event) && c.name == self.event) || (has(c.min) && has(c.max)) || (has(c.type)
                     && c.type == ''Date'') || (has(c.auxiliary) && c.auxiliary)))'
-                  message: scaling Range requires min and max for every column of type Number, except the target
+                  message: scaling Range requires min and max for every column of type Number, except the target, and for
+                    every date with the part Year
                 - rule: '!(self.statistics == ''Private'') || (self.columns.all(c, has(c.values) || (has(self.target) && c.name
                     == self.target) || (has(self.event) && c.name == self.event) || (has(c.min) && has(c.max)) || (has(c.type)
                     && c.type == ''Date'') || (has(c.auxiliary) && c.auxiliary)))'
-                  message: statistics Private requires min and max for every column of type Number, except the target
+                  message: statistics Private requires min and max for every column of type Number, except the target, and
+                    for every date with the part Year
               derived:
                 items:
                   description: A column that each site computes from other values of the same row.

@@ -166,8 +166,22 @@ spec:
                           - Date
                           type: string
                           description: 'Number: becomes one input of the model. Category: becomes one input for each of its
-                            values. Date: only expressions read it, such as a difference in days. Files have YYYY-MM-DD, or
-                            the format in the site''s parameter table.dates. Default: Number.'
+                            values. Date: only its parts and expressions are used, such as a difference in days. Files have
+                            YYYY-MM-DD, or the format in the site''s parameter table.dates. Default: Number.'
+                        parts:
+                          items:
+                            enum:
+                            - Hour
+                            - Weekday
+                            - Month
+                            - Year
+                            type: string
+                          maxItems: 4
+                          minItems: 1
+                          type: array
+                          description: 'Date: each part becomes a column with a name such as NAME_hour, in local time. Hour
+                            (0 to 23), Weekday (Mon to Sun) and Month (Jan to Dec) are categories. Year is a number, to which
+                            min and max apply.'
                         min:
                           maxLength: 24
                           pattern: ^-?[0-9]{1,9}(\.[0-9]{1,12})?([eE]([-+]?0?[0-9]|-1[0-2]))?$

@@ -197,7 +197,8 @@ class WarningReason(StrEnum):
     """More than half of the values in a column of a site's table are missing."""
     COLUMN_CONSTANT = "ColumnConstant"
     """A column has the same value in all rows of a site. That value may be a placeholder for something that the site
-    does not measure. The warning never includes the value."""
+    does not measure. The warning never includes the value. A column with a heading such as site or hospital is
+    exempt."""
     VALUES_TAKEN_AS_MISSING = "ValuesTakenAsMissing"
     """A value such as 0 is declared to mean "missing" in all columns of a table, but it is also a valid value in some
     of them."""

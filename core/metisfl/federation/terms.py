@@ -19,6 +19,7 @@ from metisfl.wire.capabilities import (
     ANALYSED_ROWS,
     ANALYSES,
     CONTROL_VARIATES,
+    DATE_PARTS,
     EXPRESSIONS,
     FURTHER_MODELS,
     KNOWN,
@@ -244,6 +245,9 @@ def _table_needs(spec: FederationSpec) -> Iterator[Need]:
         yield Need(STABLE_SPLIT, "table.person is set", _CREATE_WITHOUT_IT)
     if table.analysed_rows is not None:
         yield Need(ANALYSED_ROWS, "table.analysedRows is set", _CREATE_WITHOUT_IT)
+    for column in table.columns:
+        if column.parts:
+            yield Need(DATE_PARTS, f"column '{column.name}' has parts", "create the federation without them")
     yield from _expression_and_model_needs(spec)
     if table.event is not None:
         yield Need(VALIDATION, "table.event is set", _CREATE_WITHOUT_IT)

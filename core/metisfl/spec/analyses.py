@@ -348,7 +348,8 @@ def _misfits(entry: AnalysisSpec, table: TableSpec) -> Iterator[str]:
     unknown = [name for name in names if name not in columns]
     if unknown:
         if unknown[0] in recipe_of(table).columns:
-            yield f"'{unknown[0]}' is a date or auxiliary, so only expressions can read it; use a derived column"
+            instead = ", ".join(recipe_of(table).columns[unknown[0]].named_parts) or "a derived column"
+            yield f"'{unknown[0]}' is a date or auxiliary, so only expressions can read it; use {instead}"
         else:
             yield f"'{unknown[0]}' is not the name of one of table.columns"
         return

@@ -1,5 +1,8 @@
 """`spec.derived` and `spec.where`, which turn the columns in the sites' files into the table that a federation uses.
 
+The parts of a date are derived columns too, whose formulas are fixed. They select no rows, so unlike expressions they
+need nothing from a site's policy but the date's column.
+
 Statistics, analyses and models see only that table, a `DerivedTable`. Its `recipe` is for the code that reads files,
 and for a site's policy.
 """
@@ -18,7 +21,7 @@ from metisfl.spec.conditions import has
 from metisfl.spec.constraint import BrokenConstraintsError, Constraint, require
 from metisfl.spec.expressions import MAX_LENGTH, ExpressionError, Node, Type, ValueKind, parse_criteria, parse_value
 from metisfl.spec.fields import SignedDecimalString, SpecModel, as_document
-from metisfl.spec.table import MAX_VALUES, ColumnSpec, ColumnType, TableSpec, Text, comparable
+from metisfl.spec.table import MAX_VALUES, ColumnSpec, ColumnType, DatePart, TableSpec, Text, comparable
 
 MAX_DERIVED = 100
 MAX_OPERATIONS = 2000
@@ -86,10 +89,19 @@ class Recipe(SpecModel):
 
     @cached_property
     def formulas(self) -> dict[str, Node]:
-        """The parsed expression of each derived column, in their order."""
+        """The formula of each part of a date, and then the parsed expression of each derived column, in their order."""
         types = _expression_types(self.table.columns)
         formulas: dict[str, Node] = {}
         taken_names = {comparable(name) for name in (*types, self.table.person or "")}
+        for index, date in enumerate(self.table.columns):
+            for name, part in date.named_parts.items():
+                if comparable(name) in taken_names:
+                    problem = f"there already is a column '{name}'; remove it, or the part {part}"
+                    raise _field_error(f"table.columns[{index}].parts", problem)
+                formulas[name] = _part_formula(date, part)
+                types[name] = formulas[name].type
+                taken_names.add(comparable(name))
+
         for index, column in enumerate(self.derived or ()):
             if comparable(column.name) in taken_names:
                 problem = f"there already is a column '{column.name}'; choose another name"
@@ -109,7 +121,13 @@ class Recipe(SpecModel):
     @cached_property
     def columns(self) -> dict[str, ColumnSpec]:
         """The columns of the files and the derived ones, by name, also if they are auxiliary."""
-        columns = {column.name: column for column in self.table.columns}
+        self.formulas  # noqa: B018 - raises if two columns have the same name
+        columns = {}
+        for index, column in enumerate(self.table.columns):
+            columns[column.name] = column
+            for name, part in column.named_parts.items():
+                columns[name] = _validated(ColumnSpec, f"table.columns[{index}]", _part_fields(column, part, name))
+
         for index, derived in enumerate(self.derived or ()):
             kind = self.formulas[derived.name].type.kind
             fields = derived.model_dump(exclude={"value"}, exclude_none=True)
@@ -123,6 +141,11 @@ class Recipe(SpecModel):
             declaration = {**bounds, **fields, "type": column_type}
             columns[derived.name] = _validated(ColumnSpec, f"derived[{index}]", declaration)
         return columns
+
+    @cached_property
+    def parts(self) -> set[str]:
+        """The names of the columns that are parts of dates."""
+        return {name for column in self.table.columns for name in column.named_parts}
 
     @cached_property
     def criteria(self) -> list[Node]:
@@ -170,7 +193,7 @@ class Recipe(SpecModel):
         ]
         if not columns:
             raise _field_error(
-                "table", "all columns are dates or auxiliary; derive a numeric or categorical column from them"
+                "table", "all columns are dates or auxiliary; declare parts of a date, or derive a column from them"
             )
         self.criteria  # noqa: B018 - raises if they are not valid
         return _validated(DerivedTable, "derived", {**dict(self.table), "columns": columns, "recipe": self})
@@ -226,8 +249,9 @@ class Recipe(SpecModel):
         for column in self.resolved().inputs:
             is_derived_number = column.name in self.formulas and column.is_number
             if is_derived_number and (column.min is None or column.max is None):
+                subject = "the date of the input" if column.name in self.parts else "the derived input"
                 yield (
-                    f"the derived input '{column.name}' needs min and max with differential privacy at learners: a "
+                    f"{subject} '{column.name}' needs min and max with differential privacy at learners: a "
                     "missing value could not be filled, and the refusal would be an answer without noise"
                 )
 
@@ -256,6 +280,21 @@ def read_table(text: str) -> TableSpec:
     if not isinstance(fields, dict):
         raise ValueError("the declaration of the table is not an object")
     return table_from(fields)
+
+
+def _part_formula(date: ColumnSpec, part: DatePart) -> Node:
+    result_type = Type(ValueKind.CATEGORY, tuple(part.values)) if part.values else Type(ValueKind.NUMBER)
+    return Node(
+        part, result_type, f"the {part.lower()} of {date.name}", (Node("column", Type(ValueKind.DATE), date.name),)
+    )
+
+
+def _part_fields(date: ColumnSpec, part: DatePart, name: str) -> dict[str, Any]:
+    """Return the declaration of the column `name`, which a part of a date becomes."""
+    fields = {"name": name, "auxiliary": date.auxiliary, "label": date.label and f"{date.label} ({part.lower()})"}
+    if part.values:
+        return {**fields, "type": ColumnType.CATEGORY, "values": part.values}
+    return {**fields, "min": date.min, "max": date.max}
 
 
 def _slopes(node: Node, derived: Mapping[str, dict[str, float]]) -> dict[str, float]:

@@ -89,6 +89,8 @@ class Node:
     """An operation on the values of `arguments`. Dates are days since 1970, and categories are indices."""
 
     operation: str
+    """The name of an operation of expressions, or a `DatePart`."""
+
     type: Type
     text: str
     """The expression as it was written. For the operation `column`, it is the column's name."""

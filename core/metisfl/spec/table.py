@@ -40,6 +40,29 @@ class ColumnType(StrEnum):
     DATE = "Date"
 
 
+class DatePart(StrEnum):
+    HOUR = "Hour"
+    WEEKDAY = "Weekday"
+    MONTH = "Month"
+    YEAR = "Year"
+
+    @property
+    def values(self) -> list[str] | None:
+        """The values of the category that this part becomes; None if it becomes a number."""
+        return _PART_VALUES.get(self)
+
+    def name_in(self, date: str) -> str:
+        """Return the name of the column that this part of the column `date` becomes."""
+        return f"{date}_{self.lower()}"
+
+
+_PART_VALUES = {
+    DatePart.HOUR: [str(hour) for hour in range(24)],
+    DatePart.WEEKDAY: ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"],
+    DatePart.MONTH: ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"],
+}
+
+
 class StatisticsMode(StrEnum):
     BEFORE_TRAINING = "BeforeTraining"
     ONLY = "Only"
@@ -66,8 +89,12 @@ class ColumnSpec(SpecModel):
 
     type: ColumnType = ColumnType.NUMBER
     """Number: becomes one input of the model. Category: becomes one input for each of its values. Date:
-    only expressions read it, such as a difference in days. Files have YYYY-MM-DD, or the format in the site's parameter
-    table.dates."""
+    only its parts and expressions are used, such as a difference in days. Files have YYYY-MM-DD, or the format in the
+    site's parameter table.dates."""
+
+    parts: Annotated[list[DatePart], Field(min_length=1, max_length=len(DatePart))] | None = None
+    """Date: each part becomes a column with a name such as NAME_hour, in local time. Hour (0 to 23), Weekday (Mon to
+    Sun) and Month (Jan to Dec) are categories. Year is a number, to which min and max apply."""
 
     min: SignedDecimalString | None = None
     """Number: a table with a smaller value is refused. Bounds reveal wrong units, and codes such as -999."""
@@ -110,8 +137,17 @@ class ColumnSpec(SpecModel):
         """Whether releases before 0.4 can read its declaration."""
         return self.auxiliary is None and self.optional is None and self.type is not ColumnType.DATE
 
+    @property
+    def named_parts(self) -> dict[str, DatePart]:
+        """The parts of a date, by the names of the columns that they become."""
+        return {part.name_in(self.name): part for part in self.parts or ()}
+
     @model_validator(mode="after")
     def _is_consistent(self) -> Self:
+        if self.parts and (duplicates := _repeated(list(self.parts))):
+            raise ValueError(f"column '{self.name}' has the part {duplicates[0]} twice")
+        if self.parts and DatePart.YEAR not in self.parts and (self.min or self.max):
+            raise ValueError(f"column '{self.name}': the min and max of a date are years, and require the part Year")
         if self.min is not None and self.max is not None and Decimal(self.min) >= Decimal(self.max):
             raise ValueError(f"column '{self.name}': min must be less than max")
         duplicates = _repeated([value.strip() for value in self.values or ()])
@@ -220,7 +256,10 @@ def _repeated(names: list[str]) -> list[str]:
 
 
 def _fields_fit_type(column: Json) -> bool:
-    """Return whether a column has `values` exactly if it is a Category, and `min` or `max` only if it is a Number."""
+    """Return whether a column has `values` exactly if it is a Category, `parts` only if it is a Date, and `min` or
+    `max` only if it is a Number or has parts."""
+    if "parts" in column:
+        return column["type"] == ColumnType.DATE and "values" not in column
     if column["type"] == ColumnType.NUMBER:
         return "values" not in column
     if "min" in column or "max" in column:
@@ -266,9 +305,11 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     Constraint(
         path=("spec", "table"),
         message="a column of type Category needs values and has no min or max; a column of type Number must not set "
-        "the field values; a column of type Date must not set any of these three fields",
+        "the field values; a column of type Date has no values, and has min or max only with parts; no other type has "
+        "parts",
         holds=lambda table: all(map(_fields_fit_type, table["columns"])),
-        cel="self.columns.all(c, !has(c.type) || c.type == 'Number' ? !has(c.values) : "
+        cel="self.columns.all(c, has(c.parts) ? has(c.type) && c.type == 'Date' && !has(c.values) : "
+        "!has(c.type) || c.type == 'Number' ? !has(c.values) : "
         "has(c.values) == (c.type == 'Category') && !has(c.min) && !has(c.max))",
     ),
     Constraint(
@@ -303,12 +344,14 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     require(has("table.analysedRows").implies(has("analyses")), "table.analysedRows requires spec.analyses"),
     require(
         equals("scaling", Scaling.RANGE).implies(_HAS_BOUNDS),
-        "scaling Range requires min and max for every column of type Number, except the target",
+        "scaling Range requires min and max for every column of type Number, except the target, and for every date "
+        "with the part Year",
         ("spec", "table"),
     ),
     require(
         equals("statistics", StatisticsMode.PRIVATE).implies(_HAS_BOUNDS),
-        "statistics Private requires min and max for every column of type Number, except the target",
+        "statistics Private requires min and max for every column of type Number, except the target, and for every "
+        "date with the part Year",
         ("spec", "table"),
     ),
 )

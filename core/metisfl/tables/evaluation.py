@@ -17,6 +17,8 @@ from numpy.typing import NDArray
 
 from metisfl.spec.derived import Recipe
 from metisfl.spec.expressions import Node, ValueKind
+from metisfl.spec.table import DatePart
+from metisfl.tables.date_parts import part_of
 from metisfl.tables.preparation import Columns
 
 Floats: TypeAlias = NDArray[np.float64]
@@ -240,7 +242,11 @@ class DerivedColumns:
                 return np.full(self.size, node.constants[0], np.float64)
             case "column":
                 trace.include(self.trace([node.text], rows), rows)
-                return self._floats(node.text)
+                is_date_of_file = node.type.kind is ValueKind.DATE and node.text in self._read_columns
+                # Expressions count whole days, also if the hours were read for a part.
+                return np.floor(self._floats(node.text)) if is_date_of_file else self._floats(node.text)
+            case DatePart() as part:
+                return part_of(self._floats(node.arguments[0].text), part)
             case "if":
                 test = self._compute(node.arguments[0], rows, trace)
                 branches = zip(node.arguments[1:], (test == 1, test == 0), strict=True)

@@ -18,7 +18,7 @@ from metisfl.wire.input_names import NameList
 
 Columns: TypeAlias = Mapping[str, NDArray[Any]]
 """Arrays of equal length, by their declared names. Numbers are float64, and NaN where they are missing. Categories are
-indices into their declared values, and -1 where they are missing."""
+indices into their declared values, and -1 where they are missing. `date_parts` describes dates."""
 
 _BLOCK_ROWS = 25_000
 """Rows are prepared in blocks that fit into the processor's cache."""

@@ -165,6 +165,12 @@ EXPRESSIONS = ProtocolCapability(
     since="0.4.0",
     meaning="select rows by criteria, or derive columns",
 )
+DATE_PARTS = ProtocolCapability(
+    pb.CAPABILITY_DATE_PARTS,
+    name="DateParts",
+    since="0.7.0",
+    meaning="compute the parts of a date",
+)
 PRIVATE_TRAINING = ProtocolCapability(
     pb.CAPABILITY_PRIVATE_TRAINING,
     name="PrivateTraining",
@@ -244,6 +250,7 @@ KNOWN = (
     MODEL_REPORTS,
     ANALYSED_ROWS,
     EXPRESSIONS,
+    DATE_PARTS,
     PRIVATE_TRAINING,
     OVERLAP,
     PERSONS,

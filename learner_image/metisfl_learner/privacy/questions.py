@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 
 from metisfl.logs import ContextLogger
 from metisfl.sites.policy import PolicySpec
+from metisfl.spec.derived import recipe_of
+from metisfl.spec.table import TableSpec, comparable
 from metisfl.tables.private_statistics import PrivateQuestion
 from metisfl.tables.quantiles import MAX_STEPS
 from metisfl.tables.questions import Moments, Presence, Ranges, ValuePresence, read_question
@@ -22,6 +25,9 @@ from metisfl_learner.privacy.record import SiteRecord
 from metisfl_learner.privacy.rules import PolicyError, PolicyRules
 from metisfl_learner.terms import Terms
 from metisfl_learner.warnings.pending_warnings import PendingWarnings
+
+_SITE = re.compile(r"(study )?(site|cent(er|re)|hospital|clinic|institution|facility) ?(id|name|code|no|number)?")
+"""The usual headings of a column that names the site."""
 
 
 @dataclass(eq=False)
@@ -144,7 +150,10 @@ class StatisticsGate:
     def _warn_of_constant_columns(self, asked: Moments, answer: Summands) -> None:
         """Warn of columns that have the same value in all rows, because that value may stand for a missing one."""
         columns = asked.totals(self.terms.table_spec, answer).columns
-        constant_columns = {name: column for name, column in columns.items() if column.is_constant}
+        constant_names = [name for name, column in columns.items() if column.is_constant]
+        constant_columns = {
+            name: columns[name] for name in _possible_placeholders(constant_names, self.terms.table_spec)
+        }
         if not constant_columns:
             return
 
@@ -157,6 +166,19 @@ class StatisticsGate:
         for name, column in constant_columns.items():
             names.append("a category" if is_masked and column.categories else repr(name))
         self.warnings.add("ColumnConstant", message.format(", ".join(dict.fromkeys(names))))
+
+
+def _possible_placeholders(constant: Sequence[str], table: TableSpec) -> list[str]:
+    """Return those of a site's constant columns that are not expected to be constant.
+
+    The site's own name is. So is the year or the month of a short period, whereas a placeholder makes all parts of a
+    date constant.
+    """
+    expected = {name for name in constant if _SITE.fullmatch(comparable(name))}
+    for date in recipe_of(table).table.columns:
+        if not date.named_parts.keys() <= set(constant):
+            expected.update(date.named_parts)
+    return [name for name in constant if name not in expected]
 
 
 def _is_private_question(question: str) -> bool:

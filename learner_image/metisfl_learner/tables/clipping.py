@@ -74,6 +74,8 @@ def _clipped(values: NDArray[Any], column: ColumnSpec) -> NDArray[Any]:
 
 
 def _bounds(column: ColumnSpec) -> tuple[float, float]:
+    if not column.is_number:
+        return -np.inf, np.inf  # The bounds of a date are those of its year, which `Derivation` applies.
     return float(column.min or "-inf"), float(column.max or "inf")
 
 

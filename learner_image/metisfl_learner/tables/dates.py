@@ -4,20 +4,22 @@ from __future__ import annotations
 
 import datetime
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 
 import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.spec.expressions import day_of
+from metisfl.spec.table import DatePart
+from metisfl_learner.tables import times
 from metisfl_learner.tables.cells import Cells
 from metisfl_learner.tables.errors import CellError, shown
 from metisfl_learner.tables.labels import distinct_codes
 from metisfl_learner.tables.numbers import MISSING_NUMBERS, Notation
-from metisfl_learner.tables.options import date_pattern
+from metisfl_learner.tables.options import date_pattern, time_zone
 
-_ISO = "YYYY-MM-DD"
+ISO = "YYYY-MM-DD"
 _MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 _YEARS = range(1800, 2200)
 """The accepted years. Others are typing errors, or codes such as 9999-12-31."""
@@ -29,58 +31,137 @@ _EPOCHS = (day_of(datetime.date(1960, 1, 1)), 0)
 """The days that SAS and Stata (1960) and Unix time (1970) show for an empty date that was stored as 0."""
 
 _FAR = 5 * 365
+_MANY_MIDNIGHTS = 10
+"""From this many different dates on, a column in which all times are midnight is taken to have no times."""
+
 _UTC_HOUR = re.compile(r"[ t](\d\d):(00|30)(?::00(?:\.0+)?)? ?(?:z|\+00(?::?00)?)$")
 
 
-def to_days(cells: Cells, notation: Notation) -> NDArray[np.float64]:
-    """Return the days since 1970, and NaN for missing values. The time of day is ignored. Raises CellError."""
-    options = notation.own
-    markers = {*MISSING_NUMBERS, "nat", *(marker.lower() for marker in notation.missing)}
-    patterns = [date_pattern(form) for form in (_ISO, notation.dates) if form]
-    texts, positions = distinct_codes(cells)
-    distinct_days = np.full(len(texts), np.nan)
-    plain_texts = [text.strip().lower() for text in texts]
-    for index, text in enumerate(plain_texts):
-        if markers.isdisjoint((text, text.removesuffix(" 00:00:00"))):
-            distinct_days[index] = _parse_day(text, patterns)
-    row_days = distinct_days[positions]
+def to_days(cells: Cells, notation: Notation, parts: Collection[DatePart] = ()) -> NDArray[np.float64]:
+    """Return the days since 1970, and NaN for missing values. Raises CellError.
 
-    wrong = np.isinf(row_days)
-    if wrong.any():
-        first_row = int(wrong.argmax())
-        text = texts[positions[first_row]].strip()
+    If the date has `parts`, the fraction of each day is its hour in local time. Otherwise, the time of day is ignored,
+    unless the site has named its time zone.
+    """
+    column = _Dates(cells, notation, reads_times=bool(parts or notation.timezone))
+    column.refuse_other_texts()
+    if parts and not notation.timezone:
+        column.refuse_utc()
+    column.refuse_placeholders()
+    column.refuse_swapped()
+    if not notation.timezone:
+        column.refuse_eastern_midnights()
+    if DatePart.HOUR in parts:
+        column.require_times()
+    return (column.days + column.hours / 24 if parts else column.days)[column.positions]
+
+
+class _Dates:
+    """Parses each distinct text of a column once. The arrays have one value for each text, and the checks raise
+    CellError."""
+
+    def __init__(self, cells: Cells, notation: Notation, *, reads_times: bool) -> None:
+        self._notation = notation
+        self._options = notation.own
+        self._texts, self.positions = distinct_codes(cells)
+        size = len(self._texts)
+        self.days = np.full(size, np.nan)
+        """NaN for a missing value, and infinite for a text that is no date."""
+        self.hours = np.zeros(size)
+        self._is_iso, self._has_time, self._is_utc = np.zeros((3, size), np.bool_)
+
+        markers = {*MISSING_NUMBERS, "nat", *map(plain_date, notation.missing)}
+        patterns = [date_pattern(form) for form in (ISO, notation.dates) if form]
+        zone = time_zone(notation.timezone) if notation.timezone else None
+        for index in np.unique(self.positions):
+            text = plain_date(self._texts[index])
+            if not markers.isdisjoint((text, text.removesuffix(" 00:00:00"))):
+                continue
+            parsed = parse_date(text, patterns, reads_times=reads_times)
+            if parsed is None:
+                self.days[index] = np.inf
+                continue
+            match, written = parsed
+            moment = times.local(written, zone)
+            self.days[index] = day_of(moment.date())
+            self.hours[index] = moment.hour
+            self._is_iso[index] = match.re is patterns[0]
+            self._has_time[index] = match["time"] is not None
+            self._is_utc[index] = times.is_in_utc(written)
+
+    def _refuse(self, is_wrong: NDArray[np.bool_], problem: str, *, may_be_missing: bool = False) -> None:
+        """Raise CellError for the first row whose text `is_wrong`. The message is that text, followed by `problem`."""
+        rows = is_wrong[self.positions]
+        if rows.any():
+            first_row = int(rows.argmax())
+            text = self._texts[self.positions[first_row]].strip()
+            advice = self._options.missing_advice(text) if may_be_missing else ""
+            raise CellError(first_row, f"{shown(text)} {problem}{advice}", int(rows.sum()))
+
+    def refuse_other_texts(self) -> None:
         problem = (
-            f"{shown(text)} is not a date from {_YEARS[0]} to {_YEARS[-1]} in the format {notation.dates or _ISO}. "
-            f"Correct it, or name the column's format, as in {options.parameter('dates', 'DD.MM.YYYY')}"
+            f"is not a date from {_YEARS[0]} to {_YEARS[-1]} in the format {self._notation.dates or ISO}, with or "
+            f"without a time such as 23:59. Correct it, or name the column's format, as in "
+            f"{self._options.parameter('dates', 'DD.MM.YYYY')}"
         )
-        raise CellError(first_row, problem + options.missing_advice(text), int(wrong.sum()))
+        self._refuse(np.isinf(self.days), problem, may_be_missing=True)
 
-    empty = _perhaps_empty(row_days)
-    if empty.any():
-        first_row = int(empty.argmax())
-        text = texts[positions[first_row]].strip()
-        problem = f"{shown(text)} is far from all other dates, and is what some programs write for an empty one"
-        raise CellError(first_row, problem + options.missing_advice(text), int(empty.sum()))
-
-    is_iso = np.array([bool(patterns[0].fullmatch(text)) for text in plain_texts], np.bool_)
-    doubtful = _perhaps_swapped(row_days, is_iso[positions])
-    if doubtful.any():
-        first_row = int(doubtful.argmax())
+    def refuse_utc(self) -> None:
+        """Refuse each time in UTC, whatever the other rows have, so that no batch of rows is read in another way."""
         problem = (
-            f"{shown(texts[positions[first_row]])} stands among dates in the format "
-            f"{notation.dates}, so a spreadsheet may have swapped its day and month; export the column in one format"
+            "is in UTC, and the parts of a date are those of local time. Name the site's time zone, as in "
+            f"{self._options.parameter('timezone', 'Europe/Berlin')}, or name UTC to use the times as they are"
         )
-        raise CellError(first_row, problem, int(doubtful.sum()))
+        self._refuse(self._is_utc, problem)
 
-    rows_with_date = np.flatnonzero(~np.isnan(row_days))
-    if _are_eastern_midnights(texts[position] for position in np.unique(positions[rows_with_date])):
-        first_row = int(rows_with_date[0])
+    def refuse_placeholders(self) -> None:
+        problem = "is far from all other dates, and is what some programs write for an empty one"
+        self._refuse(_perhaps_empty(self.days), problem, may_be_missing=True)
+
+    def refuse_swapped(self) -> None:
         problem = (
-            f"{shown(texts[positions[first_row]])} and the other dates look like local midnights that were converted "
-            "to UTC, which makes them one day too early; export the column as dates, or in local time"
+            f"stands among dates in the format {self._notation.dates}, so a spreadsheet may have swapped its day and "
+            "month; export the column in one format"
         )
-        raise CellError(first_row, problem, len(rows_with_date))
-    return np.asarray(row_days)
+        self._refuse(_perhaps_swapped(self.days, self._is_iso), problem)
+
+    def refuse_eastern_midnights(self) -> None:
+        is_date = ~np.isnan(self.days)
+        if _are_eastern_midnights(self._texts[index] for index in np.flatnonzero(is_date)):
+            problem = (
+                "and the other dates look like local midnights that were converted to UTC, which makes them one day "
+                f"too early; name the site's time zone, as in {self._options.parameter('timezone', 'Europe/Berlin')}"
+            )
+            self._refuse(is_date, problem)
+
+    def require_times(self) -> None:
+        """Refuse a column without times of day. Among times, a date alone is midnight, which some programs leave out.
+
+        Workbooks and data frames store every date with a time, which is then midnight.
+        """
+        is_date = ~np.isnan(self.days)
+        are_all_midnights = len(np.unique(self.days[is_date])) >= _MANY_MIDNIGHTS and not self.hours.any()
+        if are_all_midnights or not self._has_time.any():
+            problem = "and the other dates have no time of day; export the times too, or remove the part Hour"
+            self._refuse(is_date, problem)
+
+
+def plain_date(text: str) -> str:
+    """Return a cell as the patterns of dates expect it. Some programs write a narrow space before AM and PM."""
+    return " ".join(text.lower().split())
+
+
+def parse_date(
+    text: str, patterns: Iterable[re.Pattern[str]], *, reads_times: bool = False
+) -> tuple[re.Match[str], datetime.datetime] | None:
+    """Return the first match that gives a valid date, and that date as it is written; None if there is none."""
+    for match in filter(None, (pattern.fullmatch(text) for pattern in patterns)):
+        with suppress(ValueError):
+            month = int(match["M"]) if match["M"].isdigit() else _MONTHS.index(match["M"]) + 1
+            if int(match["Y"]) in _YEARS:
+                date = datetime.datetime(int(match["Y"]), month, int(match["D"]))
+                return match, times.with_time(date, match["time"]) if reads_times and match["time"] else date
+    return None
 
 
 def _perhaps_empty(days: NDArray[np.float64]) -> NDArray[np.bool_]:
@@ -120,13 +201,3 @@ def _perhaps_swapped(days: NDArray[np.float64], is_iso: NDArray[np.bool_]) -> ND
     all_could_be_months = (day_in_month < len(_MONTHS)).all()
     has_other_format = (known & ~is_iso).any()
     return converted & bool(has_other_format and all_could_be_months)
-
-
-def _parse_day(text: str, patterns: list[re.Pattern[str]]) -> float:
-    """Return the days since 1970, or infinity if the text is no date."""
-    for match in filter(None, (pattern.fullmatch(text) for pattern in patterns)):
-        with suppress(ValueError):
-            month = int(match["M"]) if match["M"].isdigit() else _MONTHS.index(match["M"]) + 1
-            if int(match["Y"]) in _YEARS:
-                return day_of(datetime.date(int(match["Y"]), month, int(match["D"])))
-    return np.inf

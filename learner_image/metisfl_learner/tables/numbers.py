@@ -47,6 +47,7 @@ class Notation:
     """The site's markers of missing values in all columns."""
 
     dates: str | None = None
+    timezone: str | None = None
 
     @property
     def missing(self) -> list[str]:

@@ -7,8 +7,10 @@ import re
 import shlex
 import zlib
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, fields, replace
 from typing import Any, Self
+from zoneinfo import ZoneInfo
 
 from metisfl_learner.tables.errors import TableError
 
@@ -16,7 +18,7 @@ PREFIX = "table."
 ARROW = "->"
 """The sign between a site's spelling and the declared value. Values such as <=50K rule out an equals sign."""
 
-_COLUMN_OPTIONS = ("missing", "heading", "values", "decimal", "labels", "dates")
+_COLUMN_OPTIONS = ("missing", "heading", "values", "decimal", "labels", "dates", "timezone")
 _HARMLESS = ("limit", "summaries", "evaluateOn")
 """Options that cannot drop or change a row or a value because of its content. The first two only decide whether a file
 is refused, and the last chooses between all rows and the held-out ones."""
@@ -44,10 +46,13 @@ class ColumnOptions:
     """"use" reads the value labels of Stata and SPSS, and "ignore" the codes."""
 
     dates: str | None = None
+    timezone: str | None = None
 
     def __post_init__(self) -> None:
         if self.dates is not None:
             date_pattern(self.dates)
+        if self.timezone is not None:
+            time_zone(self.timezone)
         if self.labels not in (None, "use", "ignore"):
             raise TableError(f"{PREFIX}labels.{self.name} is '{self.labels}'; it must be use or ignore")
         _check_decimal(self.decimal, f"{PREFIX}decimal.{self.name}")
@@ -101,9 +106,14 @@ class FileOptions:
     dates: str | None = None
     """The format of dates, such as DD.MM.YYYY, M/D/YYYY or DDMMMYYYY. YYYY-MM-DD is always accepted."""
 
+    timezone: str | None = None
+    """The site's time zone, such as Europe/Berlin, to which times with an offset are converted."""
+
     def __post_init__(self) -> None:
         if self.dates is not None:
             date_pattern(self.dates)
+        if self.timezone is not None:
+            time_zone(self.timezone)
         _check_decimal(self.decimal, f"{PREFIX}decimal")
         if self.separator is not None and (len(self.separator.encode()) != 1 or self.separator in '"\r\n'):
             raise TableError(f"{PREFIX}separator is '{self.separator}'; it must be one character, such as ';'")
@@ -196,7 +206,7 @@ def _options(parameters: Iterable[str], own: Collection[str]) -> list[tuple[str,
 
 def date_pattern(form: str) -> re.Pattern[str]:
     """Return the pattern of dates in a format such as DD.MM.YYYY. It matches lower case, has the groups Y, M and D, and
-    allows a time. Raises TableError."""
+    allows a time, which is the group `time`. Raises TableError."""
     parts = re.findall(r"YYYY|M{1,3}|D{1,2}|.", form.strip().upper())
     fields = [part[0] for part in parts if part[0].isalnum()]
     if sorted(fields) != ["D", "M", "Y"] or "YYYY" not in parts:
@@ -213,7 +223,19 @@ def date_pattern(form: str) -> re.Pattern[str]:
             groups.append(f"(?P<{part[0]}>{widths.get(part, digits)})")
         else:
             groups.append(re.escape(part))
-    return re.compile("".join(groups) + r"([ t:]\d\d?:\d\d[-+:.\d apmz]*)?", re.ASCII)
+    return re.compile("".join(groups) + r"(?P<time>(,? |[t:])\d\d?:\d\d[-+:.,\d apmz]*(utc|gmt)?)?", re.ASCII)
+
+
+def time_zone(name: str) -> ZoneInfo:
+    """Return the time zone with this name in the IANA database. Raises TableError."""
+    # On Linux, this name stands for the zone of the machine, which may be another one at the next start.
+    if name != "localtime":
+        with suppress(LookupError, ValueError, OSError):
+            return ZoneInfo(name)
+    raise TableError(
+        f"{PREFIX}timezone is '{name}'; it must be the name of a time zone, such as Europe/Berlin or UTC. If it is "
+        "one, install the Python package tzdata"
+    )
 
 
 def _check_decimal(decimal: str | None, parameter: str) -> None:

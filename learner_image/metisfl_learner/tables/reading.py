@@ -58,7 +58,7 @@ class TableRows:
     """The names of the numeric columns that the file has stored as float32."""
 
     unused: Sequence[tuple[str, Cells]] = ()
-    """With `keep_unused`: the heading and the cells of each column that was not converted."""
+    """With `keep_unused`: the heading and the cells of each column that was not converted, or has parts."""
 
     def partition(self, index: int, count: int) -> TableRows:
         """Return one of `count` disjoint parts. A row stays in its part when others change, as do all rows of a
@@ -190,6 +190,8 @@ class _RowReader:
         }
         if absent:
             self.note(f"it lacks these optional columns: {', '.join(map(repr, absent))}")
+        # A time stamp often identifies a row, so it is kept beside a prediction although its parts are used.
+        used = [position(column.name) for column in present if not column.parts]
         return TableRows(
             self.name,
             {**converted, **absent},
@@ -197,7 +199,7 @@ class _RowReader:
             digests=digests,
             warnings=self._warnings,
             float32=[name for name, cells in numeric.items() if _is_float32(cells)],
-            unused=_unused_columns(sheet, [position(column.name) for column in present]) if self.keep_unused else (),
+            unused=_unused_columns(sheet, used) if self.keep_unused else (),
         )
 
     def _with_one_decimal_mark(self, sheet: Sheet, numeric: Mapping[str, Cells]) -> Sheet:
@@ -317,6 +319,7 @@ def notations_of(
             is_declared=bool(column.decimal or options.decimal),
             shared=options.missing,
             dates=column.dates or options.dates,
+            timezone=column.timezone or options.timezone,
         )
         for column in named
     ]
@@ -387,7 +390,7 @@ def _converted(cells: Cells, column: ColumnSpec, notation: Notation, strict: boo
     """Convert one column's cells, from their value labels or else from the cells themselves. Raises CellError."""
     own = notation.own
     if column.type is ColumnType.DATE:
-        return to_days(cells, notation)
+        return to_days(cells, notation, column.parts or ())
     if not _is_read_by_labels(cells, column, notation):
         return _parsed(cells, column, notation, strict)
 

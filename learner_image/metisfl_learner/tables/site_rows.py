@@ -11,6 +11,7 @@ import numpy as np
 
 from metisfl.api.statistics import ColumnStatistics, StatisticsDocument
 from metisfl.logs import ContextLogger
+from metisfl.spec.derived import recipe_of
 from metisfl.spec.table import TableSpec
 from metisfl.tables.counted import Counted
 from metisfl.tables.private_statistics import PrivateQuestion, Units
@@ -68,7 +69,8 @@ class SiteRows:
 
     def compare(self, statistics: StatisticsDocument) -> None:
         """Warn of numbers that lie far from those of the other sites. This stays in the log: it is about one site."""
-        numeric_columns = [column for column in statistics.columns if column.mean is not None]
+        parts = recipe_of(self.table).parts  # Years have neither another unit nor codes for missing values.
+        numeric_columns = [each for each in statistics.columns if each.mean is not None and each.name not in parts]
         differences = in_threads(partial(self._difference, statistics), numeric_columns, len(self.split.names))
         for column, difference in zip(numeric_columns, differences, strict=True):
             if difference:

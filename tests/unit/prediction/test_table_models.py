@@ -11,6 +11,7 @@ from pathlib import Path
 import numpy as np
 import pandas as pd
 import pytest
+import torch
 from sklearn import metrics
 
 import metisfl
@@ -226,3 +227,25 @@ def test_the_generated_script_prints_and_writes_as_before(patients, monkeypatch,
     assert printed[0] == f"row 2: {label} with probability {probabilities[0].max():.2f}"
     assert printed[200:] == ["wrote 200 rows to out.csv"]
     np.testing.assert_allclose(pd.read_csv("out.csv").iloc[:, -2:], probabilities, atol=1e-6)
+
+
+def test_dates_are_read_in_the_day_order_of_the_training_whatever_a_batch_suggests(patients):
+    project()
+    torch.manual_seed(0)
+    model = torch.nn.Sequential(torch.nn.Linear(11, 64), torch.nn.ReLU(), torch.nn.Linear(64, 1))
+    declared = table()
+    declared["columns"].append({"name": "seen", "type": "Date", "parts": ["Weekday"]})
+    train(model, {"table.dates.seen": "DD/MM/YYYY"}, prefix="network.", table=declared)
+
+    dates = pd.to_datetime([f"2024-{1 + row % 11}-{1 + row % 12}" for row in range(200)])
+    weekdays = torch.eye(7)[list(dates.day_of_week)]
+    expected = 100 + 20 * model(torch.cat([inputs(patients), weekdays], dim=1)).detach().numpy()[:, 0]
+    batch = patients.assign(seen=dates.strftime("%d/%m/%Y"), outcome=expected + 1)
+    predicted = metisfl.predict("run", batch).columns
+    np.testing.assert_allclose(predicted["prediction"], expected, rtol=1e-5)
+    assert list(predicted["seen"]) == list(batch["seen"])
+    batch.to_csv("test.csv", index=False)
+    scores = json.loads(command("evaluate", "run", "test.csv", "--json").stdout)
+    assert scores["metrics"]["rmse"] == pytest.approx(1, rel=1e-3)
+    with pytest.raises(metisfl.PredictionError, match=r"'12/25/2024' is not a date .* DD/MM/YYYY"):
+        metisfl.predict("run", patients.assign(seen="12/25/2024"))

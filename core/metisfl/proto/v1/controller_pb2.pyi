@@ -77,6 +77,8 @@ class _CapabilityEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Capability
     """`analysedRows` in JoinResponse.table."""
     CAPABILITY_EXPRESSIONS: _Capability.ValueType  # 68
     """The learner applies `derived` and `where`, which JoinResponse.table then has as further fields."""
+    CAPABILITY_DATE_PARTS: _Capability.ValueType  # 69
+    """`parts` of the columns in JoinResponse.table."""
     CAPABILITY_SWARM: _Capability.ValueType  # 40
     """JoinResponse.encryption with scheme Swarm, and TASK_KIND_MERGE."""
     CAPABILITY_CKKS: _Capability.ValueType  # 41
@@ -144,6 +146,8 @@ CAPABILITY_ANALYSED_ROWS: Capability.ValueType  # 57
 """`analysedRows` in JoinResponse.table."""
 CAPABILITY_EXPRESSIONS: Capability.ValueType  # 68
 """The learner applies `derived` and `where`, which JoinResponse.table then has as further fields."""
+CAPABILITY_DATE_PARTS: Capability.ValueType  # 69
+"""`parts` of the columns in JoinResponse.table."""
 CAPABILITY_SWARM: Capability.ValueType  # 40
 """JoinResponse.encryption with scheme Swarm, and TASK_KIND_MERGE."""
 CAPABILITY_CKKS: Capability.ValueType  # 41

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import csv
 import io
+import math
 import os
 from collections.abc import Iterator
 from itertools import compress
@@ -176,7 +177,9 @@ def _as_read(column: ColumnSpec, values: list[Any]) -> NDArray[Any]:
     if column.values is not None:
         indices = {value: index for index, value in enumerate(column.values)}
         return np.array([indices[value] for value in values], np.int32)
-    return np.array(values, np.float64 if column.is_number else "datetime64[D]").astype(np.float64)
+    if column.is_number:
+        return np.array(values, np.float64)
+    return np.array(values, "datetime64[h]").astype(np.float64) / 24
 
 
 def _number_kinds(spec: FederationSpec, recipe: Recipe, nodes: list[Node]) -> dict[str | None, str]:
@@ -230,7 +233,7 @@ def _column_values(column: ColumnSpec, kind: str | None, uniform: NDArray[np.flo
     if column.values is not None:
         return [column.values[index] for index in (uniform * len(column.values)).astype(int)]
     if column.type is ColumnType.DATE:
-        return [str(_FIRST_DATE + days) for days in (uniform * _DAYS).astype(int)]
+        return _dates(column, uniform)
     if kind == "binary":
         return [int(draw > 0.6) for draw in uniform]
     low, high = _range_of(column, kind)
@@ -239,6 +242,18 @@ def _column_values(column: ColumnSpec, kind: str | None, uniform: NDArray[np.flo
         possible_counts = np.floor(high) - lowest_count + 1
         return [int(count) for count in np.floor(lowest_count + uniform * possible_counts)]
     return [float(value) for value in (low + uniform * (high - low)).clip(low, high)]
+
+
+def _dates(column: ColumnSpec, uniform: NDArray[np.float64]) -> list[str]:
+    """Turn numbers between 0 and 1 into dates within the column's years. Dates with parts also get a time of day."""
+    if not column.parts:
+        return [str(_FIRST_DATE + days) for days in (uniform * _DAYS).astype(int)]
+    years = _DAYS // 365
+    first_year = math.ceil(float(column.min or min(2000, float(column.max or "inf") - years)))
+    last_year = math.floor(float(column.max or first_year + years))
+    start, end = (np.datetime64(f"{year:04}-01-01T00") for year in (first_year, last_year + 1))
+    hours = (uniform * (end - start).astype(int)).astype(int)
+    return [f"{start + hour}:00" for hour in hours]
 
 
 def _range_of(column: ColumnSpec, kind: str | None) -> tuple[float, float]:

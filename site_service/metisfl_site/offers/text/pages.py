@@ -244,7 +244,11 @@ def _data(terms: StudyTerms) -> str:
     if terms.table is None:
         return f"The data set “{terms.dataset}”. The study names no columns, so its program decides what it reads."
     person = f" The column “{terms.table.person}” tells persons apart, and stays here." if terms.table.person else ""
-    derived = "".join(f" The column “{column.name}” is computed as {column.value}." for column in terms.derived or ())
+    dates = [column for column in terms.table.columns if column.parts]
+    derived = "".join(
+        f" The study uses these parts of “{date.name}”: {', '.join(date.parts or ()).lower()}." for date in dates
+    )
+    derived += "".join(f" The column “{column.name}” is computed as {column.value}." for column in terms.derived or ())
     where = f" Only rows are used where {terms.where}." if terms.where else ""
     for analysis in terms.analyses or ():
         if analysis.where:

@@ -63,6 +63,9 @@ def _columns(terms: StudyTerms) -> Iterator[str]:
         yield row("columns", "not declared: the code decides what it reads")
         return
     yield row("columns", ", ".join(repr(column.name) for column in table.columns))
+    for date in table.columns:
+        for name, part in date.named_parts.items():
+            yield row("derived", f"{name!r} = the {part.lower()} of {date.name!r}")
     for derived in terms.derived or ():
         values = f", with the values {derived.values!r}" if derived.values else ""
         yield row("derived", f"{derived.name!r} = {derived.value}{values}")
