@@ -1,4 +1,7 @@
-"""Drafts one `spec.table` for the files of all sites of a new project. All functions raise click.ClickException."""
+"""Drafts one `spec.table` for the files of all sites of a new project. All functions raise click.ClickException.
+
+This module needs the extra `tables`.
+"""
 
 from __future__ import annotations
 
@@ -6,113 +9,159 @@ import re
 from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
 import click
+import numpy as np
 
 from metisfl.spec.table import ColumnType, TableSpec, comparable
 from metisfl.text import listed
+from metisfl_cli.projects.dates import with_date_parts
+from metisfl_cli.projects.notes import Notes
 from metisfl_cli.projects.tables import check_draft, show_note, unchecked_draft
+from metisfl_learner.tables.categories import finder
+from metisfl_learner.tables.digests import row_digests
+from metisfl_learner.tables.draft import FOR_TEXTS, Draft, Note
+from metisfl_learner.tables.errors import TableError
+from metisfl_learner.tables.options import FileOptions
+from metisfl_learner.tables.reading import TableRows, read_rows
 
 Json: TypeAlias = dict[str, Any]
 
 _WHOLE_NUMBER = re.compile(r"-?[0-9]+")
 
 
+class SiteTables(NamedTuple):
+    table: Json
+    """`spec.table`, which all files fit."""
+
+    parameters: dict[Path, dict[str, str]]
+    """The parameters that each file needs besides those that the user has given."""
+
+    rows: list[int]
+    """The number of rows in each file."""
+
+
 def draft_for_sites(
     files: Sequence[Path], target: str | None, target_type: ColumnType | None, parameters: Mapping[str, str]
-) -> Json:
-    """Return a declaration with the columns that all files have, and the categories that any file has.
+) -> SiteTables:
+    """Declare the usable columns that all files have, with the categories that any file has.
 
     This prints notes on what the user should check. `target_type` is None if the target's values decide it.
     """
     types = {comparable(target): target_type} if target and target_type else {}
     drafts, notes = _draft_each_file(files, target, types, parameters)
-    if disputed := _disputed_types(list(drafts.values())):
+    if disputed := _disputed_types([drafted.table for drafted in drafts.values()]):
         drafts, notes = _draft_each_file(files, target, types | disputed, parameters)
 
-    for note, noted_files in notes.items():
-        show_note(note if len(noted_files) == len(files) else f"{listed(map(str, noted_files))}: {note}")
+    try:
+        table = _merge_drafts([drafted.table for drafted in drafts.values()], notes)
+        if target is None:
+            names = listed((column["name"] for column in table["columns"]), 30)
+            raise click.UsageError(f"name the column to predict with --target; {files[0].name} has {names}")
+        table, found_parameters = with_date_parts(table, drafts, notes.add)
+        check_draft(table, listed(map(str, files)))
+        table, rows = _read_files(table, {file: {**parameters, **found_parameters[file]} for file in files}, notes)
+        table = _without_constant_inputs(table, rows, notes)
+    finally:
+        for text in notes.summary():
+            show_note(text)
 
-    merged = _merge_drafts(drafts)
-    check_draft(merged, listed(map(str, files)))
-    return merged
+    if len(table["columns"]) == 1:
+        raise click.ClickException(
+            f"no column of {listed(map(str, files))} can be an input of a model that predicts '{table['target']}'. "
+            f"Inputs are numbers, categories and dates. {FOR_TEXTS}"
+        )
+    return SiteTables(table, found_parameters, [len(each.numbers) for each in rows])
 
 
-def check_rows(files: Sequence[Path], drafted: Json, parameters: Mapping[str, str]) -> Json:
-    """Read the files as the learners will, and return the declaration that they accept.
+def _read_files(
+    drafted: Json, parameters: Mapping[Path, Mapping[str, str]], notes: Notes
+) -> tuple[Json, list[TableRows]]:
+    """Read each file with its parameters as the learners will. Returns the declaration that they accept, and the rows.
 
     This keeps `metisfl new` from writing a project whose table the learners refuse. If a file cannot provide the column
     `person`, the declaration is returned without that field.
     """
-    from metisfl_learner.tables.digests import row_digests
-    from metisfl_learner.tables.errors import TableError
-    from metisfl_learner.tables.options import FileOptions
-    from metisfl_learner.tables.reading import read_rows
-
     table = TableSpec.model_validate(drafted)
-    options = FileOptions().overridden_by(parameters)
     identify = partial(row_digests, person=table.person) if table.person else None
     try:
-        for file in files:
-            read_rows(file, table.columns, options, lambda note: None, identify=identify)
+        return drafted, [
+            read_rows(file, table.columns, FileOptions().overridden_by(own), lambda note: None, identify=identify)
+            for file, own in parameters.items()
+        ]
     except TableError as error:
         if table.person is None or error.column != table.person:
             raise click.ClickException(str(error)) from error
-        show_note(f"table.person is not set after all, so the metrics may be too good for new persons: {error}")
+        notes.add(Note(f"table.person is not set after all, so the metrics may be too good for new persons: {error}"))
         without_person = {key: value for key, value in drafted.items() if key != "person"}
-        return check_rows(files, without_person, parameters)
-    return drafted
+        return _read_files(without_person, parameters, notes)
+
+
+def _without_constant_inputs(table: Json, files: Sequence[TableRows], notes: Notes) -> Json:
+    """Leave out the inputs that do not differ between the rows of any file, such as the name of the site.
+
+    They tell no two rows of a site apart, and each learner would warn that their value may stand for a missing one.
+    """
+    columns = []
+    for column in table["columns"]:
+        name = column["name"]
+        if name == table["target"] or any(len(np.unique(rows.columns[name])) > 1 for rows in files):
+            columns.append(column)
+            continue
+        notes.discard(name)
+        reason = "is left out, because it has no value, or the same in all rows of a site"
+        notes.add(Note(f"{reason}. Declare it if the model should learn how sites differ", name))
+    return {**table, "columns": columns}
 
 
 def _draft_each_file(
     files: Sequence[Path], target: str | None, types: Mapping[str, ColumnType], parameters: Mapping[str, str]
-) -> tuple[dict[Path, Json], dict[str, list[Path]]]:
-    """Draft a declaration for each file. Returns the drafts by file, and for each note the files that caused it."""
-    drafts = {}
-    notes: dict[str, list[Path]] = {}
-    for file in files:
-        own_notes: list[str] = []
-        drafts[file] = unchecked_draft(file, target, parameters, own_notes.append, with_person=True, types=types)
-        for note in dict.fromkeys(own_notes):
-            notes.setdefault(note, []).append(file)
+) -> tuple[dict[Path, Draft], Notes]:
+    notes = Notes(files)
+    drafts = {
+        file: unchecked_draft(file, target, parameters, partial(notes.add, file=file), with_person=True, types=types)
+        for file in files
+    }
     return drafts, notes
 
 
 def _disputed_types(drafts: Sequence[Json]) -> dict[str, ColumnType]:
-    """Choose one type for each column that is a number in some files and a category in others.
+    """Choose one type for each column whose type differs between the files.
 
-    A count can be 0 or 1 at one site, and a stage can be a number at all sites but the one that has 3a.
+    A count can be 0 or 1 at one site, and a stage can be a number at all sites but the one that has 3a. One site may
+    have only two different dates, or none.
     """
     types = {}
     for name, columns in _columns_by_name(drafts).items():
-        if len({column["type"] for column in columns}) > 1:
+        drafted_types = {column["type"] for column in columns}
+        if len(drafted_types) > 1 and ColumnType.DATE in drafted_types:
+            types[name] = ColumnType.DATE
+        elif len(drafted_types) > 1:
             are_numbers = all(map(_WHOLE_NUMBER.fullmatch, _all_values(columns)))
             types[name] = ColumnType.NUMBER if are_numbers else ColumnType.CATEGORY
     return types
 
 
-def _merge_drafts(drafts: Mapping[Path, Json]) -> Json:
-    """Return one declaration with the columns that all drafts have. Prints a note for each other column."""
+def _merge_drafts(drafts: Sequence[Json], notes: Notes) -> Json:
+    """Return one declaration with the columns that all drafts have. Adds a note for each other column."""
     columns = []
-    for site_columns in _columns_by_name(list(drafts.values())).values():
+    for site_columns in _columns_by_name(drafts).values():
         if len(site_columns) == len(drafts):
-            columns.append(_merged_column(site_columns))
+            columns.append(_merged_column(site_columns, notes))
         else:
-            show_note(f"column '{site_columns[0]['name']}' is left out, because not all files have it in a usable form")
+            notes.add(Note("is left out, because not all files have it in a usable form", site_columns[0]["name"]))
 
     merged: Json = {"columns": columns}
-    for drafted in drafts.values():
+    for drafted in drafts:
         for role in ("target", "person"):
             if role in drafted:
                 merged.setdefault(role, drafted[role])
     return merged
 
 
-def _merged_column(of_sites: Sequence[Json]) -> Json:
-    """Return the first site's column with the values of all sites. Prints a note if sites have no value in common."""
-    from metisfl_learner.tables.categories import finder
-
+def _merged_column(of_sites: Sequence[Json], notes: Notes) -> Json:
+    """Return the first site's column with the values of all sites. Adds a note if sites have no value in common."""
     first, *others = of_sites
     if "values" not in first or not others:
         return first
@@ -123,10 +172,11 @@ def _merged_column(of_sites: Sequence[Json]) -> Json:
         new_values = [value for value in column["values"] if find_known(value) is None]
         has_only_new_values = new_values == column["values"]
         if values and new_values and has_only_new_values:
-            show_note(
-                f"column '{first['name']}' has {listed(values)} in one file, and {listed(new_values)} in another. "
+            text = (
+                f"has {listed(values)} in one file, and {listed(new_values)} in another. "
                 "If they mean the same, declare one spelling, and map the others with the site's parameter table.values"
             )
+            notes.add(Note(text, first["name"]))
         values += new_values
 
     are_numbers = all(map(_WHOLE_NUMBER.fullmatch, values))

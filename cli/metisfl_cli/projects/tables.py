@@ -14,11 +14,15 @@ from metisfl_cli.extras import require
 
 if TYPE_CHECKING:
     from metisfl.spec.table import ColumnType
+    from metisfl_learner.tables.draft import Draft, Note
 
 
 def draft_table(file: Path, target: str | None, parameters: Mapping[str, str]) -> dict[str, Any]:
     """Draft `spec.table` for a file, and print notes on what the user should check. Raises click.ClickException."""
-    drafted = unchecked_draft(file, target, parameters, show_note)
+    of_file = unchecked_draft(file, target, parameters, show_note)
+    from metisfl_cli.projects.dates import with_date_parts  # The line above has checked that the extra is installed.
+
+    drafted, _ = with_date_parts(of_file.table, {file: of_file}, lambda note, _: show_note(note))
     check_draft(drafted, str(file))
     return drafted
 
@@ -27,11 +31,11 @@ def unchecked_draft(
     file: Path,
     target: str | None,
     parameters: Mapping[str, str],
-    note: Callable[[str], None],
+    note: Callable[[Note], None],
     *,
     with_person: bool = False,
     types: Mapping[str, ColumnType] | None = None,
-) -> dict[str, Any]:
+) -> Draft:
     """Draft `spec.table` with `metisfl_learner.tables.draft`, without validating it. Raises click.ClickException."""
     require("tables", *TABLES)
     from metisfl_learner.tables.draft import draft
@@ -59,7 +63,7 @@ def check_draft(drafted: Mapping[str, Any], source: str) -> None:
         raise click.ClickException(f"{source} cannot be declared: {where}: {problem['msg']}") from error
 
 
-def show_note(note: str) -> None:
+def show_note(note: Note | str) -> None:
     click.echo(f"Note: {note}", err=True)
 
 
@@ -73,7 +77,9 @@ def table_yaml(drafted: Mapping[str, Any]) -> str:
     return "\n".join(lines)
 
 
-def _field_yaml(key: str, value: object) -> str:
+def _field_yaml(key: str, value: Any) -> str:
+    if key == "parts":
+        return f"{key}: [{', '.join(value)}]"
     return f"{key}: {value}" if key == "type" else f"{key}: {quoted(value)}"
 
 

@@ -10,7 +10,9 @@ from typing import Any
 
 import click
 
+from metisfl.host.extras import TABLES
 from metisfl.text import listed
+from metisfl_cli.extras import require
 from metisfl_cli.projects.images import classes_in, folder_of_classes
 from metisfl_cli.projects.names import site_names
 from metisfl_cli.projects.tables import quoted, table_yaml
@@ -24,6 +26,8 @@ DEFAULT_NAME = "my-federation"
 
 _TEMPLATES = Path(__file__).parent.parent / "templates"
 _EXPORT_RESULT = "metisfl model export . trained --version result"
+_DIVIDING_LEARNERS = 3
+_LEAST_BATCHES = 40
 
 
 @dataclass(frozen=True)
@@ -65,7 +69,7 @@ def for_images(folders: Sequence[Path]) -> Template:
     class_lines = "".join(f"    {quoted(name)},\n" for name in classes)
     replacements = {
         "CLASSES = []": f"CLASSES = [\n{class_lines}]",
-        **_group_replacements(site_names(folders), class_folders, {}),
+        **_group_replacements(site_names(folders), class_folders, {}, {}),
     }
     return Template(
         folder="images",
@@ -82,25 +86,30 @@ def for_table(files: Sequence[Path], target: str | None, task: str | None, param
     `task` is a key of TASKS, or None if the target's values decide. `parameters` say how the files are written, such as
     `table.decimal`.
     """
+    require("tables", *TABLES)
     from metisfl.spec.table import ColumnType
-    from metisfl_cli.projects.site_tables import check_rows, draft_for_sites
+    from metisfl_cli.projects.site_tables import draft_for_sites
 
     target_type = ColumnType(TASKS[task]) if task else None
-    drafted = draft_for_sites(files, target, target_type, parameters)
+    drafted, own_parameters, rows = draft_for_sites(files, target, target_type, parameters)
     columns = {column["name"]: column for column in drafted["columns"]}
-    if target is None:
-        raise click.UsageError(f"name the column to predict with --target; {files[0].name} has {listed(columns, 30)}")
-    drafted = check_rows(files, drafted, parameters)
     _show_task(columns[drafted["target"]], is_chosen=task is not None)
 
     replacements = {
         "  table: TABLE": table_yaml(drafted),
-        **_group_replacements(site_names(files), files, parameters),
+        "BATCH_SIZE": str(_batch_size(rows)),
+        **_group_replacements(site_names(files), files, parameters, own_parameters),
     }
     commands = ("metisfl predict trained TABLE -o predictions.csv", "metisfl evaluate trained TABLE", _EXPORT_RESULT)
     return Template(
         folder="table", extra="torch", modules=("torch",), replacements=replacements, later_commands=commands
     )
+
+
+def _batch_size(rows: Sequence[int]) -> int:
+    """Return the batch size for files with these numbers of rows. Small batches make a large table slow."""
+    rows_per_learner = min(rows) if len(rows) > 1 else rows[0] // _DIVIDING_LEARNERS
+    return next((size for size in (128, 64, 32) if rows_per_learner >= _LEAST_BATCHES * size), 16)
 
 
 def _show_task(target: Mapping[str, Any], *, is_chosen: bool) -> None:
@@ -122,16 +131,29 @@ def _show_task(target: Mapping[str, Any], *, is_chosen: bool) -> None:
         click.echo(line)
 
 
-def _group_replacements(names: Sequence[str], paths: Sequence[Path], parameters: Mapping[str, str]) -> dict[str, str]:
-    """Return the template's replacements that define the learner groups and give them their data."""
+def _group_replacements(
+    names: Sequence[str],
+    paths: Sequence[Path],
+    parameters: Mapping[str, str],
+    own_parameters: Mapping[Path, Mapping[str, str]],
+) -> dict[str, str]:
+    """Return the template's replacements that define the learner groups and give them their data.
+
+    `parameters` are those of all learners, and `own_parameters` those that belong to one path.
+    """
     if len(paths) == 1:
-        common_parameters = {"data": str(paths[0]), **parameters}
-        group_lines = ["    # Three learners divide the data among them.", "    - name: site", "      replicas: 3"]
+        common_parameters = {"data": str(paths[0]), **parameters, **own_parameters.get(paths[0], {})}
+        group_lines = [
+            "    # Three learners divide the data among them.",
+            "    - name: site",
+            f"      replicas: {_DIVIDING_LEARNERS}",
+        ]
     else:
         common_parameters = dict(parameters)
         group_lines = ["    # Each site trains on all of its own data."]
         for name, path in zip(names, paths, strict=True):
-            group_lines += [f"    - name: {quoted(name)}", f"      parameters: {quoted({'data': str(path)})}"]
+            group_parameters = {"data": str(path), **own_parameters.get(path, {})}
+            group_lines += [f"    - name: {quoted(name)}", f"      parameters: {quoted(group_parameters)}"]
     return {
         "PARAMETERS": quoted(common_parameters),
         "learnerGroups: GROUPS": "\n".join(["learnerGroups:", *group_lines]),

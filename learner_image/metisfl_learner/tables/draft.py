@@ -8,15 +8,17 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from metisfl.spec.table import MAX_COLUMNS, MAX_TEXT, MAX_VALUES, ColumnSpec, ColumnType, comparable
+from metisfl.text import listed
 from metisfl_learner.tables.categories import finder, without_midnight
 from metisfl_learner.tables.cells import Cells, ReaderArguments, Sheet, as_text
+from metisfl_learner.tables.date_drafts import DateColumn, are_dates
 from metisfl_learner.tables.errors import CellError, TableError, shown
 from metisfl_learner.tables.headings import positions_of
 from metisfl_learner.tables.labels import by_labels, contradict_codes, labels_of
@@ -24,6 +26,8 @@ from metisfl_learner.tables.numbers import DATE, MISSING, Notation, legible_numb
 from metisfl_learner.tables.options import ColumnOptions, FileOptions
 from metisfl_learner.tables.other_rows import refuse_summaries, refuse_words
 from metisfl_learner.tables.reading import check_options, examples_of, logged, naming, notations_of
+
+FOR_TEXTS = "To learn from texts, start from `metisfl new DIR --framework transformers`"
 
 _MAX_CLASSES = 20
 """A target with at most this number of different whole numbers is drafted as a category."""
@@ -40,6 +44,9 @@ _MIN_PERSONS = 50
 With fewer, a learner that gets a part of the file would often have none to hold out.
 """
 
+_TEXT_WORDS = 4
+"""A column with too many values for a category is free text if these have at least so many words on average."""
+
 _PERSON = "patient|pat|subject|participant|person|record|case|study|row|sample|customer|client"
 _IDENTIFIER = re.compile(
     rf"(.*\W)?(id|identifier|uuid|guid|mrn|ssn|usubjid|subjid)|({_PERSON})\W?(id|no|nb?r|num|number|#|name|code)\.?|"
@@ -47,23 +54,49 @@ _IDENTIFIER = re.compile(
 )
 
 
+@dataclass(frozen=True)
+class Note:
+    """Something that the user should check. `text` is the same for all columns with that problem."""
+
+    text: str
+    column: str = ""
+    detail: str = ""
+
+    def __str__(self) -> str:
+        subject = f"column '{self.column}' " if self.column else ""
+        return f"{subject}{self.text}: {self.detail}" if self.detail else f"{subject}{self.text}"
+
+
+class Draft(NamedTuple):
+    table: dict[str, Any]
+    """The declaration as JSON. It has no bounds, because each would be one person's value. Dates have no parts yet,
+    because these depend on the files of all sites."""
+
+    dates: dict[str, DateColumn]
+    """The columns of type Date, by their `comparable` names."""
+
+
 def draft(
     file: Path,
     target: str | None,
     options: FileOptions,
-    note: Callable[[str], None],
+    note: Callable[[Note], None],
     *,
     with_person: bool = False,
     types: Mapping[str, ColumnType] | None = None,
-) -> dict[str, Any]:
-    """Return a declaration of the file's columns, as JSON. It has no bounds, because each would be one person's value.
+) -> Draft:
+    """Return a declaration of the file's columns.
 
     `note` receives what the user should check. With `with_person`, an identifier that repeats becomes `person`. `types`
     are those that are already decided, by the `comparable` names of their columns. Raises TableError.
     """
     types = types or {}
+
+    def log(text: str) -> None:
+        note(Note(text))
+
     with naming(str(file)):
-        request = ReaderArguments(headings=[], options=options, check=_check_width, log=note, warn=logged(note))
+        request = ReaderArguments(headings=[], options=options, check=_check_width, log=log, warn=logged(log))
         sheet = examples_of(file, request, values=[])
         column_options = _column_options(sheet.headings, options)
         positions = positions_of(column_options, sheet.headings)
@@ -82,18 +115,29 @@ def draft(
 
         _refuse_other_rows(sheet, dict(zip(positions, columns, strict=True)), options)
         # The first column is exempt, because R and pandas write the names of rows without a heading.
-        for index, column_cells in enumerate(sheet.columns):
-            if index and not sheet.headings[index].strip() and not column_cells.are_empty().all():
-                note(f"column {index + 1} is left out, because it has no heading")
+        unnamed = [
+            str(index + 1)
+            for index, column_cells in enumerate(sheet.columns)
+            if index and not sheet.headings[index].strip() and not column_cells.are_empty().all()
+        ]
+        if len(unnamed) > 1:
+            log(f"columns {listed(unnamed)} are left out, because they have no heading")
+        elif unnamed:
+            log(f"column {unnamed[0]} is left out, because it has no heading")
         declarations = [column.declaration(types.get(comparable(column.name))) for column in columns]
 
     drafted: dict[str, Any] = {"columns": [entry for entry in declarations if entry]}
     if target is not None:
         drafted["target"] = target
-    person = _person_column(columns, note) if with_person else None
+    person = _person_column(columns, log) if with_person else None
     if person is not None:
         drafted["person"] = person
-    return drafted
+    dates = {
+        comparable(column.name): DateColumn(column.cells, column.notation, column.rows)
+        for column, entry in zip(columns, declarations, strict=True)
+        if entry and entry["type"] == ColumnType.DATE
+    }
+    return Draft(drafted, dates)
 
 
 def _refuse_other_rows(sheet: Sheet, columns: Mapping[int, _Column], options: FileOptions) -> None:
@@ -161,7 +205,7 @@ class _Column:
     notation: Notation
     rows: NDArray[np.intp]
     is_target: bool
-    note: Callable[[str], None]
+    note: Callable[[Note], None]
 
     def __post_init__(self) -> None:
         """Choose between the value labels and the codes, and convert the cells to numbers as far as possible."""
@@ -218,6 +262,15 @@ class _Column:
         """Whether it has more words than markers of missing values and typing errors explain, as ticket numbers do."""
         return sum(text[:1].isalpha() for text in self.counts) > 2 * _MAX_CODES
 
+    @property
+    def has_dates(self) -> bool:
+        """Whether it has more than two different dates, or the site has named their format. Two are a category."""
+        if self.is_target:
+            return False
+        if self.notation.own.dates:
+            return True
+        return not self.is_numeric and len(self.counts) > 2 and are_dates(self.counts, self.notation)
+
     @cached_property
     def counts(self) -> Counter[str]:
         """The number of rows with each value, in the order in which the values first occur."""
@@ -246,6 +299,8 @@ class _Column:
         if self.is_identifier:
             self._note("is left out, because it seems to be an identifier")
             return None
+        if decided is ColumnType.DATE or (decided is None and self.has_dates):
+            return {"name": self.name, "type": "Date"}
         if decided is not None:
             return self._number() if decided is ColumnType.NUMBER else self._as_category()
         if not self.is_numeric or (self.error and self.has_many_words):
@@ -256,7 +311,7 @@ class _Column:
         if self.error:
             is_category = has_codes and len(self.counts) <= min(2 * _MAX_CODES, len(self.rows) // 2)
             outcome = "is categorical, and not numeric" if is_category else "has a cell that learners will refuse"
-            self._note(f"{outcome}: in row {self.rows[self.error.index]}, {self.error}")
+            self._note(outcome, f"in row {self.rows[self.error.index]}, {self.error}")
             return self._category_of_texts() if is_category else self._number()
 
         # Numbers that all have a value label are the codes of a category.
@@ -297,12 +352,15 @@ class _Column:
         date_count = 0 if self.is_target else sum(DATE.fullmatch(text) is not None for text in counts)
 
         if len(counts) > 2 and 2 * date_count > len(counts):
-            problem = "it has dates; declare it with type Date to derive a numeric column such as an age"
+            reason = "its dates or times cannot be read"
+            problem = "write the date and the time in one column, as YYYY-MM-DD HH:MM"
         elif not 0 < len(counts) <= max_values:
+            reason = "it has too many different values" if counts else "it has no values"
             problem = (
                 f"it has {len(counts)} different values in {len(self.rows)} rows, and a category at most {max_values}"
             )
         elif max(map(len, counts)) > MAX_TEXT:
+            reason = "its values are too long"
             problem = f"it has values of more than {MAX_TEXT} characters"
         else:
             return self._category(sorted(counts), min(counts.values()))
@@ -313,7 +371,10 @@ class _Column:
             )
         if self.is_target:
             raise TableError(f"column '{self.name}' cannot be the target: {problem}", self.name)
-        self._note(f"is left out: {problem}")
+        if counts and sum(len(text.split()) for text in counts) >= _TEXT_WORDS * len(counts):
+            self._note(f"is left out, because it has free text. {FOR_TEXTS}")
+        else:
+            self._note(f"is left out, because {reason}", problem)
         return None
 
     def _counts_ignoring_case(self) -> Counter[str]:
@@ -326,11 +387,12 @@ class _Column:
 
         codes = next((texts for key, texts in with_several_spellings.items() if _is_code(key)), None)
         if codes:
-            self._note(f"has {', '.join(map(shown, codes))} as different values: keep only one if they mean the same")
+            detail = f"it has {', '.join(map(shown, codes))} as different values; keep only one if they mean the same"
+            self._note("has codes that differ only in case", detail)
             return self.counts
         if with_several_spellings:
             example = next(iter(with_several_spellings.values()))
-            self._note(f"has {', '.join(map(shown, example))}, which are read as one value")
+            self._note("has words that differ only in case", f"{', '.join(map(shown, example))} are read as one value")
 
         merged: Counter[str] = Counter()
         for texts in spellings.values():
@@ -346,8 +408,8 @@ class _Column:
             self._note(f"has values in fewer than {_RARE} rows: check them before you share the declaration")
         return {"name": self.name, "type": "Category", "values": values}
 
-    def _note(self, text: str) -> None:
-        self.note(f"column '{self.name}' {text}")
+    def _note(self, text: str, detail: str = "") -> None:
+        self.note(Note(text, self.name, detail))
 
 
 def _is_code(key: str) -> bool:

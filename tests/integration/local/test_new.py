@@ -133,3 +133,26 @@ def test_a_noisy_table_gets_probabilities_about_as_good_as_those_of_logistic_reg
     brier_score = np.mean((probabilities.astype(float) - (labels == y[600:])) ** 2)
     reference = LogisticRegression().fit(x[:600], y[:600]).predict_proba(x[600:])[:, 0]
     assert brier_score < 1.1 * np.mean((reference - (y[600:] == "ill")) ** 2)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_time_stamps_are_learned_about_as_well_as_by_boosting_and_the_run_ends_at_a_plateau(tmp_path: Path) -> None:
+    import pandas as pd
+    from sklearn.ensemble import HistGradientBoostingRegressor
+
+    random = np.random.default_rng(0)
+    times = pd.Timestamp("2022-01-01") + pd.to_timedelta(random.integers(0, 2 * 365 * 24, 3000), unit="h")
+    parts = pd.DataFrame({"hour": times.hour, "weekday": times.day_of_week, "month": times.month, "year": times.year})
+    parts["rain"] = random.exponential(size=len(times)).round(2)
+    busy_hours = np.where(parts.weekday < 5, parts.hour.isin([7, 8, 17, 18]), parts.hour.between(11, 16))
+    season = 1.5 - np.cos(parts.month * np.pi / 6) / 2 + 0.3 * (parts.year - 2022)
+    rentals = (50 + 200 * busy_hours) * season - 20 * parts.rain + random.normal(0, 40, len(times))
+    table = pd.DataFrame({"time": times.strftime("%d/%m/%Y %H:%M"), "rain": parts.rain, "rentals": rentals})
+    table[:2000].to_csv(tmp_path / "all.csv", index=False)
+    table[2000:].drop(columns="rentals").to_csv(tmp_path / "unseen.csv", index=False)
+
+    predicted = np.array(predictions(tmp_path, "unseen.csv", "--data", "all.csv", "--target", "rentals"), float)
+    reference = HistGradientBoostingRegressor().fit(parts[:2000], rentals[:2000]).predict(parts[2000:])
+    assert np.linalg.norm(predicted - rentals[2000:]) < 1.15 * np.linalg.norm(reference - rentals[2000:])
+    assert json.loads((tmp_path / "mine/trained/summary.json").read_text())["document"]["reason"] == "Plateau"

@@ -16,7 +16,9 @@ spec:
   evaluation:
     best: {metric: loss, goal: Minimise}
   termination:
-    maxRounds: 20
+    # The run ends when ten rounds in a row have not lowered the held-out loss.
+    plateau: {metric: loss, goal: Minimise, rounds: 10}
+    maxRounds: 100
   # In a cluster, the controller stops an hour after the end. Commands that need it start it again.
   ttlSecondsAfterFinished: 3600
   learnerGroups: GROUPS

@@ -10,14 +10,16 @@ spec:
   table: TABLE
   training:
     epochs: 2
-    batchSize: 16
+    batchSize: BATCH_SIZE
     learningRate: "0.003"
   # Later rounds can overfit, so the result is the version with the lowest held-out loss. predict.py uses it, and so
   # does `metisfl model export . trained --version result`.
   evaluation:
     best: {metric: loss, goal: Minimise}
   termination:
-    maxRounds: 20
+    # The run ends when ten rounds in a row have not lowered the held-out loss.
+    plateau: {metric: loss, goal: Minimise, rounds: 10}
+    maxRounds: 100
   # In a cluster, the controller stops an hour after the end. Commands that need it start it again.
   ttlSecondsAfterFinished: 3600
   learnerGroups: GROUPS

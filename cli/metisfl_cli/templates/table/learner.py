@@ -32,6 +32,8 @@ class Regression(nn.Module):
 
 def build_model(table):
     """Return a classifier or a regression. `table` is a site's table, or the trained model in `create_predictor`."""
+    if not table.features:
+        raise ValueError("the model has no input; declare a column besides the target in spec.table")
     if table.classes:
         return build_network(len(table.features), len(table.classes))
     mean, deviation = table.target_scale

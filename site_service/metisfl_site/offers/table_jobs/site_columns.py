@@ -47,7 +47,9 @@ def described(parameters: Mapping[str, str], policy: PolicySpec) -> dict[str, An
     rules = policy.table or TablePolicy()
 
     # Read the headings, and guess the type of each column.
-    drafted = {comparable(column["name"]): column for column in draft(file, None, options, _ignore)["columns"]}
+    # Dates have the type Other, because coordinators of earlier releases know no type for them.
+    guessed = draft(file, None, options, _ignore).table["columns"]
+    drafted = {comparable(column["name"]): column for column in guessed if column["type"] != "Date"}
     sheet = examples_of(file, ReaderArguments([], options, _ignore, _ignore, logged(_ignore)), [])
     renamed = {comparable(column.heading): column.name for column in options.columns.values() if column.heading}
     names = [

@@ -14,7 +14,7 @@ import pandas as pd
 import pytest
 from click.testing import CliRunner, Result
 
-from metisfl.spec import FederationFile
+from metisfl.spec import FederationFile, FederationSpec
 from metisfl_cli.learners import learners_of
 from metisfl_cli.main import main
 from metisfl_learner.tasks.local import local_context
@@ -291,3 +291,104 @@ def test_a_category_of_another_site_is_to_be_declared_and_needs_no_traceback(mon
 def test_sites_must_have_different_data_of_one_kind(paths: list[str], told: str) -> None:
     write_site("north", 10)
     assert told in new("mine", "--data", paths[0], "--data", paths[1]).output
+
+
+TIMES = pd.Series(pd.date_range("2020-01-01", periods=600, freq="29h"))
+
+
+def new_spec() -> FederationSpec:
+    return FederationFile.read(Path("mine/federation.yaml")).checked().spec
+
+
+def hours_of_learners() -> dict[str, list[int]]:
+    """The hour of each row that a learner reads."""
+    hours = {}
+    for terms in learners_of(FederationFile.read(Path("mine/federation.yaml")).checked()):
+        frame = local_context(terms, {}).table(terms.parameters["data"]).frame
+        hours[terms.learner_id] = list(map(int, frame["seen_hour"]))
+    return hours
+
+
+@pytest.mark.parametrize(
+    ("times", "parts"),
+    [
+        (TIMES, ["Hour", "Weekday", "Month", "Year"]),
+        (TIMES.dt.date, ["Weekday", "Month", "Year"]),
+        (pd.date_range("2020-12-01", periods=1500, freq="h"), ["Hour", "Weekday"]),
+        (pd.date_range("1950-01-01", periods=60, freq="200D"), ["Year"]),
+    ],
+)
+def test_a_date_gets_the_parts_that_its_rows_can_teach(times: Iterable[object], parts: list[str]) -> None:
+    assert "remove it if it is not known when you predict" in new_from("seen", times).output
+    assert new_spec().table.columns[0].parts == parts
+
+
+def test_each_site_gets_the_format_that_its_own_file_shows() -> None:
+    forms = {"paris": "%d/%m/%Y %H:%M", "boston": "%m/%d/%Y %I:%M %p", "oslo": "%Y-%m-%dT%H:%M+01:00"}
+    for site, form in forms.items():
+        write_site(site, len(TIMES), seen=list(TIMES.dt.strftime(form)), ill=[0, 1])
+    result = new("mine", "--target", "ill", *(f"--data={site}/rows.csv" for site in forms))
+    assert result.exit_code == 0, result.output
+    formats = [group.parameters.get("table.dates.seen") for group in new_spec().learner_groups]
+    assert formats == ["DD/MM/YYYY", "MM/DD/YYYY", None]
+    assert list(hours_of_learners().values()) == [list(TIMES.dt.hour)] * 3
+
+
+@pytest.mark.parametrize(
+    ("south", "advice"),
+    [
+        (TIMES[TIMES.dt.day <= 12].dt.strftime("%d/%m/%Y %H:%M"), "table.dates.seen=DD/MM/YYYY"),
+        (TIMES.dt.tz_localize("Europe/Berlin", ambiguous=True, nonexistent="NaT").dropna(), None),
+        (TIMES.dt.strftime("%Y-%m-%dT%H:%MZ"), "table.timezone.seen=Europe/Berlin"),
+    ],
+)
+def test_a_doubtful_date_is_left_out_with_advice_that_works(south: pd.Series, advice: str | None) -> None:
+    write_site("north", len(TIMES), seen=list(TIMES.dt.strftime("%d/%m/%Y %H:%M")), ill=[0, 1])
+    write_site("south", len(south), seen=list(map(str, south)), ill=[0, 1])
+    options = ["--data", "north/rows.csv", "--data", "south/rows.csv", "--target", "ill"]
+    told = new("first", *options).output
+    assert ("south/rows.csv: column 'seen' is left out" in told) is (advice is not None)
+    assert f"parameter {advice}" in told or advice is None
+
+    assert new("mine", *options, *([f"-p{advice}"] if advice else [])).exit_code == 0
+    assert hours_of_learners()["north-0"] == list(TIMES.dt.hour)
+
+
+def test_dates_in_both_day_orders_are_left_out() -> None:
+    told = new_from("seen", ["25/01/2020", "26/01/2020", "01/27/2020"] * 100).output
+    assert "most dates have the format DD/MM/YYYY, and '01/27/2020' has another" in told
+
+
+@pytest.mark.parametrize(
+    "cells",
+    [[f"the parcel came after {days} days" for days in range(100)], ["north"] * 100, [""] * 100, range(100)],
+    ids=["free text", "one value", "no value", "row numbers"],
+)
+def test_a_table_without_an_input_is_refused(cells: Iterable[object]) -> None:
+    pd.DataFrame({"review": cells, "mood": ["pleased", "angry"] * 50}).to_csv("rows.csv", index=False)
+    result = new("mine", "--data", "rows.csv", "--target", "mood")
+    assert result.exit_code == 1
+    assert "column 'review' is left out" in result.output
+    assert "can be an input of a model that predicts 'mood'" in result.output
+    assert "--framework transformers" in result.output
+    assert not Path("mine").exists()
+
+
+def test_a_column_that_only_names_the_site_is_left_out() -> None:
+    write_site("north", 100, town=["Oslo"], code=[1], smokes=[0], ill=[0, 1])
+    write_site("south", 100, town=["Rome"], code=[2], smokes=[0, 1], ill=[0, 1])
+    told = new("mine", "--data", "north/rows.csv", "--data", "south/rows.csv", "--target", "ill").output
+    assert list(declared_columns()) == ["age", "smokes", "ill"]
+    assert "each of the columns 'town', 'code' is left out" in told
+    assert "Oslo" not in told
+
+
+def test_notes_of_one_kind_are_summed_up() -> None:
+    rare = {f"sign{number}": [1, *[0] * 99] for number in range(20)}
+    codes = {f"code{number}": [f"c{row % (60 + number)}" for row in range(100)] for number in range(7)}
+    write_site("north", 100, **rare, **codes, ill=[0, 1])
+    told = new("mine", "--data", "north/rows.csv", "--target", "ill").output
+    first, second = (line for line in told.splitlines() if line.startswith("Note: "))
+    assert all(f"'{name}'" in first for name in rare)
+    assert all(f"'{name}'" in second for name in codes)
+    assert "For example, 'code0': it has 60 different values" in second

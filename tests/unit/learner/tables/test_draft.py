@@ -71,7 +71,10 @@ def test_the_draft_uses_the_options_of_the_site(tmp_path):
         ("x", range(1, 31), "left out", "identifier"),
         ("x", [f"{7 * n:05}" for n in range(30)], "left out", "identifier"),
         ("x", [f"P{n}" for n in range(30)], "left out", "30 different values"),
-        ("born", ["1970-01-02", "1980-03-04", "1990-05-06"] * 10, "left out", "dates"),
+        ("born", ["1971-01-02", "1980-03-04", "1990-05-06"] * 10, None, "is a date whose parts are inputs"),
+        ("seen", ["2020-01-02", "2020-03-04", "2020-05-06"] * 10, "left out", "too few dates"),
+        ("seen", ["1/2/20", "3/4/20", "5/6/20"] * 10, "left out", "as YYYY-MM-DD HH:MM"),
+        ("remark", [f"came back after {n} days" for n in range(30)], "left out", "--framework transformers"),
         ("uric acid", [3, 4, 5] * 10, None, ""),
     ],
 )

@@ -1,0 +1,45 @@
+"""Sums up the notes on the tables of a new project. A wide table would otherwise get a note for each column."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from metisfl.spec.table import comparable
+from metisfl.text import listed
+from metisfl_learner.tables.draft import Note
+
+_MOST_COLUMNS = 30
+
+
+class Notes:
+    """Collects the notes on these files."""
+
+    def __init__(self, files: Sequence[Path]) -> None:
+        self._files = files
+        self._noted: list[tuple[Note, Path]] = []
+
+    def add(self, note: Note, file: Path | None = None) -> None:
+        """Add a note on one file, or by default on all."""
+        self._noted += [(note, each) for each in ([file] if file else self._files)]
+
+    def discard(self, column: str) -> None:
+        """Forget the notes on a column."""
+        self._noted = [(note, file) for note, file in self._noted if comparable(note.column) != comparable(column)]
+
+    def summary(self) -> Iterator[str]:
+        """Yield one text for each kind of note. It names all columns, and has the details of the first."""
+        by_text: dict[str, list[tuple[Note, Path]]] = {}
+        for note, file in self._noted:
+            by_text.setdefault(note.text, []).append((note, file))
+
+        for noted in by_text.values():
+            first, _ = noted[0]
+            columns = {comparable(note.column): repr(note.column) for note, _ in noted}
+            text = str(first)
+            if len(columns) > 1:
+                text = f"each of the columns {listed(columns.values(), _MOST_COLUMNS)} {first.text}"
+                if first.detail:
+                    text += f". For example, '{first.column}': {first.detail}"
+            files = dict.fromkeys(str(file) for _, file in noted)
+            yield text if len(files) == len(self._files) else f"{listed(files)}: {text}"

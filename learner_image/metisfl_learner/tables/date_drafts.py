@@ -1,0 +1,110 @@
+"""Drafts how a column of dates is read, and which of its parts become inputs.
+
+A format is only drafted if the file's dates fit no other. It then becomes a parameter, so that learners and predictions
+never guess from the rows that they happen to have.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+from itertools import islice
+from typing import NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from metisfl.spec.table import DatePart
+from metisfl.tables.date_parts import part_of
+from metisfl_learner.tables.cells import Cells
+from metisfl_learner.tables.dates import ISO, parse_date, plain_date, to_days
+from metisfl_learner.tables.errors import CellError, TableError, shown
+from metisfl_learner.tables.labels import distinct_codes
+from metisfl_learner.tables.numbers import Notation
+from metisfl_learner.tables.options import date_pattern
+
+_FORMATS = (
+    *(form.replace("/", mark) for form in ("DD/MM/YYYY", "MM/DD/YYYY") for mark in "/.-"),
+    *("YYYY/MM/DD", "YYYY.MM.DD", "DD-MMM-YYYY", "DD MMM YYYY", "DDMMMYYYY", "MMM DD, YYYY"),
+)
+_TIME = re.compile(r"(,? |[t:])\d\d?:\d\d.*")
+_SAMPLE = 1000
+
+_ROWS_PER_VALUE = 20
+"""A part is only drafted if each of its values has so many rows on average. With fewer, a model learns their noise."""
+
+_LEAST_DAYS = {DatePart.MONTH: 334, DatePart.YEAR: 548}
+"""The shortest period for which a part is drafted. Within less than a year, later dates would have months that the
+model has never seen. Within less than a year and a half, one of the years may have only a few days."""
+
+
+class ReadDates(NamedTuple):
+    days: NDArray[np.float64]
+    """The dates of a file, without the missing ones, as `to_days` returns them."""
+
+    format: str | None
+    """The format that the site must name; None if it need not, or already has."""
+
+
+@dataclass(frozen=True)
+class DateColumn:
+    """A column of one file that seems to have dates. `rows` has the number of each row."""
+
+    cells: Cells
+    notation: Notation
+    rows: NDArray[np.intp]
+
+    def read(self) -> ReadDates:
+        """Find the format, and read the dates as a learner would. Raises TableError with what the user can do."""
+        found = None if self.notation.dates else self._format()
+        try:
+            days = to_days(self.cells, replace(self.notation, dates=self.notation.dates or found), [DatePart.YEAR])
+        except CellError as error:
+            raise TableError(f"in row {self.rows[error.index]}, {error}") from None
+        return ReadDates(days[~np.isnan(days)], found)
+
+    def _format(self) -> str | None:
+        """Return the only format that fits all dates that are not in ISO format; None if there are no such dates."""
+        texts = {_TIME.sub("", plain_date(text)) for text in distinct_codes(self.cells)[0]}
+        patterns = {form: [date_pattern(form)] for form in _FORMATS}
+        texts_by_format = {form: {text for text in texts if parse_date(text, patterns[form])} for form in _FORMATS}
+        dates = set().union(*texts_by_format.values())
+        if not dates:
+            return None
+
+        fitting = [form for form in _FORMATS if texts_by_format[form] == dates]
+        if not fitting:
+            usual = max(_FORMATS, key=lambda form: len(texts_by_format[form]))
+            other = min(dates - texts_by_format[usual])
+            raise TableError(f"most dates have the format {usual}, and {shown(other)} has another; use one format")
+        if len(fitting) > 1:
+            choices = " or ".join(self.notation.own.parameter("dates", form) for form in fitting)
+            raise TableError(
+                f"no date shows whether {shown(min(dates))} begins with the day or the month; set {choices}"
+            )
+        return fitting[0]
+
+
+def are_dates(texts: Iterable[str], notation: Notation) -> bool:
+    """Return whether most of a column's distinct texts look like dates in a known format."""
+    patterns = [date_pattern(form) for form in (ISO, notation.dates, *_FORMATS) if form]
+    sample = [plain_date(text) for text in islice(texts, _SAMPLE)]
+    date_count = sum(any(pattern.fullmatch(text) for pattern in patterns) for text in sample)
+    return 2 * date_count > len(sample)
+
+
+def useful_parts(files: Sequence[NDArray[np.float64]]) -> list[DatePart]:
+    """Return the parts from which a model can learn. `files` has the dates of each site."""
+    days = np.concatenate(files)
+
+    def is_useful(part: DatePart) -> bool:
+        has_enough_rows = len(days) >= _ROWS_PER_VALUE * len(part.values or [part])
+        if not has_enough_rows or np.ptp(days) < _LEAST_DAYS.get(part, 0):
+            return False
+        if part is DatePart.HOUR:
+            # Every site needs times of day. A fixed time can have two hours, because of daylight saving time.
+            return all(len(np.unique(part_of(own, part))) > 2 for own in files if len(own))
+        return len(np.unique(part_of(days, part))) > 1
+
+    return list(filter(is_useful, DatePart))
