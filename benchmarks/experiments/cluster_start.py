@@ -17,11 +17,10 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from helm_python import Config
-from kubernetes import config
 
 from benchmarks.experiments.runs import ROOT
 from metisfl_driver.cluster import controller, federations
-from metisfl_driver.cluster.access import Cluster, ClusterError
+from metisfl_driver.cluster.access import Cluster, ClusterError, connect
 from tests.support.waiting import eventually
 
 RELEASE = "529979270316165ec8141d60fc1657f987761437"
@@ -57,9 +56,8 @@ class Installation:
         depend on how often it is asked."""
         applied = time.time()
         self.kubectl("apply", "-f", self.folder / "examples" / "digits" / "federation.yaml")
-        with config.new_client_from_config(str(self.kubeconfig)) as api:
-            cluster = Cluster(api, "", self.namespace)
-            began = eventually(lambda: start_time(cluster), "the first round", 600, pause=2)
+        cluster = connect(None, self.namespace, self.kubeconfig)
+        began = eventually(lambda: start_time(cluster), "the first round", 600, pause=2)
         self.kubectl("delete", "mfed", "digits", "--cascade=foreground", "--timeout=300s")
         return began - applied
 

@@ -7,11 +7,12 @@ import threading
 from collections.abc import Iterator
 
 import pytest
-from kubernetes import client
 
 from metisfl.api import FederationState
 from metisfl.api.changes import ChangesDocument, head, summaries
 from metisfl_driver.cluster.access import Cluster
+from metisfl_driver.cluster.connection.building import Connector
+from metisfl_driver.cluster.connection.kubeconfig import Context, Server, User
 from metisfl_driver.cluster.page_server import PageServer
 from tests.browser.conftest import Browser
 from tests.support.cluster_answers import OBJECT, PROXY, SERVING, answer, federation
@@ -34,8 +35,8 @@ def cluster() -> Iterator[ApiServer]:
 
 @pytest.fixture
 def pages(cluster: ApiServer) -> Iterator[PageServer]:
-    api = client.ApiClient(client.Configuration(host=cluster.url))
-    with PageServer(Cluster(api, "here", "lab"), "digits", 0) as found:
+    connector = Connector(lambda: Context("here", "lab", Server(server=cluster.url), User()))
+    with PageServer(Cluster(connector, "here", "lab"), "digits", 0) as found:
         thread = threading.Thread(target=found.serve_forever, args=(0.05,), daemon=True)
         thread.start()
         yield found

@@ -10,20 +10,27 @@ from pathlib import Path
 from typing import Any, BinaryIO
 from urllib.parse import urlencode
 
-from kubernetes import client, config
-from kubernetes.config import incluster_config
-from kubernetes.config.config_exception import ConfigException
 from urllib3 import Timeout
 from urllib3.exceptions import HTTPError
 
 from metisfl.spec.reading.documents import yaml_text
-from metisfl_driver.cluster.forwarding import ForwardedPort, ForwardingError
+from metisfl_driver.cluster.connection.building import Connection, Connector
+from metisfl_driver.cluster.connection.credentials import CredentialsError
+from metisfl_driver.cluster.connection.kubeconfig import (
+    Context,
+    KubeconfigError,
+    Server,
+    UnknownContextError,
+    User,
+    read_context,
+)
+from metisfl_driver.cluster.connection.proxies import CONNECT_SECONDS, Address
+from metisfl_driver.cluster.forwarding import ForwardedPort, ForwardingError, UnauthorizedError
 
 FIELD_MANAGER = "metisfl"
 """The name under which the API server records the fields that `Cluster.apply` sets."""
 
 _CHUNK_BYTES = 1 << 20
-_CONNECT_SECONDS = 10
 _READ_SECONDS = 60
 _DISK_SECONDS = 600
 """Time limit until the data that was sent, such as a large model, is on disk."""
@@ -57,7 +64,7 @@ class RefusedError(ClusterError):
 class Cluster:
     """A connection to a cluster, with the default namespace."""
 
-    api: client.ApiClient
+    connector: Connector
     context: str
     namespace: str
     _forbidden: list[ForwardingError] = field(default_factory=list, init=False, repr=False, compare=False)
@@ -127,12 +134,16 @@ class Cluster:
         return stream
 
     def forward(self, pod: str, port: int) -> ForwardedPort:
-        """Connect to a port of a pod. Raises ForwardingError."""
+        """Connect to a port of a pod. Raises ForwardingError, or ClusterError if there are no credentials."""
         if self._forbidden:
             raise ForwardingError(str(self._forbidden[0]), forbidden=True)
         pod_path = f"/api/v1/namespaces/{self.namespace}/pods/{pod}"
+        connection = self._connection()
         try:
-            return ForwardedPort(self.api.configuration, self._credentials(), pod_path, port)
+            try:
+                return ForwardedPort(connection, pod_path, port)
+            except UnauthorizedError:
+                return ForwardedPort(self._connection(refused=connection), pod_path, port)
         except ForwardingError as error:
             if error.forbidden:
                 self._forbidden.append(error)
@@ -157,31 +168,40 @@ class Cluster:
     ) -> Any:
         """Send a request, and return the response with its body unread.
 
-        This uses the connections and credentials of the Kubernetes client, but not its methods, which differ between
-        releases.
+        If the credentials are refused, the request is sent once more with a new connection.
         """
-        try:
-            response = self.api.rest_client.pool_manager.request(
-                method,
-                self.api.configuration.host + _request_target(path, query),
-                headers={"Accept": "application/json, */*", **self._credentials(), **headers},
-                body=json.dumps(body).encode() if isinstance(body, dict) else body,
-                timeout=_timeout(method, query),
-                preload_content=False,
-                retries=False,
-            )
-            if response.status >= 400:
-                raise _refusal_error(response.status, str(response.reason), response.read())
-        except HTTPError as error:
-            raise self.unreachable(error) from error
-        return response
+        content = json.dumps(body).encode() if isinstance(body, dict) else body
+        position = content.tell() if hasattr(content, "tell") else None
+        all_headers = {"Accept": "application/json, */*", **headers}
 
-    def _credentials(self) -> dict[str, str]:
-        """Return the HTTP headers that authenticate a request to the API server."""
-        settings = self.api.configuration.auth_settings().values()
-        return {
-            setting["key"]: setting["value"] for setting in settings if setting["in"] == "header" and setting["value"]
-        }
+        def send(connection: Connection) -> Any:
+            try:
+                target = _request_target(path, query)
+                response = connection.request(method, target, all_headers, content, _timeout(method, query))
+                if response.status >= 400:
+                    raise _refusal_error(response.status, str(response.reason), response.read())
+            except HTTPError as error:
+                raise self.unreachable(error) from error
+            return response
+
+        connection = self._connection()
+        try:
+            return send(connection)
+        except RefusedError as error:
+            # A controller behind the API server's proxy asks for its own token, which new credentials do not replace.
+            is_from_controller = "/proxy/" in path and not error.by_api_server
+            if error.code != 401 or is_from_controller:
+                raise
+        if position is not None:
+            content.seek(position)
+        return send(self._connection(refused=connection))
+
+    def _connection(self, refused: Connection | None = None) -> Connection:
+        """Return a connection with valid credentials, and not the one that was `refused`. Raises ClusterError."""
+        try:
+            return self.connector.connection(refused)
+        except (KubeconfigError, CredentialsError) as error:
+            raise ClusterError(f"the credentials of context '{self.context}' cannot be renewed: {error}") from error
 
 
 @dataclass(frozen=True)
@@ -234,48 +254,45 @@ class Stream:
             yield incomplete.decode(errors="replace")
 
 
-def connect(context: str | None, namespace: str | None) -> Cluster:
+def connect(context: str | None, namespace: str | None, kubeconfig: Path | None = None) -> Cluster:
     """Connect to the cluster of a kubeconfig context, by default the current context and its namespace.
 
-    In a pod without a kubeconfig, this uses the pod's cluster, ServiceAccount and namespace, as kubectl does. Raises
-    ClusterError.
+    `kubeconfig` replaces the files in KUBECONFIG. In a pod without a kubeconfig, this uses the pod's cluster,
+    ServiceAccount and namespace, as kubectl does. Raises ClusterError.
     """
-    # The client library only reads this variable when it is imported, and a notebook may set it later.
-    kubeconfig_paths = os.environ.get("KUBECONFIG") or "~/.kube/config"
-    has_kubeconfig = any(file and Path(file).expanduser().exists() for file in kubeconfig_paths.split(os.pathsep))
-    is_in_pod = bool(os.environ.get(incluster_config.SERVICE_HOST_ENV_NAME))
-    if context is None and not has_kubeconfig and is_in_pod:
+    names = str(kubeconfig or os.environ.get("KUBECONFIG") or "~/.kube/config").split(os.pathsep)
+    files = [Path(name).expanduser().absolute() for name in names if name]
+    is_in_pod = bool(os.environ.get("KUBERNETES_SERVICE_HOST"))
+    if context is None and is_in_pod and not any(file.exists() for file in files):
         return _connect_from_pod(namespace)
 
     try:
-        contexts, chosen = config.list_kube_config_contexts(kubeconfig_paths)
-        if context is not None:
-            chosen = next((entry for entry in contexts if entry["name"] == context), None)
-        if chosen is None:
-            names = ", ".join(sorted(entry["name"] for entry in contexts)) or "none"
-            raise ClusterError(f"the kubeconfig has no context '{context}'; it has: {names}")
-        api = config.new_client_from_config(kubeconfig_paths, context=chosen["name"])
-    except ConfigException as error:
-        problem = str(error).rstrip(". ")
-        raise NoKubeconfigError(f"no usable kubeconfig: {problem}; set KUBECONFIG or choose a --context") from error
-    default_namespace = namespace or chosen["context"].get("namespace") or "default"
-    return Cluster(api, chosen["name"], default_namespace)
+        chosen = read_context(files, context)
+        # The name is fixed here, so that a command stays with its cluster if the user switches to another context.
+        connector = Connector(lambda: read_context(files, chosen.name))
+    except (UnknownContextError, CredentialsError) as error:
+        raise ClusterError(str(error)) from error
+    except KubeconfigError as error:
+        raise NoKubeconfigError(f"no usable kubeconfig: {error}; set KUBECONFIG or choose a --context") from error
+    return Cluster(connector, chosen.name, namespace or chosen.namespace)
 
 
 def _connect_from_pod(namespace: str | None) -> Cluster:
-    """Connect with the pod's ServiceAccount. The client rereads its token every minute, as the kubelet replaces it."""
-    settings = client.Configuration()
-    token = str(_SERVICE_ACCOUNT / "token")
-    authority = str(_SERVICE_ACCOUNT / "ca.crt")
+    """Connect with the pod's ServiceAccount. Raises ClusterError."""
     try:
-        incluster_config.InClusterConfigLoader(token, authority).load_and_set(settings)
+        address = Address(
+            "https", os.environ["KUBERNETES_SERVICE_HOST"], int(os.getenv("KUBERNETES_SERVICE_PORT", "443"))
+        )
+        server = Server(server=str(address), certificate_authority=str(_SERVICE_ACCOUNT / "ca.crt"))
+        user = User(token_file=str(_SERVICE_ACCOUNT / "token"))
         namespace = namespace or os.environ.get("POD_NAMESPACE") or (_SERVICE_ACCOUNT / "namespace").read_text().strip()
-    except (ConfigException, OSError) as error:
+        context = Context("in-cluster", namespace, server, user)
+        return Cluster(Connector(lambda: context), context.name, namespace)
+    except (KubeconfigError, OSError, ValueError) as error:
         raise ClusterError(
-            f"no usable kubeconfig, and this pod's ServiceAccount cannot be used: {str(error).rstrip('. ')}; "
+            f"no usable kubeconfig, and this pod's ServiceAccount cannot be used: {error}; "
             "set automountServiceAccountToken: true in the pod, or set KUBECONFIG"
         ) from error
-    return Cluster(client.ApiClient(settings), "in-cluster", namespace)
 
 
 def _request_target(path: str, query: Mapping[str, str]) -> str:
@@ -287,7 +304,7 @@ def _timeout(method: str, query: Mapping[str, str]) -> Timeout:
     if method == "PUT":
         # The first value also limits each write, which waits for the receiver's disk.
         return Timeout(connect=_DISK_SECONDS, read=_DISK_SECONDS)
-    return Timeout(connect=_CONNECT_SECONDS, read=None if query.get("follow") == "true" else _READ_SECONDS)
+    return Timeout(connect=CONNECT_SECONDS, read=None if query.get("follow") == "true" else _READ_SECONDS)
 
 
 def _refusal_error(code: int, reason: str, text: bytes) -> RefusedError:

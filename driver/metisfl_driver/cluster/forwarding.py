@@ -9,16 +9,15 @@ from __future__ import annotations
 import http.client
 import socket
 from collections.abc import Mapping
-from concurrent.futures import Future
 from contextlib import suppress
-from threading import Thread
-from typing import Any
 
-from kubernetes.client import Configuration
 from kubernetes.stream import ws_client
 from urllib3 import HTTPResponse
+from urllib3.exceptions import HTTPError
+from websocket import WebSocket, WebSocketBadStatusException, WebSocketException
 
-_OPEN_SECONDS = 20
+from metisfl_driver.cluster.connection.building import Connection
+
 _CLOSE_SECONDS = 2
 _PROTOCOL = "v4.channel.k8s.io"
 
@@ -31,16 +30,19 @@ class ForwardingError(Exception):
         self.forbidden = forbidden
 
 
+class UnauthorizedError(ForwardingError):
+    """The API server does not accept the credentials."""
+
+
 class ForwardedPort:
     """A connection to a port of a pod, for one HTTP request or another exchange. Close it afterwards.
 
-    `pod` is the pod's path at the API server, and `credentials` are the headers that authenticate there. Raises
-    ForwardingError.
+    `pod` is the pod's path at the API server. Raises ForwardingError.
     """
 
-    def __init__(self, configuration: Configuration, credentials: Mapping[str, str], pod: str, port: int) -> None:
+    def __init__(self, connection: Connection, pod: str, port: int) -> None:
         self._port = port
-        self._forward = _open(configuration, credentials, pod, port)
+        self._forward = _PortForward(_open(connection, pod, port), [port])
         self._socket = self._forward.socket(port)
 
     def open_socket(self) -> socket.socket:
@@ -99,30 +101,17 @@ class _PortForward(ws_client.PortForward):  # type: ignore[misc]
                 port.python.close()
 
 
-def _open(configuration: Configuration, credentials: Mapping[str, str], pod: str, port: int) -> Any:
-    """Open the library's PortForward. This connects in a thread, because the library sets no time limit."""
-    headers = {name.lower(): value for name, value in credentials.items()}
-    headers["sec-websocket-protocol"] = _PROTOCOL
-    url = ws_client.get_websocket_url(f"{configuration.host}{pod}/portforward", [("ports", str(port))])
-    opened: Future[Any] = Future()
-
-    def connect() -> None:
-        try:
-            websocket = ws_client.create_websocket(configuration, url, headers)
-            opened.set_result(_PortForward(websocket, [port]))
-        except Exception as error:  # noqa: BLE001 - the library passes on the errors of sockets, TLS and websockets
-            opened.set_exception(_forwarding_error(error))
-
-    Thread(target=connect, name="port-forward", daemon=True).start()
+def _open(connection: Connection, pod: str, port: int) -> WebSocket:
+    """Open the websocket of a forwarded port. Raises ForwardingError."""
     try:
-        return opened.result(_OPEN_SECONDS)
-    except TimeoutError:
-        raise ForwardingError(f"no answer within {_OPEN_SECONDS} s") from None
-
-
-def _forwarding_error(error: Exception) -> ForwardingError:
-    """Convert the library's error to a ForwardingError, without the part of its text that quotes the response."""
-    summary = str(error).partition(" -+-+- ")[0]
-    if "status 403" in summary:
-        return ForwardingError("you have no permission to get and create pods/portforward", forbidden=True)
-    return ForwardingError(summary)
+        return connection.websocket(f"{pod}/portforward?ports={port}", _PROTOCOL)
+    except WebSocketBadStatusException as error:
+        if error.status_code == 401:
+            raise UnauthorizedError("the API server does not accept your credentials; log in again") from error
+        if error.status_code == 403:
+            message = "you have no permission to get and create pods/portforward"
+            raise ForwardingError(message, forbidden=True) from error
+        # The rest of the library's text quotes the response.
+        raise ForwardingError(str(error).partition(" -+-+- ")[0]) from error
+    except (HTTPError, OSError, WebSocketException) as error:
+        raise ForwardingError(str(error)) from error

@@ -21,11 +21,10 @@ from typing import Any
 import pytest
 import yaml
 from helm_python import Chart, Config
-from kubernetes import config
 
 from metisfl.api import FederationDocument, RoundDocument
 from metisfl.api.access import TOKEN_FILE, token_headers
-from metisfl_driver.cluster.access import Cluster
+from metisfl_driver.cluster.access import Cluster, connect
 from tests.support.sharing import Shared
 from tests.support.waiting import eventually
 
@@ -37,7 +36,7 @@ KINDS = "statefulsets,services,configmaps,persistentvolumeclaims,pods,federation
 
 @functools.cache
 def _connection(kubeconfig: Path) -> Cluster:
-    return Cluster(config.new_client_from_config(str(kubeconfig)), "", "")
+    return connect(None, None, kubeconfig)
 
 
 @dataclass(frozen=True)

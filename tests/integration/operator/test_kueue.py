@@ -7,7 +7,7 @@ import pytest
 
 from metisfl.api import FederationState
 from metisfl_driver.cluster import federations
-from metisfl_driver.cluster.access import Cluster, ClusterError
+from metisfl_driver.cluster.access import ClusterError, connect
 from metisfl_driver.cluster.diagnosis import ClusterFindings, diagnosis
 from metisfl_driver.cluster.formatting import details, state
 from metisfl_operator.api_server.kube import KubeClient, KubeError
@@ -340,13 +340,13 @@ class TestWithKueue:
         for kind in ("initContainers", "containers"):
             assert asked["spec"][kind][0]["resources"] == real["spec"][kind][0]["resources"]
 
-    def test_a_queued_group_cannot_be_resumed_and_is_not_advised_to(self, queue, world, api_client):
+    def test_a_queued_group_cannot_be_resumed_and_is_not_advised_to(self, queue, world, control_plane):
         queue.federate(learnerGroups=[{"name": "a", "aggregator": {"learners": 1}}])
         queue.until(lambda: len(queue.space.names("statefulsets")) == 3, "the group exists")
         parent, group = (queue.space.get("federations", name) for name in ("demo", "demo-a-0"))
         assert "metisfl resume" not in "".join(diagnosis(ClusterFindings(parent, groups=[group]), world.clock[0]))
         with pytest.raises(ClusterError, match="waits with its parent: metisfl status demo"):
-            federations.suspend(Cluster(api_client, "test", queue.space.name), "demo-a-0", suspended=False)
+            federations.suspend(connect(None, queue.space.name, control_plane.kubeconfig), "demo-a-0", suspended=False)
 
     def test_labels_without_an_effect_cause_warnings(self, queue, world):
         queue.start()

@@ -13,11 +13,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kubernetes import config
 
 from metisfl.archive import verify
 from metisfl.federation.partitions import PartitionPlan
-from metisfl_driver.cluster.access import Cluster, ClusterError
+from metisfl_driver.cluster.access import ClusterError, connect
 from metisfl_driver.cluster.restoring import Archive, Claim, restore
 from tests.integration.operator.control_plane import free_port
 from tests.integration.operator.world import World
@@ -45,10 +44,9 @@ def restoring(control_plane: Any, world: World, monkeypatch: pytest.MonkeyPatch)
 
     def run(file: Path) -> None:
         manifest, sha256 = verify(file)
-        with config.new_client_from_config(str(control_plane.kubeconfig)) as api:
-            cluster = Cluster(api, "metisfl-test", world.space.name)
-            found = Archive(file, file.stat().st_size, sha256, manifest)
-            restore(cluster, found, Claim("restored", "1Gi"), "image:1", 60)
+        cluster = connect(None, world.space.name, control_plane.kubeconfig)
+        found = Archive(file, file.stat().st_size, sha256, manifest)
+        restore(cluster, found, Claim("restored", "1Gi"), "image:1", 60)
 
     return run
 
