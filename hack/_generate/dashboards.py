@@ -22,9 +22,11 @@ class Panel:
     queries: dict[str, str]
     unit: str = "none"
     kind: Literal["timeseries", "stat", "names"] = "timeseries"
-    """`stat` shows the current values, and `names` only the legends of the current series."""
+    """`stat` shows the current values, and `names` only the legends of the current series.
+
+    Grafana leaves a panel of names blank if it has no series, so its queries must return one in every situation.
+    """
     width: int = 12
-    if_empty: str = "No data"
 
 
 @dataclass(frozen=True)
@@ -87,6 +89,7 @@ VERSION = Panel(
     width=6,
 )
 NOT_IF_SECRET = "Not available if participants are secret."
+OWN_CONDITIONS = CONDITION + '{federation_namespace="$namespace", federation="$federation"}'
 
 FEDERATION = Dashboard(
     uid="metisfl-federation",
@@ -97,8 +100,8 @@ FEDERATION = Dashboard(
             "Conditions",
             "The conditions in the federation's status, with their reasons. `metisfl describe` shows their messages.",
             {
-                "{{condition}}: {{status}} ({{reason}})": f"group by (condition, status, reason) ({CONDITION}"
-                '{federation_namespace="$namespace", federation="$federation"})'
+                "{{condition}}: {{status}} ({{reason}})": f"group by (condition, status, reason) ({OWN_CONDITIONS})",
+                "Unknown: Prometheus has no conditions of this federation": f"absent({OWN_CONDITIONS})",
             },
             kind="names",
             width=24,
@@ -173,6 +176,26 @@ FEDERATION = Dashboard(
 BY = "by (namespace, federation)"
 EACH = "{{namespace}}/{{federation}}"
 
+PROBLEM_CONDITIONS = (
+    CONDITION + '{condition="Failed", status="True"}',
+    CONDITION + '{reason="DeliveryFailed"}',
+    CONDITION + '{condition=~"ControllerAvailable|LearnersReady|Progressing", status="False", '
+    'reason!~"Starting|Suspended|Queued|ScaledDown|Completed|Failed|Expired"}',
+    f'{CONDITION}{{condition="RouteAccepted", status="False"}} and on (federation_namespace, federation) '
+    f'{CONDITION}{{condition="Progressing", status="True"}}',
+)
+PROBLEMS = {
+    "{{federation_namespace}}/{{federation}}: {{reason}}": "group by (federation_namespace, federation, reason) "
+    f"({' or '.join(PROBLEM_CONDITIONS)})",
+    # In these cases, the conditions are missing or out of date.
+    "Unknown: Prometheus finds no active operator": "absent(metisfl_operator_leader) or "
+    "group(max by (namespace, job) (metisfl_operator_leader) == 0)",
+    "Unknown: the operator is behind the API server": "group(metisfl_operator_watch_lag_seconds > 0)",
+    "Unknown: the operator has no access to namespace {{federation_namespace}}": "group by (federation_namespace) "
+    "(metisfl_operator_namespace_refused == 1)",
+}
+NO_PROBLEM = f"absent({' or '.join(PROBLEMS.values())})"
+
 FEDERATIONS = Dashboard(
     uid="metisfl-federations",
     title="MetisFL / All federations",
@@ -180,16 +203,10 @@ FEDERATIONS = Dashboard(
     panels=(
         Panel(
             "Problems",
-            "The federations whose conditions report a problem, with its reason.",
-            {
-                "{{federation_namespace}}/{{federation}}: {{reason}}": "group by (federation_namespace, federation, "
-                f'reason) ({CONDITION}{{condition="Failed", status="True"}} or {CONDITION}{{reason="DeliveryFailed"}} '
-                f'or {CONDITION}{{condition=~"ControllerAvailable|LearnersReady|Progressing", status="False", '
-                'reason!~"Starting|Suspended|Queued|ScaledDown|Completed|Failed|Expired"})'
-            },
+            "The federations whose conditions report a problem, with its reason. The operator exports the conditions.",
+            {**PROBLEMS, "No federation reports a problem": NO_PROBLEM},
             kind="names",
             width=24,
-            if_empty="None reported",
         ),
         Panel(
             "Round",
@@ -325,6 +342,8 @@ _DATASOURCE: dict[str, Any] = {
     "label": "Data source",
     "type": "datasource",
     "query": "prometheus",
+    # Grafana would otherwise choose the first one by name, such as that of another cluster.
+    "current": {"text": "default", "value": "default"},
 }
 
 
@@ -357,7 +376,7 @@ def _laid_out(panels: tuple[Panel, ...]) -> list[dict[str, Any]]:
 
 def _panel(number: int, panel: Panel, position: dict[str, int]) -> dict[str, Any]:
     over_time = panel.kind == "timeseries"
-    defaults: dict[str, Any] = {"unit": panel.unit, "noValue": panel.if_empty}
+    defaults: dict[str, Any] = {"unit": panel.unit, "noValue": "No data"}
     if over_time:
         # A long round has a duration at only one point, which a line would not show.
         defaults["custom"] = {"lineInterpolation": "stepAfter", "showPoints": "always", "pointSize": 3}

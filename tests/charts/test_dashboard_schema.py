@@ -44,6 +44,7 @@ def has_type(value, expected):
 def test_a_dashboard_is_valid_and_each_panel_has_a_description_and_a_unit(file):
     document = json.loads(file.read_text())
     assert is_valid(document)
+    assert document["templating"]["list"][0]["current"] == {"text": "default", "value": "default"}
     for panel in document["panels"]:
         assert panel["description"]
         assert panel["fieldConfig"]["defaults"]["unit"] in vars(units).values()

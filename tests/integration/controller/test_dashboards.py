@@ -25,6 +25,7 @@ RECENT = 2
 """The number of rounds between the first and the last scrape within $__rate_interval. That is barely longer, so
 that Prometheus does not extrapolate."""
 VARIABLES = {"$__rate_interval": "130001ms", "$__range": "3h", "$namespace": "team-a", "$federation": "test"}
+BEHIND = "Unknown: the operator is behind the API server"
 PRIVATE = {
     "arrays": {"w": np.ones(4, np.float32)},
     "privacy": {"differentialPrivacy": {"unit": "Learner", "epsilon": "3", "clipNorm": "2"}},
@@ -88,6 +89,7 @@ def operator():
     }
     metrics = OperatorMetrics(CollectorRegistry())
     metrics.follow(lambda: index, lambda: 7.0)
+    metrics.leader.set(1)
     return metrics
 
 
@@ -163,7 +165,7 @@ async def test_every_panel_shows_the_numbers_of_the_history(tmp_path, training, 
         "federation: Network": {"sent": sent, "received": received},
         "federation: Uploads": {"accepted": accepted, "duplicate": 0, "late": 0, "rejected": 1},
         "federation: Privacy budget ε": {},
-        "federations: Problems": {"team-a/dead: Unschedulable": 1},
+        "federations: Problems": {"team-a/dead: Unschedulable": 1, BEHIND: 1},
         "federations: Round": {"team-a/test": status["currentRound"]},
         "federations: Rounds in the last hour": {"team-a/test": len(history)},
         "federations: Learners ready": {"team-a/test": 1},
@@ -185,6 +187,38 @@ async def test_every_panel_shows_the_numbers_of_the_history(tmp_path, training, 
         shown, choices = recording.panels(server), recording.choices(server)
     assert shown == {panel: pytest.approx(values, rel=1e-4) for panel, values in expected.items()}
     assert choices == {"namespace": {"team-a", "team-b"}, "federation": {"test", "dead"}, "learner": {"a-0", "a-1"}}
+
+
+def test_all_is_said_to_be_well_only_if_that_is_known(tmp_path):
+    def exported(only=None, *, leads=True, lag=0.0, refused=False):
+        metrics = OperatorMetrics(CollectorRegistry())
+        metrics.follow(lambda: {("team-a", "test"): only} if only else {}, lambda: lag)
+        metrics.follow_namespaces(["team-b"], lambda _: refused)
+        metrics.leader.set(leads)
+        return generate_latest(metrics.registry).decode()
+
+    well, no_operator = "No federation reports a problem", "Unknown: Prometheus finds no active operator"
+    training, refusal = ("True", "Training"), ("False", "NoMatchingParent")
+    moments = [
+        ("unrelated 1\n", no_operator),
+        (exported(leads=False), no_operator),
+        (exported(lag=7.0), BEHIND),
+        (exported(refused=True), "Unknown: the operator has no access to namespace team-b"),
+        (exported(), well),
+        (exported(federation(Progressing=training, RouteAccepted=("True", "RouteAccepted"))), well),
+        (exported(federation(Progressing=training, RouteAccepted=refusal)), "team-a/test: NoMatchingParent"),
+        (exported(federation(Progressing=("False", "Completed"), RouteAccepted=refusal)), well),
+    ]
+    recording = Recording()
+    for text, _ in moments:
+        recording.time += 400  # Prometheus looks back for five minutes.
+        recording.add(text, "metisfl-system", "operator-1")
+    with prometheus(tmp_path, recording.scrapes) as server:
+        for (time, _, _), (text, expected) in zip(recording.scrapes, moments, strict=True):
+            shown = Recording(time).panels(server)
+            assert list(shown["federations: Problems"]) == [expected]
+            is_unknown = "Unknown: Prometheus has no conditions of this federation" in shown["federation: Conditions"]
+            assert is_unknown == ("Progressing" not in text)
 
 
 async def test_epsilon_is_that_of_the_status_and_a_lower_bound_is_marked(tmp_path, training):
