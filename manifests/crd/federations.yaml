@@ -3399,8 +3399,8 @@ spec:
                   properties:
                     type:
                       description: ControllerAvailable, LearnersReady, Progressing, Secured, Suspended, Complete or Failed;
-                        with an output also ModelDelivered, with a queue Queued, and UpgradeAvailable and Warnings while they
-                        are true.
+                        with an output also ModelDelivered, with a queue Queued, with a Gateway RouteAccepted, and UpgradeAvailable
+                        and Warnings while they are true.
                       maxLength: 63
                       minLength: 1
                       type: string

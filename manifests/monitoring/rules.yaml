@@ -106,6 +106,18 @@ spec:
       labels:
         namespace: '{{ $labels.federation_namespace }}'
         severity: warning
+    - alert: MetisflRouteNotAccepted
+      annotations:
+        description: '`metisfl describe {{ $labels.federation }} -n {{ $labels.federation_namespace }}` gives the Gateway''s
+          reason.'
+        runbook_url: docs/operations/alerts.md#metisflroutenotaccepted
+        summary: Sites cannot connect through the Gateway
+      expr: count_over_time(group by (federation_namespace, federation) ( metisfl_operator_federation_condition{condition="RouteAccepted",
+        status="False"} and on (federation_namespace, federation) metisfl_operator_federation_condition{condition="Progressing",
+        status="True"} )[15m:1m]) > 10
+      labels:
+        namespace: '{{ $labels.federation_namespace }}'
+        severity: warning
     - alert: MetisflSiteAwaited
       annotations:
         description: '{{ $labels.namespace }}/{{ $labels.federation }} is waiting for the site {{ $labels.group }}.'

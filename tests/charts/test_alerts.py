@@ -30,6 +30,7 @@ TRAINING = {
     "ControllerAvailable": "True Serving",
     "LearnersReady": "True AllConnected",
     "Progressing": "True Training",
+    "RouteAccepted": "True RouteAccepted",
     "Failed": "False NotFailed",
 }
 
@@ -129,6 +130,12 @@ FAULTS: dict[str, tuple[dict[str, str], str, dict[str, str], str]] = {
         "16m",
         OF_CONDITION,
         f"{DESCRIBE} lists the learners and their problems.",
+    ),
+    "MetisflRouteNotAccepted": (
+        conditions((200, {"RouteAccepted": "False NotAllowedByListeners"})),
+        "11m",
+        OF_CONDITION,
+        f"{DESCRIBE} gives the Gateway's reason.",
     ),
     "MetisflSiteAwaited": (
         {f'metisfl_awaited_sites{{{FEDERATION}, group="west"}}': "0x9 1x200"},

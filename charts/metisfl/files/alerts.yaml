@@ -89,6 +89,17 @@ groups:
         annotations:
           summary: Learners are missing
           description: "`metisfl describe {{ $labels.federation }} -n {{ $labels.federation_namespace }}` lists the learners and their problems."
+      - alert: MetisflRouteNotAccepted
+        expr: >-
+          count_over_time(group by (federation_namespace, federation) (
+          metisfl_operator_federation_condition{condition="RouteAccepted", status="False"}
+          and on (federation_namespace, federation)
+          metisfl_operator_federation_condition{condition="Progressing", status="True"}
+          )[15m:1m]) > 10
+        labels: {severity: warning, namespace: "{{ $labels.federation_namespace }}"}
+        annotations:
+          summary: Sites cannot connect through the Gateway
+          description: "`metisfl describe {{ $labels.federation }} -n {{ $labels.federation_namespace }}` gives the Gateway's reason."
       - alert: MetisflSiteAwaited
         expr: >-
           max by (namespace, federation, group) (metisfl_awaited_sites) > 0

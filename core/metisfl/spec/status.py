@@ -51,6 +51,9 @@ class ConditionType(StrEnum):
     UPGRADE_AVAILABLE = "UpgradeAvailable"
     """The pods keep earlier images or settings. The message lists the new ones, and says how to ask for them. Only set
     if there are any."""
+    ROUTE_ACCEPTED = "RouteAccepted"
+    """The Gateway accepts the TLSRoute through which sites connect. If it refuses the route, the reason is the
+    Gateway's own, such as NoMatchingListenerHostname. Only set if controller.expose.type is Gateway."""
     MODEL_DELIVERED = "ModelDelivered"
     """All requested models have been copied to spec.output. Only set if there is an output."""
     WARNINGS = "Warnings"
@@ -80,7 +83,8 @@ class Condition(StatusModel):
 
     type: Annotated[str, StringConstraints(min_length=1, max_length=63)]
     """ControllerAvailable, LearnersReady, Progressing, Secured, Suspended, Complete or Failed; with an output also
-    ModelDelivered, with a queue Queued, and UpgradeAvailable and Warnings while they are true."""
+    ModelDelivered, with a queue Queued, with a Gateway RouteAccepted, and UpgradeAvailable and Warnings while they are
+    true."""
 
     status: ConditionStatus
     """Whether the condition is true."""

@@ -79,6 +79,10 @@ ADVICE: Mapping[str, str] = {
     "metisfl logs NAME -n NS --learner LEARNER --previous",
     "LearnerLost": "read its log: metisfl logs NAME -n NS --learner LEARNER",
     "WaitingForSites": "give each site its bundle: metisfl bundle NAME -n NS --group GROUP",
+    "WaitingForGateway": "if this lasts, check spec.controller.expose.gateway, and that the Gateway's controller runs "
+    "and supports TLSRoutes: kubectl get gateways -A",
+    "RouteRefused": "correct spec.controller.expose.gateway, or the Gateway's listener: it needs TLS passthrough, no "
+    "hostname that excludes the route's, and allowedRoutes for namespace NS; see docs/operations/sites.md",
     "TlsDisabled": "set spec.security.tls.mode to Auto, unless the network encrypts and only lets learners through",
     "CertificatesMissing": "create the Secret that the message names; for cert-manager, see: kubectl describe "
     "certificate -n NS",
@@ -163,9 +167,15 @@ def _conditions_with_problems(found: ClusterFindings) -> list[Json]:
     elif holds(federation, "Failed"):
         return [condition(federation, "Failed")]
     else:
-        kinds = ["Progressing", "ControllerAvailable", "LearnersReady", "ModelDelivered"]
+        kinds = ["Progressing", "ControllerAvailable", "RouteAccepted", "LearnersReady", "ModelDelivered"]
     conditions = (condition(federation, kind) for kind in kinds)
-    return [entry for entry in conditions if entry.get("status") == "False" and entry.get("reason") in ADVICE]
+    return [entry for entry in conditions if entry.get("status") == "False" and _advice_key(entry) in ADVICE]
+
+
+def _advice_key(problem: Json) -> str:
+    """Return the reason of a false condition. All of a Gateway's own reasons count as RouteRefused."""
+    reason = str(problem.get("reason"))
+    return "RouteRefused" if problem["type"] == "RouteAccepted" and reason not in ADVICE else reason
 
 
 def _is_unprocessed(found: ClusterFindings) -> bool:
@@ -213,7 +223,7 @@ def _advice_keys(problem: Json) -> list[str]:
     a failure.
     """
     message = problem["message"]
-    reason = problem["reason"]
+    reason = _advice_key(problem)
     site_problems = [key for words, key in _SITE_PROBLEMS.items() if words in message]
     removals = [removal for words, removal in _REMOVALS.items() if words in message]
     if site_problems and reason in _MISTAKEN_REASONS:

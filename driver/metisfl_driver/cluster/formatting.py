@@ -56,6 +56,13 @@ def state_loss(federation: Json) -> str:
     return str(available["message"]) if available.get("reason") == STATE_LOST else ""
 
 
+def route_problem(federation: Json) -> str:
+    """The operator's message if the Gateway does not accept the route that sites need now; otherwise empty."""
+    route = condition(federation, "RouteAccepted")
+    is_needed = not any(holds(federation, kind) for kind in ("Complete", "Failed", "Suspended"))
+    return str(route["message"]) if is_needed and route.get("status") == "False" else ""
+
+
 def main_condition(federation: Json) -> str:
     """The most informative condition, as `Type: reason: message`."""
     if loss := state_loss(federation):
@@ -99,7 +106,7 @@ def state(federation: Json) -> str:
 
 
 def table(federations: Iterable[Json], now: datetime, namespaces: bool) -> list[str]:
-    """Return the lines of a table with one row for each federation, followed by a line for each that has warnings.
+    """Return the lines of a table with one row for each federation, followed by notes on routes and warnings.
 
     With `namespaces`, the table also has a column for the namespace.
     """
@@ -116,8 +123,10 @@ def table(federations: Iterable[Json], now: datetime, namespaces: bool) -> list[
             age(federation, now),
         )
         rows.append((federation["metadata"]["namespace"], *row) if namespaces else row)
+        namespace = federation["metadata"]["namespace"]
+        if route_problem(federation):
+            notes.append(f"{name} has no route that its Gateway accepts: metisfl describe {name} -n {namespace}")
         if holds(federation, "Warnings"):
-            namespace = federation["metadata"]["namespace"]
             notes.append(f"{name} has warnings: metisfl status {name} -n {namespace}")
     return [*in_columns(rows), *notes]
 
@@ -134,6 +143,7 @@ def details(federation: Json) -> list[str]:
         "privacy": privacy.get("scope", ""),
         "model": _model_text(status.get("globalModel") or {}),
         "endpoint": status.get("endpoint", ""),
+        "route": route_problem(federation),
         "groups": ", ".join(_group_federation_names(federation)),
         "parent": federation["spec"].get("parent", {}).get("federation", ""),
         "queue": "" if holds(federation, "Queued") else condition(federation, "Queued").get("message", ""),

@@ -20,6 +20,7 @@ from metisfl_driver.cluster.formatting import (
     holds,
     is_current,
     main_condition,
+    route_problem,
     state_loss,
     warnings,
 )
@@ -130,6 +131,8 @@ class Watch:
         if condition(found, "Progressing").get("status") == "False" and not document.state.final:
             # The controller knows nothing of pods that cannot start.
             self._note(main_condition(found))
+        elif problem := route_problem(found):
+            self._note(problem)
         else:
             self._last_message = ""
 

@@ -241,8 +241,10 @@ def explain_tls_error(message: str) -> str | None:
     """Return a clear message for gRPC errors about an unexpected certificate of the server; None for other errors."""
     if "CERTIFICATE_VERIFY_FAILED" in message:
         return (
-            "the server has no valid certificate of this federation: check the address, and that METISFL_TLS_DIR "
-            "is up to date; if both are right, something intercepts the connection"
+            "the server has no valid certificate of this federation: check the address, and that the bundle or "
+            "METISFL_TLS_DIR is up to date. If both are right, a gateway or proxy answers instead of the controller. "
+            "Ask the coordinator whether its gateway accepts the federation's route and passes TLS through, and your "
+            "administrator whether a proxy inspects TLS"
         )
     if "Hostname Verification" in message:
         return "the server's certificate is not that of this federation's controller: check the address"

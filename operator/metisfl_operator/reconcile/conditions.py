@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 from datetime import datetime
 
@@ -19,7 +18,8 @@ from metisfl_operator.reconcile.ending import Ending
 from metisfl_operator.reconcile.evictions import eviction_warnings
 from metisfl_operator.reconcile.lifecycle import Lifecycle
 from metisfl_operator.reconcile.problem import Judgement
-from metisfl_operator.reconcile.reasons import Reason
+from metisfl_operator.reconcile.reasons import Reason, valid_reason
+from metisfl_operator.reconcile.route import route_accepted
 from metisfl_operator.reconcile.situation import Situation
 from metisfl_operator.settings import KNOWS_SOURCES
 
@@ -52,6 +52,10 @@ def conditions(situation: Situation) -> list[Condition]:
         ConditionType.SECURED: _secured(situation),
         ConditionType.SUSPENDED: _suspended(situation),
     }
+    gateway = situation.federation.spec.controller.expose.gateway
+    route = situation.observed.child("TLSRoute", names.exposure_name(situation.owner.name))
+    if gateway and route:
+        judgements[ConditionType.ROUTE_ACCEPTED] = route_accepted(route, gateway)
     if situation.queued:
         judgements[ConditionType.QUEUED] = situation.queued
     if situation.upgrade_available:
@@ -226,7 +230,7 @@ def _progressing(situation: Situation, controller: Judgement, learners: Judgemen
     unit = situation.federation.spec.protocol.type.unit
     total = f" of {document.max_rounds}" if document.max_rounds else ""
     message = document.message or f"{unit.capitalize()} {document.current_round}{total}"
-    return Judgement(True, _valid_reason(document.reason) or document.state.value, message)
+    return Judgement(True, valid_reason(document.reason) or document.state.value, message)
 
 
 def _completed(situation: Situation) -> str:
@@ -241,14 +245,6 @@ def _completed(situation: Situation) -> str:
         return "The federation is complete"
     edit = how_to_continue(ending.reason, ending.rounds, spec.termination)
     return f"The federation is complete ({ending.reason}); to continue it, {edit}"
-
-
-def _valid_reason(reason: str) -> str:
-    """Return the controller's reason if Kubernetes accepts it as the reason of a condition, or else an empty string.
-
-    The check is needed because the controller may be older or newer than the operator.
-    """
-    return reason if re.fullmatch(r"[A-Za-z][A-Za-z0-9]{0,62}", reason) else ""
 
 
 def _suspended(situation: Situation) -> Judgement:
@@ -334,7 +330,7 @@ def _outcome(situation: Situation) -> list[Condition]:
 
     state = document.state if document else None
     message = (document.message if document else "") or "The run has ended"
-    reported_reason = _valid_reason(document.reason) if document else ""
+    reported_reason = valid_reason(document.reason) if document else ""
 
     complete = Judgement(False, Reason.IN_PROGRESS, "The run has not ended")
     failed = Judgement(False, Reason.NOT_FAILED, "The run has not failed")

@@ -29,7 +29,7 @@ _QUIET = {
 }
 _ENDS = {Reason.COMPLETED, Reason.FAILED}
 _EXPECTED = {Reason.SUSPENDED, Reason.EXPIRED, Reason.SERVING, Reason.ALL_CONNECTED, Reason.WAITING_FOR_SITES}
-_EXPECTED |= {Reason.QUEUED, Reason.ADMITTED, Reason.SITES_AWAY}
+_EXPECTED |= {Reason.QUEUED, Reason.ADMITTED, Reason.SITES_AWAY, Reason.WAITING_FOR_GATEWAY}
 
 
 @dataclass(frozen=True)

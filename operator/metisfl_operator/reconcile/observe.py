@@ -17,6 +17,7 @@ from metisfl_operator.api_server.kinds import OWNED_KINDS
 from metisfl_operator.api_server.kube import Kube
 from metisfl_operator.controller_api import ControllerApi
 from metisfl_operator.reconcile import pods
+from metisfl_operator.reconcile.route import route_accepted
 from metisfl_operator.resources.claim import held_by
 from metisfl_operator.resources.metadata import Manifest, Owner
 from metisfl_operator.resources.secrets import token_of
@@ -100,6 +101,13 @@ def _children(kube: Kube, owner: Owner, spec: FederationSpec) -> dict[tuple[str,
         secret = kube.get("Secret", owner.namespace, root)
         if secret and owned_by(secret, owner):
             children["Secret", root] = {**secret, "kind": "Secret"}
+    route = ("TLSRoute", names.exposure_name(owner.name))
+    gateway = spec.controller.expose.gateway
+    # Routes are not watched, only listed once a minute. That is too slow for somebody who waits for the Gateway.
+    if gateway and route in children and not route_accepted(children[route], gateway).holds:
+        latest = kube.get("TLSRoute", owner.namespace, names.exposure_name(owner.name))
+        if latest and owned_by(latest, owner):
+            children[route] = latest
     return children
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from enum import StrEnum
 
 
@@ -135,6 +136,14 @@ class Reason(StrEnum):
     SITES_AWAY = "SitesAway"
     """The learners of an external group have joined before, and none is connected now."""
 
+    # The Gateway.
+    ROUTE_ACCEPTED = "RouteAccepted"
+    """The Gateway accepts the federation's TLSRoute."""
+    WAITING_FOR_GATEWAY = "WaitingForGateway"
+    """No Gateway has answered. If this lasts, the Gateway does not exist, or its controller ignores TLSRoutes."""
+    ROUTE_REFUSED = "RouteRefused"
+    """The Gateway refuses the TLSRoute, and gives no reason that a condition can have."""
+
     # spec.output.
     DELIVERED = "Delivered"
     """All requested models that have been committed are stored at the destination."""
@@ -164,3 +173,8 @@ class Reason(StrEnum):
     """The first round has not begun within spec.startDeadlineSeconds."""
     WAITING_FOR_CONTROLLER = "WaitingForController"
     """The controller is starting."""
+
+
+def valid_reason(reason: str) -> str:
+    """Return a reason of a controller or a Gateway if a condition can have it, or else an empty string."""
+    return reason if re.fullmatch(r"[A-Za-z][A-Za-z0-9]{0,62}", reason) else ""

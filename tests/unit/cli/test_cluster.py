@@ -24,6 +24,7 @@ from metisfl_driver.bundle import read_bundle
 from metisfl_driver.cluster.access import ClusterError, connect
 from metisfl_driver.cluster.crd import crd
 from metisfl_driver.cluster.diagnosis import ADVICE, ClusterFindings, diagnosis
+from metisfl_driver.cluster.formatting import details, table
 from metisfl_driver.cluster.logs import read_log, readable
 from metisfl_driver.cluster.watching import PATIENCE_SECONDS, Watch
 from metisfl_operator import names as operators_names
@@ -179,10 +180,24 @@ def test_a_suspended_federation_is_resumed_and_a_complete_one_is_well() -> None:
     assert "What is wrong" not in complete
 
 
+def test_a_refused_route_is_shown_while_sites_need_it() -> None:
+    refused = ("RouteAccepted", "False", "AReasonOfThisGateway", "Sites cannot connect")
+    waiting = federation(("Progressing", "True", "WaitingForLearners", "waiting"), refused)
+    assert "route     Sites cannot connect" in "\n".join(details(waiting))
+    assert table([waiting], NOW, False)[-1].endswith("Gateway accepts: metisfl describe digits -n lab")
+    explained = "\n".join(diagnosis(ClusterFindings(waiting), NOW))
+    assert "What is wrong:\n  AReasonOfThisGateway: Sites cannot connect" in explained
+    assert "allowedRoutes for namespace lab" in explained
+
+    complete = federation(("Complete", "True", "MaxRoundsReached", "done"), refused)
+    assert "Sites cannot connect" not in "\n".join(details(complete))
+    assert "What is wrong" not in "\n".join(diagnosis(ClusterFindings(complete), NOW))
+
+
 def test_every_reason_of_the_operator_that_means_trouble_has_advice() -> None:
     harmless = {*_EXPECTED, Reason.STARTING, Reason.IN_PROGRESS, Reason.NOT_FAILED, Reason.NOT_SUSPENDED}
     harmless |= {Reason.SCALED_DOWN, Reason.DELIVERED, Reason.DELIVERING, Reason.NOTHING_TO_DELIVER, Reason.COMPLETED}
-    harmless |= {Reason.FAILED, Reason.WAITING_FOR_CONTROLLER, Reason.MUTUAL_TLS}
+    harmless |= {Reason.FAILED, Reason.WAITING_FOR_CONTROLLER, Reason.MUTUAL_TLS, Reason.ROUTE_ACCEPTED}
     harmless |= {Reason.REQUEUING, Reason.RELEASING_QUOTA, Reason.NO_QUOTA_NEEDED}
     harmless |= {Reason.NEWER_POD_SETTINGS}  # Its message contains the command.
     harmless |= {Reason.WARNINGS_REPORTED, Reason.QUEUE_IGNORED}  # `describe` shows the warnings themselves

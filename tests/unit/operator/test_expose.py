@@ -9,7 +9,9 @@ import kubernetes_validate
 import pytest
 
 from metisfl.spec import Federation
+from metisfl.spec.expose import GatewayRef
 from metisfl_operator.api_server.api_versions import ASK_AGAIN_SECONDS, ApiVersions, plurals
+from metisfl_operator.reconcile.route import route_accepted
 from metisfl_operator.resources.expose import exposed, exposure
 from metisfl_operator.resources.metadata import Owner
 from metisfl_operator.resources.service import controller_service
@@ -139,3 +141,43 @@ def test_what_is_missing_is_asked_for_again_later() -> None:
 
 def test_plurals_are_read_from_the_servers_list() -> None:
     assert plurals({"resources": [{"name": "tlsroutes"}, {"name": "tlsroutes/status"}]}) >= {"tlsroutes"}
+
+
+def answer(reference: dict[str, str] | None = None, generation: int = 2, **conditions: str) -> dict[str, Any]:
+    """An entry in the status of a route. Each condition is given as its status and its reason."""
+    listed = [
+        {"type": kind, "status": status, "reason": reason, "message": "details", "observedGeneration": generation}
+        for kind, (status, _, reason) in ((kind, text.partition(" ")) for kind, text in conditions.items())
+    ]
+    return {"parentRef": {"name": "public", **(reference or {})}, "conditions": listed}
+
+
+@pytest.mark.parametrize(
+    ("answers", "listener", "reason"),
+    [
+        ([], None, "WaitingForGateway"),
+        ([answer(Accepted="Unknown Pending")], None, "WaitingForGateway"),
+        ([answer(Accepted="True", ResolvedRefs="True")], None, "RouteAccepted"),
+        ([answer({"namespace": "lab"}, Accepted="True")], None, "RouteAccepted"),
+        ([answer(Accepted="False NotAllowedByListeners", ResolvedRefs="False Other")], None, "NotAllowedByListeners"),
+        ([answer(Accepted="True", ResolvedRefs="False BackendNotFound")], None, "BackendNotFound"),
+        ([answer(Accepted="False Vendor:No_Port")], None, "RouteRefused"),
+        ([answer(Accepted="False NoMatchingParent"), answer(Accepted="True")], None, "RouteAccepted"),
+        ([answer({"sectionName": "tls"}, Accepted="True")], "tls", "RouteAccepted"),
+        # These answers are about another listener, another Gateway, or an earlier version of the route.
+        ([answer({"sectionName": "earlier"}, Accepted="True")], "tls", "WaitingForGateway"),
+        ([answer({"name": "earlier"}, Accepted="True")], None, "WaitingForGateway"),
+        ([answer({"namespace": "earlier"}, Accepted="True")], None, "WaitingForGateway"),
+        ([answer(generation=1, Accepted="False NoMatchingParent")], None, "WaitingForGateway"),
+    ],
+)
+def test_the_gateways_answer_decides_the_condition(answers: list[Any], listener: str | None, reason: str) -> None:
+    route = {
+        "metadata": {"name": "demo--sites", "namespace": "lab", "generation": 2},
+        "spec": {"hostnames": [SERVER_NAME]},
+        "status": {"parents": answers},
+    }
+    found = route_accepted(route, GatewayRef.model_validate({"name": "public", "sectionName": listener}))
+    assert (found.holds, found.reason) == (reason == "RouteAccepted", reason)
+    assert "Gateway lab/public" in found.message
+    assert found.message.endswith(": details") == (reason not in ("RouteAccepted", "WaitingForGateway"))
