@@ -170,7 +170,7 @@ class Cluster:
 
         If the credentials are refused, the request is sent once more with a new connection.
         """
-        content = json.dumps(body).encode() if isinstance(body, dict) else body
+        content: Any = json.dumps(body).encode() if isinstance(body, dict) else body
         position = content.tell() if hasattr(content, "tell") else None
         all_headers = {"Accept": "application/json, */*", **headers}
 

@@ -105,7 +105,7 @@ class Connection:
         connection.settimeout(_HANDSHAKE_SECONDS)
         websocket = WebSocket()
         # The library would follow a redirect with its own proxies and certificates, and take the credentials along.
-        websocket.connect(url, socket=connection, header=headers, redirect_limit=0)
+        websocket.connect(url, socket=connection, header=headers, redirect_limit=0)  # type: ignore[no-untyped-call]
         connection.settimeout(None)
         return websocket
 
