@@ -8,6 +8,9 @@ from dataclasses import astuple, dataclass
 from itertools import pairwise
 from pathlib import Path
 
+BATCH = 10
+LEARNING_RATE = 0.1
+
 # Variables instead of arguments, because the simulators' own workers need the sizes, too.
 _SIZES = "SIMULATORS_SIZES"
 _RESULT = "SIMULATORS_RESULT"

@@ -13,7 +13,7 @@ from pfl.metrics import Metrics, Weighted
 from pfl.model.pytorch import PyTorchModel
 
 from benchmarks.experiments.simulators import work
-from benchmarks.experiments.simulators.sizes import report
+from benchmarks.experiments.simulators.sizes import BATCH, LEARNING_RATE, report
 from benchmarks.experiments.simulators.work import SIZES
 
 ends = []
@@ -40,7 +40,7 @@ if __name__ == "__main__":
         ),
         SimulatedBackend(data, None),
         PyTorchModel(model, torch.optim.SGD, torch.optim.SGD(model.parameters(), 1.0)),
-        NNTrainHyperParams(local_num_epochs=1, local_learning_rate=work.LEARNING_RATE, local_batch_size=work.BATCH),
+        NNTrainHyperParams(local_num_epochs=1, local_learning_rate=LEARNING_RATE, local_batch_size=BATCH),
         NNEvalHyperParams(local_batch_size=None),
         callbacks=[Timer()],
         send_metrics_to_platform=False,

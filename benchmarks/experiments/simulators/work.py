@@ -7,13 +7,13 @@ from functools import cache
 import torch
 from torch import nn
 
-from benchmarks.experiments.simulators.sizes import Sizes
+from benchmarks.experiments.simulators.sizes import BATCH, LEARNING_RATE, Sizes
 
 SIZES = Sizes.given()
 EXAMPLES = 60
 """Each client has a thousandth of a data set with the size of MNIST."""
-BATCH = 10
-LEARNING_RATE = 0.1
+_DISTINCT_CLIENTS = 1000
+"""Further clients have the same data as these, so that a million need no more memory."""
 
 torch.set_num_threads(1)
 
@@ -28,14 +28,15 @@ def model() -> nn.Module:
 @cache
 def _all_examples() -> tuple[torch.Tensor, torch.Tensor]:
     generator = torch.Generator().manual_seed(0)
-    inputs = torch.rand(SIZES.clients + EXAMPLES, 784, generator=generator)
+    inputs = torch.rand(_DISTINCT_CLIENTS + EXAMPLES, 784, generator=generator)
     return inputs, inputs[:, :10].argmax(dim=1)
 
 
 def examples_of(client: int) -> tuple[torch.Tensor, torch.Tensor]:
     """A client's inputs and labels, as views, which take no time to load."""
     inputs, labels = _all_examples()
-    return inputs[client : client + EXAMPLES], labels[client : client + EXAMPLES]
+    start = client % _DISTINCT_CLIENTS
+    return inputs[start : start + EXAMPLES], labels[start : start + EXAMPLES]
 
 
 def train(model: nn.Module, client: int) -> None:
