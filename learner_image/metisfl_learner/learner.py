@@ -660,6 +660,10 @@ class Learner(ABC):
         and dtypes of the tensors. The weights that the first learner returns become the initial global model (version
         0)."""
 
+    def _initial_views(self) -> Weights:
+        """Return `initial_weights` for checks that only read them at once. An adapter need not copy them for that."""
+        return self.initial_weights()
+
     def train_labels(self) -> Any:
         """Return the class of each training example, or None if the examples have no classes. The command
         `metisfl partitions` uses the result to show which classes each learner has. You do not have to implement this

@@ -217,6 +217,8 @@ class Layout:
     def difference(self, other: Layout, limit: int = 5) -> list[str]:
         """How `other` differs from this layout, with one line for each tensor, at most `limit` lines; empty if they are
         equal."""
+        if self.digest == other.digest:
+            return []
         mine = {tensor.name: tensor for tensor in self.tensors}
         theirs = {tensor.name: tensor for tensor in other.tensors}
         lines = [f"tensor '{name}' is missing" for name in mine if name not in theirs]

@@ -6,10 +6,11 @@ It imports no framework.
 from __future__ import annotations
 
 import inspect
+from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
-from types import ModuleType
+from types import ModuleType, NoneType
 from typing import Any
 
 from metisfl.wire.input_names import CLASSES
@@ -17,6 +18,8 @@ from metisfl_learner.checks.example_sets.description import class_names
 
 _MAX_REFERENCES = 4
 """The length of the longest path to a tokenizer, as in loader → function → collator → processor → tokenizer."""
+
+_PLAIN = frozenset({bool, int, float, str, NoneType, tuple, list, set, dict, OrderedDict})
 
 
 def found_names(model: Any, train: Any, test: Any, holders: Iterable[Any] = ()) -> dict[str, list[str]]:
@@ -40,10 +43,21 @@ def tokenizer_in(*holders: Any) -> Any:
         level = [holder]
         for _ in range(_MAX_REFERENCES + 1):
             for candidate in level:
-                if inspect.getattr_static(candidate, "get_vocab", None) and not inspect.isclass(candidate):
+                if _is_tokenizer(candidate):
                     return candidate
-            level = list({id(part): part for candidate in level for part in _references(candidate)}.values())
+            # Most attributes of a module are numbers and collections, which lead nowhere.
+            parts = (part for candidate in level for part in _references(candidate) if type(part) not in _PLAIN)
+            level = list({id(part): part for part in parts}.values())
+            if not level:
+                break
     return None
+
+
+def _is_tokenizer(value: Any) -> bool:
+    kind = type(value)
+    # The static lookup runs none of the object's code, but is slow, and few objects get this far.
+    may_have_method = hasattr(kind, "get_vocab") or (kind.__dictoffset__ and "get_vocab" in vars(value))
+    return bool(may_have_method and inspect.getattr_static(value, "get_vocab", None)) and not inspect.isclass(value)
 
 
 def _references(value: Any) -> Iterator[Any]:

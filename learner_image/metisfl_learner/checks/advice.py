@@ -9,8 +9,8 @@ from __future__ import annotations
 import inspect
 import re
 import traceback
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -46,15 +46,21 @@ These errors have no types or codes that tell them apart.
 """
 
 
-@contextmanager
-def describing(batch: Any) -> Iterator[None]:
-    """Add the shapes and dtypes of `batch` to an exception that is raised in the block."""
-    try:
-        yield
-    except Exception as error:
-        if not _has_batch_note(error):
-            error.add_note(_BATCH + _describe_shapes(batch))
-        raise
+class describing:  # noqa: N801 - it is used like a function, as `contextlib.suppress` is
+    """Adds the shapes and dtypes of `batch` to an exception that is raised in the block.
+
+    It is entered for each batch, and a class takes a fraction of the time of a generator.
+    """
+
+    def __init__(self, batch: Any) -> None:
+        self._batch = batch
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        if isinstance(error, Exception) and not _has_batch_note(error):
+            error.add_note(_BATCH + _describe_shapes(self._batch))
 
 
 def advise(error: BaseException, learner: Learner | None = None) -> None:

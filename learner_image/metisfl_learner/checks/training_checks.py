@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
-from dataclasses import fields
 from typing import Any
 
 import numpy as np
@@ -95,6 +94,19 @@ def warn_of_earlier_layout(context: LearnerContext) -> None:
     )
 
 
+class _ObservedTask(TrainingTask):
+    """A task that records the names of the attributes that are read."""
+
+    __slots__ = ("_read_names",)  # A slot is not among the `vars` of the task.
+
+    def __getattribute__(self, name: str) -> Any:
+        try:  # noqa: SIM105 - `suppress` would take longer than the lookup
+            object.__getattribute__(self, "_read_names").add(name)
+        except AttributeError:  # This is a copy, and making it has read all attributes of the original.
+            pass
+        return object.__getattribute__(self, name)
+
+
 @contextmanager
 def observed_task(context: LearnerContext, task: TrainingTask) -> Iterator[TrainingTask]:
     """Yield a copy of the task that records which attributes `train` reads, and warn afterwards of those it ignored.
@@ -108,17 +120,12 @@ def observed_task(context: LearnerContext, task: TrainingTask) -> Iterator[Train
         yield task
         return
     read_names: set[str] = set()
+    observed = _ObservedTask(**vars(task))
+    object.__setattr__(observed, "_read_names", read_names)
+    yield observed
 
-    class ObservedTask(TrainingTask):
-        def __getattribute__(self, name: str) -> Any:
-            if name == "__dict__":  # `vars(task)` reads all attributes at once.
-                read_names.update(asked_terms + settings)
-            else:
-                read_names.add(name)
-            return super().__getattribute__(name)
-
-    yield ObservedTask(**{field.name: getattr(task, field.name) for field in fields(task)})
-
+    if "__dict__" in read_names:  # `vars(task)` reads all attributes at once.
+        return
     unread_terms = [name for name in asked_terms if name not in read_names]
     if unread_terms:
         _warn_of_terms(context, unread_terms, f"train() never read task.{unread_terms[0]}; apply it in each step")

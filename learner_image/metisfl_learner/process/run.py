@@ -16,6 +16,7 @@ from metisfl import __version__, logs
 from metisfl.code_digest import Code, code_of
 from metisfl.exits import POLICY_REFUSAL
 from metisfl.host.files import TextError, read_text
+from metisfl.host.garbage import rare_collections
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.script_command import ENTRYPOINT as SCRIPT
 from metisfl.sites.outcome import LEAVING_FILE, TOLD, UNREACHABLE_FILE, JoinOutcome
@@ -34,7 +35,6 @@ from metisfl_learner.learner import Capability, Learner
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.privacy.rules import PolicyError
-from metisfl_learner.process.garbage import rare_collections
 from metisfl_learner.process.settings import Settings
 from metisfl_learner.process.site import check_entrypoint, site_gate
 from metisfl_learner.session.hangs import dump_stacks_when_blocked, log_when_slow

@@ -15,10 +15,11 @@ state, and warns with `LearnerStateAhead`.
 from __future__ import annotations
 
 import hashlib
+import os
 import re
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -204,21 +205,35 @@ class _Files:
         self._directory = directory
         self._what = what
         self._kind = [kind] if kind else []
-        self._learner = _digest(context.learner_id)[:8]
-        self._stem = f"{self._prefix(context.federation_uid)}-{self._learner}"
         self._open = partial(FileStore, what=what, dtype=dtype, warn=context.warn)
         with suppress(OSError):
-            # One pattern for all learners, because each pattern is compiled, and a simulation has many learners.
-            for unfinished in directory.glob("*.*.tmp"):
-                if unfinished.name.startswith(f"{self._stem}."):
-                    unfinished.unlink()
+            for name in self._names(".tmp"):
+                if name.startswith(f"{self._stem}."):
+                    (directory / name).unlink()
+
+    @cached_property
+    def _learner(self) -> str:
+        return _digest(self._context.learner_id)[:8]
+
+    @cached_property
+    def _stem(self) -> str:
+        return f"{self._prefix(self._context.federation_uid)}-{self._learner}"
+
+    def _names(self, suffix: str) -> list[str]:
+        """Return the names of this array's files that have a suffix. `Path.glob` would slow down a simulated task."""
+        try:
+            names = os.listdir(self._directory)  # noqa: PTH208
+        except (FileNotFoundError, NotADirectoryError, PermissionError):
+            return []
+        return [name for name in names if name.startswith(f"{self._what}-") and name.endswith(suffix)]
 
     def create(self, label: _Label) -> FileStore:
         return self._open(self._directory / f"{self._stem}.{'-'.join(map(str, label))}.npy")
 
     def own(self) -> dict[_Label, FileStore]:
         """Return the stores of this learner's checkpoints in this federation, by their labels."""
-        return self._by_learner(self._context.federation_uid).get(self._learner, {})
+        by_learner = self._by_learner(self._context.federation_uid)
+        return by_learner.get(self._learner, {}) if by_learner else {}
 
     def is_trained(self, label: _Label) -> bool:
         """Return whether a checkpoint comes from a training, and not from a constructor's initial values.
@@ -241,15 +256,16 @@ class _Files:
                 for label, store in by_learner.get(learner, {}).items():
                     if (array := store.load(None)) is not None:
                         self.create(label).save(array)
-                break
-        return self.own()
+                return self.own()
+        return {}
 
     def _by_learner(self, uid: str) -> dict[str, dict[_Label, FileStore]]:
         """Return the checkpoints of the federation `uid` in the directory, by the digest of their learner's ID."""
         stores: dict[str, dict[_Label, FileStore]] = {}
-        # Earlier releases kept one file without a label.
-        unlabelled = f"{self._what}-{_digest(uid, self._context.learner_id, *self._kind)}.npy"
-        for path in self._directory.glob(f"{self._what}-*.npy"):
+        for name in self._names(".npy"):
+            path = self._directory / name
+            # Earlier releases kept one file without a label.
+            unlabelled = f"{self._what}-{_digest(uid, self._context.learner_id, *self._kind)}.npy"
             if path.name == unlabelled:
                 stores.setdefault(self._learner, {})[_Label()] = self._open(path)
             elif path.name.startswith(self._prefix(uid)) and (match := self._NAME.fullmatch(path.name)):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 import secrets
 import sys
+from functools import lru_cache
 
 import numpy as np
 
@@ -39,11 +40,16 @@ def seed_generators(context: LearnerContext, task_seed: int) -> int:
         np.random.seed()
         return secrets.randbits(32)  # Keras accepts no more, and PyTorch's generator for the CPU uses no more
 
-    sequence = np.random.SeedSequence([task_seed, context.partition.index])
-    seed = int(sequence.generate_state(1)[0])
+    seed = _seed_of(task_seed, context.partition.index)
     random.seed(seed)
     np.random.seed(seed)
     return seed
+
+
+@lru_cache(maxsize=1)
+def _seed_of(task_seed: int, partition: int) -> int:
+    """Return a learner's seed for a task. It is cached, because both the task's steps and the adapter ask for it."""
+    return int(np.random.SeedSequence([task_seed, partition]).generate_state(1)[0])
 
 
 def seed_torch(seed: int) -> None:

@@ -47,6 +47,8 @@ class Saved:
     restore: Callable[[], object] | None = None
     value: str | None = None
     """A text that is equal for objects with the same content."""
+    empty: Any = None
+    """The object itself, instead of `restore`, if it is a built-in collection that only has to be emptied."""
 
 
 class GlobalGenerator(NamedTuple):
@@ -70,6 +72,7 @@ class Snapshot:
         """The `Saved.value` of each object that has one, by its path."""
 
         self._restorers: list[Callable[[], object]] = []
+        self._empty: list[Any] = []
         seen: dict[int, object] = {}  # It refers to the objects, so that no other one can get their id.
         waiting = deque(roots.items())
         while waiting:
@@ -82,12 +85,17 @@ class Snapshot:
                     waiting.extend((path + suffix, part) for suffix, part in saved.parts)
                     if saved.restore is not None:
                         self._restorers.append(saved.restore)
+                    if saved.empty is not None:
+                        self._empty.append(saved.empty)
                     if saved.value is not None:
                         self.values[path] = saved.value
 
     def restore(self) -> None:
         """Return everything to the saved state. Raises SnapshotError, or an exception of a library, after a change that
         cannot be undone."""
+        # Each PyTorch module has a dozen of these, which nearly always are still empty.
+        for collection in filter(None, self._empty):
+            collection.clear()
         for restore in self._restorers:
             restore()
 
@@ -207,12 +215,14 @@ def _save_dictionary(kind: Any, value: Any) -> Saved:
 
     def restore() -> None:
         kind.clear(value)
-        for key, item in before.items():
-            kind.__setitem__(value, key, item)
+        if type(value) is kind:
+            value.update(before)
+        else:
+            for key, item in before.items():
+                kind.__setitem__(value, key, item)
 
     parts = [*_entries(before), (".default_factory", getattr(value, "default_factory", None))]
-    # Empty dictionaries take a shortcut, because each PyTorch module has a dozen of them.
-    return Saved(parts, restore if before else partial(kind.clear, value))
+    return Saved(parts, empty=value) if type(value) is kind and not before else Saved(parts, restore)
 
 
 def _save_collection(kind: Any, add: Callable[[Any, Any], object], value: Any) -> Saved:
@@ -223,7 +233,7 @@ def _save_collection(kind: Any, add: Callable[[Any, Any], object], value: Any) -
         kind.clear(value)
         add(value, before)
 
-    return Saved(_items(before), restore)
+    return Saved(empty=value) if type(value) is kind and not before else Saved(_items(before), restore)
 
 
 def _saver_of_members(*names: str) -> Callable[[Any], Saved]:

@@ -225,12 +225,14 @@ def prepare(
     *,
     first: bool = True,
     kept: Learner | None = None,
+    checksums: bool = True,
 ) -> PreparedLearner:
     """Create a learner, check it, and return it ready for tasks. Raises EntrypointError.
 
     `first` is False if this thread has already prepared a learner with the same parameters, as in a simulation.
     Limiting threads, trying a batch and describing the examples are then skipped, because they can take longer than a
     task. `kept` is an instance to use instead of a new one. It must have loaded the client of this context.
+    `checksums` is passed to the UpdateEncoder.
     """
     with context.row_tally.counting((context.partition.index, context.partition.count)):
         learner = construct(entrypoint, learner_class, context) if kept is None else kept
@@ -240,7 +242,7 @@ def prepare(
         if first:
             threadpoolctl.threadpool_limits(limits=context.threads)
         own_state = _with_state("the constructor", lambda: OwnState(context))
-        weights = _call("initial_weights()", learner.initial_weights, learner)
+        weights = _call("initial_weights()", learner._initial_views, learner)
         # An aggregator has no rows. Its learners report their persons.
         person_ids = None if learner.framework == AGGREGATOR else context.person_ids
         description = checks.describe(learner, weights, context.evaluator, person_ids)
@@ -261,12 +263,15 @@ def prepare(
             context=context,
             description=description,
             own_state=own_state,
-            encoder_for=lambda layout: UpdateEncoder(transport, layout, _encoder_stores(context, layout)),
+            encoder_for=lambda layout: UpdateEncoder(
+                transport, layout, _encoder_stores(context, layout), checksums=checksums
+            ),
             create_baseline=lambda prepared: _create_baseline(prepared, entrypoint, learner_class, context),
             untrained=untrained,
             examples=_describe_examples(learner, context) if first else LearnerExamples(),
         )
-        compare_train_and_test(prepared.examples, context.warn)
+        if first:
+            compare_train_and_test(prepared.examples, context.warn)
 
         # Reading these properties raises now if a setting is invalid.
         _ = prepared.encoder, context.threads, context.cancel_seconds
@@ -445,7 +450,7 @@ def fit(
     prepared.context.timeline.enter(task)
     control = prepared.encoder.control
     model = received.model
-    training = replace(_training(prepared, task, progress), privacy=privacy, usage=usage)
+    training = _training(prepared, task, progress, privacy, usage)
     if control is not None:
         training = replace(training, correction=control.correction(received.variate))
 
@@ -518,7 +523,7 @@ def train_baseline(
     """Run the task's training for the local baseline, the model that only uses this learner's data. `check` is called
     before that model is kept. Raises what `check` raises, and TaskCancelled."""
     prepared.context.timeline.enter(task)
-    training = replace(_training(prepared, task, progress), usage=usage)
+    training = _training(prepared, task, progress, usage=usage)
     prepared.baseline.train(received.model, task.model_version, training, check)
 
 
@@ -536,7 +541,13 @@ def _seed(prepared: PreparedLearner, task: pb.Task) -> None:
         seed_task(prepared.context, task.training.seed)
 
 
-def _training(prepared: PreparedLearner, task: pb.Task, progress: Progress) -> TrainingTask:
+def _training(
+    prepared: PreparedLearner,
+    task: pb.Task,
+    progress: Progress,
+    privacy: PrivateTraining | None = None,
+    usage: Usage | None = None,
+) -> TrainingTask:
     """Convert the controller's task to the argument of `Learner.train`. Raises LearnerError if its batch size is 0."""
     settings = TrainingSettings.of(task.training)
     if not settings.batch_size:
@@ -546,6 +557,8 @@ def _training(prepared: PreparedLearner, task: pb.Task, progress: Progress) -> T
     return TrainingTask(
         round=task.round,
         progress=progress,
+        privacy=privacy,
+        usage=usage,
         privacy_plan=task.privacy if task.HasField("privacy") else None,
         **settings.arguments(epochs=epochs, steps=settings.steps or None),
     )

@@ -13,7 +13,8 @@ from metisfl.federation.terms import common_terms, join_response, transport_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import Federation
 from metisfl.wire.transport import Transport
-from metisfl_learner.learner import LearnerContext
+from metisfl_learner.compat.layout_flags import LayoutFlags
+from metisfl_learner.learner import LearnerContext, PartitionPlace
 from metisfl_learner.privacy.budgets import Budgets
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.tables.access import TableAccess
@@ -24,10 +25,23 @@ from metisfl_learner.updates.encoder import Stores, UpdateEncoder
 
 
 class LocalTerms:
-    """The terms that the controller of a new federation gives its learners, without masks and keys."""
+    """The terms that the controller of a new federation gives its learners, without masks and keys.
 
-    def __init__(self, federation: Federation, partitions: PartitionPlan, uid: str = "") -> None:
+    `stable_split` and `layout_flags` are for a simulation that continues a stored one: see `Terms`.
+    """
+
+    def __init__(
+        self,
+        federation: Federation,
+        partitions: PartitionPlan,
+        uid: str = "",
+        *,
+        stable_split: bool = True,
+        layout_flags: LayoutFlags | None = None,
+    ) -> None:
         spec = federation.spec
+        self._stable_split = stable_split
+        self._layout_flags = layout_flags
         self._sources = Sources.on_one_machine(spec, partitions)
         self._common = common_terms(spec)
         self._common.federation = federation.metadata.name
@@ -36,12 +50,27 @@ class LocalTerms:
         self._transport = transport_of(spec)
         if spec.secure_aggregation is not None and self._common.differential_privacy.colluders:
             self._common.secure_aggregation.min_contributors = spec.secure_aggregation.min_contributors
+        self._of_group: dict[str, Terms] = {}
 
     def of(self, group: str, ordinal: int) -> Terms:
         """Return the terms of the learner with this ordinal in a group."""
+        # A simulation asks for each task, so only the first learner of a group gets a whole response to a Join.
+        if group not in self._of_group:
+            self._of_group[group] = self._joined(group, ordinal)
+        terms = self._of_group[group]
+
+        sources = self._sources
+        partition = terms.partition
+        if not terms.evaluator:
+            partition = PartitionPlace(sources.plan.index(group, ordinal), partition.count)
+        places = {name: (place.index, place.count) for name, place in sources.partitions(group, ordinal).items()}
+        return replace(terms, learner_id=f"{group}-{ordinal}", partition=partition, source_partitions=places)
+
+    def _joined(self, group: str, ordinal: int) -> Terms:
         terms = Terms.of(join_response(self._common, self._sources, group, ordinal))
         # A learner that stands in for an external site reads this machine's files, so nothing is unclear about them.
-        return replace(terms, transport=self._transport, secure_aggregation=None, encryption=None, possibly_shared=())
+        terms = replace(terms, transport=self._transport, secure_aggregation=None, encryption=None, possibly_shared=())
+        return replace(terms, stable_split=self._stable_split, layout_flags=self._layout_flags or terms.layout_flags)
 
 
 def local_context(terms: Terms, parameters: Mapping[str, str], state_dir: Path | None = None) -> LearnerContext:
@@ -49,8 +78,9 @@ def local_context(terms: Terms, parameters: Mapping[str, str], state_dir: Path |
     `parameters` override those of the terms."""
     log = logs.logger("metisfl_learner", learner=terms.learner_id)
     tables = TableAccess(terms.table, evaluator=terms.evaluator, alone=True)
-    # All learners get these parameters, so a file that they name is not a site's own.
-    terms = replace(terms, parameters={**terms.parameters, **parameters})
+    if parameters:
+        # All learners get these parameters, so a file that they name is not a site's own.
+        terms = replace(terms, parameters={**terms.parameters, **parameters})
     return context_of(terms, log, tables, state_dir=state_dir, fixed_seeds=True, parameters={})
 
 

@@ -93,6 +93,9 @@ class TaskSteps:
 
         if self.gate.private_metrics and self.prepared.learner.framework != AGGREGATOR:
             evaluation = self._private_evaluation(model)
+        elif not self.prepared.description.test_examples:
+            # The learner's code is not called, so the checksum for a second attempt is not needed.
+            evaluation = execution.evaluate(self.prepared, self.task, model)
         else:
             evaluate = partial(execution.evaluate, self.prepared, self.task, model, self.progress)
             evaluation = with_second_attempt(evaluate, self.prepared, model, self.progress)

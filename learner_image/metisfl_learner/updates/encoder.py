@@ -5,7 +5,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
-from typing import Protocol
+from functools import lru_cache
+from typing import NamedTuple, Protocol
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
@@ -39,7 +40,7 @@ class Content:
     sections: Announced
     buffers: tuple[Buffer, ...]
     checksums: tuple[int, ...]
-    """The checksum of each section. It is empty for an update that has yet to be masked."""
+    """The checksum of each section. It is empty for an update that has yet to be masked, or stays on this machine."""
     scale: float = 1.0
     """The `Update.scale` of an update that a protection has yet to convert."""
 
@@ -57,24 +58,44 @@ class Stores:
     control: Callable[[], ArrayStore] = MemoryStore
 
 
+class _ModelSections(NamedTuple):
+    downloads: Sections
+    uploads: Sections
+    unprotected: Sections
+    """The sections of an upload before the protection converts them."""
+    whole: Sections
+
+
+@lru_cache(maxsize=4)
+def _sections_of(transport: Transport, layout: Layout) -> _ModelSections:
+    """Return the sections of a model's transfers. They are cached, because each simulated task has a new encoder."""
+    return _ModelSections(
+        downloads=transport.download_sections(layout),
+        uploads=transport.upload_sections(layout),
+        unprotected=replace(transport, scheme=Scheme.CLEAR).upload_sections(layout),
+        whole=Sections.of(Encoding(layout, Codec.FLOAT32)),
+    )
+
+
 class UpdateEncoder:
     """Encodes one learner's results."""
 
-    def __init__(self, transport: Transport, layout: Layout, stores: Stores) -> None:
-        """Set up the encoding of a model with this layout.
+    def __init__(self, transport: Transport, layout: Layout, stores: Stores, *, checksums: bool = True) -> None:
+        """Set up the encoding of a model with this layout. Results that cross no network need no `checksums`.
 
         Raises CodecError if the codec does not support the model, and LayoutError if the model cannot have control
         variates.
         """
         self.transport = transport
-        self.downloads = transport.download_sections(layout)
+        self._has_checksums = checksums
+        sections = _sections_of(transport, layout)
+        self.downloads = sections.downloads
         """The sections of every version but the first: see `download_of`."""
         self.layout = layout
-        self.uploads = transport.upload_sections(layout)
+        self.uploads = sections.uploads
         """The sections of a training result when it is sent."""
-        # The sections before the protection converts them.
-        self._uploads = replace(transport, scheme=Scheme.CLEAR).upload_sections(layout)
-        self._whole = Sections.of(Encoding(layout, Codec.FLOAT32))
+        self._uploads = sections.unprotected
+        self._whole = sections.whole
         feedback = ErrorFeedback(stores.residual()) if self._uploads.model.codec is Codec.TOPK else None
         control = self._uploads.control
         self.control = None if control is None else ControlVariate(control, layout, stores.control())
@@ -103,7 +124,7 @@ class UpdateEncoder:
             raise
         kind = pb.UPLOAD_KIND_UPDATE if self.transport.updates else pb.UPLOAD_KIND_MODEL
         buffers = (update.values,) if change is None else (update.values, change)
-        if self.transport.scheme.facts.masked:
+        if self.transport.scheme.facts.masked or not self._has_checksums:
             return Content(kind, self._uploads, buffers, checksums=(), scale=update.scale)
         return Content.of(kind, self._uploads, *buffers)
 

@@ -27,6 +27,7 @@ from metisfl_learner.tables.access import TableAccess
 from metisfl_learner.user_code import frozen
 
 _METRIC_NAME = re.compile(METRIC_NAME)
+_BLOCK = 1 << 18
 
 
 class LearnerError(ReportedError):
@@ -132,8 +133,14 @@ def pack(layout: Layout, source: str, weights: Weights, into: Buffer | None = No
         buffer = layout.pack(arrays, into)
     except LayoutError as error:
         raise LearnerError(f"{source} returned other weights than the model has: {error}") from error
-    _require_finite(source, arrays)
+    if not all(_is_finite(segment.of(buffer)) for segment in layout.segments if is_float(segment.dtype)):
+        _require_finite(source, arrays)  # This finds the tensor.
     return buffer
+
+
+def _is_finite(values: np.ndarray[Any, Any]) -> bool:
+    """Return whether all values of a flat array are finite. It works in blocks, so that it needs little memory."""
+    return all(np.isfinite(values[start : start + _BLOCK]).all() for start in range(0, values.size, _BLOCK))
 
 
 def _require_finite(source: str, arrays: Weights) -> None:

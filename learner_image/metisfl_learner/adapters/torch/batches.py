@@ -133,8 +133,27 @@ class Columns(Dataset[Any]):
         return self._length
 
     def __getitem__(self, index: Any) -> Any:
-        values = tuple(column[index] for column in self.tensors)
+        return self._example_of(tuple(column[index] for column in self.tensors))
+
+    def batches_at(self, batches: Iterable[Array]) -> Iterator[Any]:
+        """Yield the batch for each array of indices."""
+        # For ordinary tensors, index_select gives the same result as indexing, in a third of the time.
+        select = partial(torch.index_select, dim=0) if all(map(_is_ordinary, self.tensors)) else _indexed
+        for batch in batches:
+            index = torch.from_numpy(batch)
+            yield self._example_of(tuple([select(column, index=index) for column in self.tensors]))
+
+    def _example_of(self, values: tuple[Tensor, ...]) -> Any:
         return values if self._names is None else dict(zip(self._names, values, strict=True))
+
+
+def _is_ordinary(column: Tensor) -> bool:
+    is_dense = type(column) is Tensor and column.is_cpu and column.layout is torch.strided and column.is_contiguous()
+    return is_dense and column.dtype in (torch.float32, torch.int64)
+
+
+def _indexed(column: Tensor, index: Tensor) -> Tensor:
+    return column[index]
 
 
 def first_column(dataset: Dataset[Any]) -> Tensor | None:
@@ -171,7 +190,7 @@ class DatasetBatches:
 
     def _batches_at(self, batches: Iterable[Array]) -> Iterator[Any]:
         if isinstance(self.dataset, Columns):
-            return (self.dataset[torch.from_numpy(batch)] for batch in batches)
+            return self.dataset.batches_at(batches)
         return iter(DataLoader(self.dataset, batch_sampler=_Indices(batches), collate_fn=self._collate))
 
     def _batches_or_singles_at(self, batches: Iterable[Array]) -> Iterator[Any]:
@@ -410,6 +429,8 @@ def moved(batch: Any, device: torch.device) -> Any:
 
 def mapped(function: Callable[[Any], Any], batch: Any) -> Any:
     """Return a batch, or a model's outputs, with `function` applied to each value in dictionaries and tuples."""
+    if isinstance(batch, Tensor):  # This is the usual case, and much faster to test than Mapping.
+        return function(batch)
     if isinstance(batch, Mapping):
         return {name: mapped(function, value) for name, value in batch.items()}
     if isinstance(batch, tuple | list):

@@ -18,6 +18,7 @@ from torch.overrides import TorchFunctionMode
 from metisfl_learner.adapters.torch.labels import IGNORED
 from metisfl_learner.adapters.torch.means import Mean
 
+_FEW_LABELS = 256
 _CATEGORICAL = (functional.cross_entropy, functional.nll_loss)
 THRESHOLDS = {functional.binary_cross_entropy_with_logits: 0.0, functional.binary_cross_entropy: 0.5}
 
@@ -47,8 +48,12 @@ class ClassificationCall:
             classes = self.targets.shape[min(1, self.targets.ndim - 1)]
             return self.targets.numel() // classes
 
-        counted = self.targets != self.ignored_label
         class_weights = self.options.get("weight")
+        if class_weights is None and _are_few_on_cpu(self.targets):
+            listed = self.targets.tolist()
+            return len(listed) - listed.count(self.ignored_label)
+
+        counted = self.targets != self.ignored_label
         if class_weights is None:
             return counted.sum()
         labels = self.targets.long() * counted  # Ignored labels become 0, which is a valid index.
@@ -69,6 +74,11 @@ class ClassificationCall:
         probability, labels = self.targets.max(dim=1)
         correct = (predicted == labels).float().where(probability == 1, torch.nan)
         return Mean(correct.mean(), labels.numel())
+
+
+def _are_few_on_cpu(labels: Tensor) -> bool:
+    """Return whether Python counts these labels faster than PyTorch, whose calls take several microseconds each."""
+    return labels.is_cpu and labels.ndim == 1 and labels.numel() <= _FEW_LABELS
 
 
 class ClassificationCalls(TorchFunctionMode):

@@ -392,6 +392,7 @@ class TorchLearner(ModuleLearner):
 
     def _set_mode(self, *, training: bool) -> None:
         """Switch the model to training or evaluation mode. Frozen normalisation layers stay in evaluation mode."""
+        vars(self).pop("_device", None)
         frozen = self._frozen_norms
         self.model.train(training)
         for layer in frozen:
@@ -538,7 +539,8 @@ class TorchLearner(ModuleLearner):
     def _mean_loss(self, batch: Any) -> Mean:
         with describing(batch), self._autocast():
             loss = self._loss(*self._forward(batch))
-        return loss.mean().or_weight(self._loss_weight(batch, 1))
+        mean = loss.mean()
+        return mean.or_weight(self._loss_weight(batch, 1)) if mean.weight is None else mean
 
     def _warn_if_model_loss_is_no_mean(self, batch: Any, micro_batch: Any) -> None:
         """Warn if the model computes its own loss, and the first examples of `batch` show that this loss is not a mean
@@ -581,8 +583,9 @@ class TorchLearner(ModuleLearner):
     def _autocast(self) -> AbstractContextManager[Any]:
         return nullcontext() if self._precision is None else torch.autocast(self._device.type, dtype=self._precision)
 
-    @property
+    @cached_property
     def _device(self) -> torch.device:
+        """The model's device. It is looked up again after each change of mode, and so for each task."""
         return next((p.device for p in self.model.parameters()), torch.device("cpu"))
 
 

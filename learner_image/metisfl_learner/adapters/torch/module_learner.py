@@ -104,6 +104,12 @@ class ModuleLearner(Learner):
     def initial_weights(self) -> Weights:
         return self._weights()
 
+    _own_initial_weights = initial_weights
+
+    def _initial_views(self) -> Weights:
+        is_overridden = self.initial_weights != self._own_initial_weights
+        return self.initial_weights() if is_overridden else self._views()
+
     def example_sets(self) -> tuple[Any, Any]:
         return self._train.source, self._test.source
 

@@ -82,5 +82,5 @@ class GradientDescent:
     def step(self) -> None:
         with torch.no_grad():
             for parameter in self._parameters:
-                if parameter.grad is not None:
-                    parameter.add_(parameter.grad, alpha=-self._learning_rate)
+                if (gradient := parameter.grad) is not None:
+                    parameter.add_(gradient, alpha=-self._learning_rate)

@@ -7,7 +7,7 @@ examined on each call, so it may gain hooks or layers at any time.
 
 from __future__ import annotations
 
-from operator import itemgetter
+from operator import attrgetter, itemgetter
 
 import torch
 from torch import Tensor, nn
@@ -19,6 +19,7 @@ _METHODS = frozenset({"state_dict", "load_state_dict", "_save_to_state_dict", "g
 _LOADER = "_load_from_state_dict"
 _HOOKS = ("_state_dict_hooks", "_state_dict_pre_hooks", "_load_state_dict_pre_hooks", "_load_state_dict_post_hooks")
 _hooks_in = itemgetter(*_HOOKS)
+_methods_of = attrgetter(*_METHODS)
 
 # The loader of BatchNorm only adds a counter that old checkpoints lack.
 _PLAIN_LOADERS = (nn.Module._load_from_state_dict, _NormBase._load_from_state_dict)
@@ -59,8 +60,7 @@ def plain_state(module: nn.Module) -> dict[str, Tensor] | None:
 
 def _is_plain_class(kind: type[nn.Module]) -> bool:
     """Return whether a module class saves and loads its state with PyTorch's own methods."""
-    has_plain_methods = all(getattr(kind, name) is getattr(nn.Module, name) for name in _METHODS)
-    return has_plain_methods and getattr(kind, _LOADER) in _PLAIN_LOADERS
+    return _methods_of(kind) == _methods_of(nn.Module) and getattr(kind, _LOADER) in _PLAIN_LOADERS
 
 
 def _is_plain_instance(layer: nn.Module) -> bool:

@@ -1,4 +1,4 @@
-"""Shortens a learner's start and exit, of which garbage collections take a third once a framework is imported."""
+"""Shortens a process's start and exit, of which garbage collections take a third once a framework is imported."""
 
 from __future__ import annotations
 
