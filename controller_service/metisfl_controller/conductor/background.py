@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -22,6 +22,16 @@ class Background:
         self._tasks.add(task)
         task.add_done_callback(self._on_task_done)
         return task
+
+    def run_now(self, work: Callable[[], T]) -> asyncio.Future[T]:
+        """Call a function that needs no waiting. Its outcome is treated like that of a task, which would cost more."""
+        future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
+        try:
+            future.set_result(work())
+        except Exception as error:  # noqa: BLE001 - `watch` and `settle` raise it
+            future.set_exception(error)
+            self._keep_error(future)
+        return future
 
     def start_cancellable(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Start a task that `finish` cancels instead of waiting for it."""
@@ -50,9 +60,12 @@ class Background:
             await asyncio.wait(self._tasks, timeout=seconds)
 
     def _on_task_done(self, task: asyncio.Task[Any]) -> None:
-        """Forget a task that has ended, and keep its error if it is the first one."""
         self._tasks.discard(task)
         self._cancellable.discard(task)
+        self._keep_error(task)
+
+    def _keep_error(self, task: asyncio.Future[Any]) -> None:
+        """Keep the error of a task that has ended, if it is the first one."""
         has_failed = not task.cancelled() and task.exception() is not None
         if has_failed and not self._failure.done():
             self._failure.set_exception(task.exception() or RuntimeError())

@@ -18,7 +18,7 @@ from metisfl.federation.inheritance import inherited_settings
 from metisfl.federation.terms import common_terms, join_response, tolerates_earlier_layout
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.input_names import InputNames
-from metisfl.wire.layout import Layout
+from metisfl.wire.layout import Buffer, Layout
 from metisfl.wire.limits import MAX_DELAYED_HEARTBEATS, MAX_ERROR_CHARACTERS
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl.wire.unsent import UnsentTensors
@@ -410,6 +410,16 @@ class LearnerCalls:
         await attempt.settled(upload)
         uploads.end_grant(str(upload.task))
         return True
+
+    def lend(self, upload: Arriving, sections: Sequence[Buffer]) -> bool:
+        """Let an upload that has space use memory of this process as its data, instead of receiving it in chunks.
+
+        The memory must not change while anything refers to it. Returns False if the chunks are needed after all. That
+        is so if the upload may have to wait for others, because lent memory would then be outside the budget for long.
+        """
+        if not isinstance(upload, Upload) or upload.task.kind is not Kind.TRAIN or len(sections) != 1:
+            return False
+        return self._conductor.versions.frees_on_arrival and upload.borrow(sections[0])
 
     def continue_upload(self, attempt: Attempt, upload: Arriving) -> None:
         """Check that the upload is still needed, and extend the learner's lease. Raises NotTakenError and

@@ -207,6 +207,13 @@ class HistoryReader:
             for row in rows
         ]
 
+    def tasks_of_rounds(self, after: int) -> dict[int, list[str]]:
+        """The fields `version` and `tasks` of `rounds(after)`, which take a fraction of the time to read."""
+        rows = self._database.execute("SELECT version FROM rounds WHERE number > ? ORDER BY number", (after,))
+        versions = [version for (version,) in rows]
+        tasks = self._tasks(versions[0], versions[-1]) if versions else {}
+        return {version: tasks.get(version, []) for version in versions}
+
     def _participants(self, first: int, last: int) -> tuple[dict[int, dict[str, TrainingReport]], dict[int, list[str]]]:
         """Return the contributors' reports and the lost learners, both by round."""
         rows = self._database.execute(

@@ -38,6 +38,8 @@ WRITERS = 4
 UNSYNCED_BYTES = 8 * WRITTEN_BACK_BYTES
 """How much all files together may have in memory that is not on the disk yet."""
 
+_NOTHING = aligned_zeros(0)
+
 
 class Slot:
     """Where one upload is received: a buffer in memory, or a mapped file.
@@ -55,6 +57,7 @@ class Slot:
         self.received = received
         self.file: MappedFile | None = None
         self.has_left = False
+        self.is_borrowed = False
         self._pool = pool
         self._pending: asyncio.Future[None] | None = None
 
@@ -71,6 +74,13 @@ class Slot:
         file = self.file
         self.begin(lambda: file.write(offset, data))
         return self.settled()
+
+    def borrow(self, buffer: Buffer) -> None:
+        """Replace the memory of this slot, which is still empty, by a buffer that the pool must not use again."""
+        self._pool.take_back(self.buffer)
+        self.buffer = buffer
+        self.is_borrowed = True
+        self.copier = None
 
     def begin(self, writing: Callable[[], None]) -> asyncio.Future[None]:
         """Write in a thread, after earlier writes, and only if those succeeded."""
@@ -163,6 +173,9 @@ class StagingPool:
         self._decide()
         return slot
 
+    def take_back(self, memory: Buffer) -> None:
+        self._unused.append(memory)
+
     def set_use(self, slot: Slot, use: Use) -> None:
         self._admission.set_use(slot, use, self._now)
         self._decide()
@@ -175,6 +188,8 @@ class StagingPool:
         self._admission.leave(slot)
         if slot.file is not None:
             slot.close_file()
+        elif slot.is_borrowed:
+            slot.buffer = _NOTHING  # Its owner waits for the last reference to go.
         elif slot.admitted.done() and reuse:
             self._unused.append(slot.buffer)
         slot.admitted.cancel()
@@ -328,7 +343,8 @@ class StagingPool:
         if not copied.cancelled() and (error := copied.exception()):
             # The code that receives or reads the upload gets the error, too.
             self._log.error("an upload could not be copied to disk: %s", error)
-        self._unused.append(memory)
+        if not slot.is_borrowed:
+            self._unused.append(memory)
         self._admission.moved(slot)
         self._decide()
 

@@ -15,6 +15,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.wire.frames import ChunkFrame, FrameError
 from metisfl.wire.layout import Buffer, Layout
+from metisfl.wire.limits import ALIGNMENT
 from metisfl.wire.reassembly import Reassembly
 from metisfl.wire.sections import Sections
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
@@ -44,7 +45,7 @@ class Upload:
     at the end, because data that were written to disk on arrival have not been checked."""
     stream: object = None
     """The stream that is currently sending it. Another stream for the same task takes over by setting itself."""
-    validation: asyncio.Task[tuple[pb.Outcome.ValueType, str]] | None = None
+    validation: asyncio.Future[tuple[pb.Outcome.ValueType, str]] | None = None
     """The validation, once the upload is complete. From then on, nothing is written to its slot, and all streams get
     this result."""
     _damage: Exception | None = None
@@ -74,6 +75,20 @@ class Upload:
         else:
             self.sound = False
             await writing
+
+    def borrow(self, content: Buffer) -> bool:
+        """Use `content` as the only section without copying it, and search it for flaws.
+
+        Returns False, and does nothing, unless it can take the place of the slot's own memory.
+        """
+        is_usable = content.flags.writeable and content.ctypes.data % ALIGNMENT == 0
+        if not is_usable or self.sections.sizes != (content.size,) or not self.slot.in_memory:
+            return False
+        self.slot.borrow(content)
+        self.arriving.take_all()
+        if self.searches[0].finds(content, 0, content.size):
+            self.sound = False
+        return True
 
     def finish(self, message: model_pb2.Finish) -> None:
         """Check that the upload is complete. Call it after `settled`. Raises FrameError unless the slot has exactly

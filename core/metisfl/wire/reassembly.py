@@ -51,6 +51,11 @@ class Reassembly:
         self.offsets[section] += size
         self.section = self._first_with_room(section)
 
+    def take_all(self) -> None:
+        """Record that all bytes are there, although they did not come in chunks. `finish` is not needed then."""
+        self.offsets[:] = self.sizes
+        self.section = self._first_with_room(0)
+
     def finish(self, message: model_pb2.Finish) -> None:
         """Check that the transfer is complete. Raises FrameError if bytes are missing, or if a section's checksum
         differs, in which case everything has to be sent again."""

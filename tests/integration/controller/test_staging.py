@@ -366,7 +366,7 @@ async def test_a_round_without_some_of_its_learners_is_committed_in_order(traini
 
 async def test_an_upload_that_a_thread_verifies_is_refused_for_a_damaged_chunk(training: Any, monkeypatch: Any) -> None:
     # These tests run in clear text, where the controller would not use the thread.
-    monkeypatch.setattr("metisfl_controller.service.Uploads", lambda memory, log, **_: Uploads(memory, log))
+    monkeypatch.setattr("metisfl_controller.creation.Uploads", lambda memory, log, **_: Uploads(memory, log))
     arrays = {"w": np.arange(1_500_000, dtype=np.float32)}
     async with training(arrays=arrays) as (_, (player,), (task,)):
         buffer = player.layout.pack(arrays)

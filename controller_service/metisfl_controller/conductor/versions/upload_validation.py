@@ -62,19 +62,30 @@ class UploadValidator:
         """
         if upload.validation is None:
             upload.slot.set_use(Use.IN_USE)
-            upload.validation = self.background.start(self._validate(upload))
+            if upload.sound and self.encrypted_flaw is None and not self.machine.will_expect(upload.task):
+                upload.validation = self.background.run_now(lambda: self._validate_sound(upload))
+            else:
+                upload.validation = self.background.start(self._validate(upload))
         return await asyncio.shield(upload.validation)
+
+    def _validate_sound(self, upload: Upload) -> tuple[pb.Outcome.ValueType, str]:
+        """Do what `_validate` does, for an upload that was checked on arrival and need not wait for its round."""
+        self.on_report(upload.task.learner, upload.report)
+        return self._conclude(upload, flaw=None)
 
     async def _validate(self, upload: Upload) -> tuple[pb.Outcome.ValueType, str]:
         """Check an upload, and report it to the state machine. Returns the outcome and the text for its receipt."""
         self.on_report(upload.task.learner, upload.report)
         flaw = await self._flaw(upload)
-        task = upload.task
-        while self.machine.will_expect(task) and not self._closed:
+        while self.machine.will_expect(upload.task) and not self._closed:
             # Its round has closed without it, and the round in which it counts has not begun yet.
             upload.slot.set_use(Use.PARKED)
             await self._phase_changed.wait()
+        return self._conclude(upload, flaw)
 
+    def _conclude(self, upload: Upload, flaw: str | None) -> tuple[pb.Outcome.ValueType, str]:
+        """Accept or refuse an upload that has been checked."""
+        task = upload.task
         if not self.machine.expects(task):
             self.uploads.drop(upload)
             return pb.OUTCOME_LATE, self.machine.why_late(task)

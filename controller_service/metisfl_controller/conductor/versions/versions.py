@@ -22,7 +22,7 @@ from metisfl.wire.unsent import UnsentTensors
 from metisfl_controller.aggregation.engine import Engine
 from metisfl_controller.aggregation.rule import Rule, Staged
 from metisfl_controller.clock import Clock
-from metisfl_controller.conductor.versions.fold_order import FoldOrder
+from metisfl_controller.conductor.versions.fold_order import ArrivalOrder, FoldOrder
 from metisfl_controller.conductor.versions.serving import Serving
 from metisfl_controller.conductor.versions.update_writer import UpdateWriter
 from metisfl_controller.metrics import ControllerMetrics
@@ -66,6 +66,11 @@ class Versions:
     """The weights of the round's updates, if they do not follow from the learners' reports."""
     _federation_started_at: float = 0.0
     _bytes_at_begin: tuple[int, int] = (0, 0)
+
+    @property
+    def frees_on_arrival(self) -> bool:
+        """Whether an update is folded and its slot is freed without waiting for other updates or for the disk."""
+        return isinstance(self._order, ArrivalOrder) and self.update_writer is None
 
     async def adopt(self, task: TaskId) -> m.Committed | m.AggregationFailed:
         """Commit an upload as version 0. Its layout becomes that of the federation."""
@@ -214,7 +219,8 @@ class Versions:
                 running_folds.append(await self._queue(next_fold))
         if self._order.holds(fold):
             self.uploads.of(fold.task).slot.set_use(Use.PARKED)
-        await asyncio.gather(*running_folds)
+        # Usually there is one fold, for which `gather` would cost another turn of the event loop.
+        await (running_folds[0] if len(running_folds) == 1 else asyncio.gather(*running_folds))
 
     async def _queue(self, fold: m.Fold) -> asyncio.Future[None]:
         """Pass an upload to the engine. The returned future is done when it has been added and its slot is free."""

@@ -85,7 +85,7 @@ class Selector:
                 candidate = self._candidate(task.learner)
                 metrics = {**candidate.metrics, **report.metrics}
                 self._known[task.learner] = replace(candidate, metrics=metrics, seconds=report.seconds)
-            case m.Evaluated(learner, _, report):
+            case m.Evaluated(learner, _, report) if report.metrics:
                 self._update_metrics(learner, report.metrics)
             case _:
                 pass

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from functools import lru_cache
 
 from metisfl.text import shortened
 
@@ -25,11 +26,12 @@ def failures_in_words(failures: Mapping[str, str]) -> str:
     return "; ".join(shortened((f"{name}: {failures[name]}" for name in by_number(failures)), _MAX_LISTED_FAILURES))
 
 
+@lru_cache(maxsize=1 << 15)
 def _natural_sort_key(learner: str) -> str:
     """Return a key that sorts learners by group, and then by the numeric value of their ordinal.
 
     The key is a string, because strings are compared much faster than tuples. Its separator is a space, which sorts
-    before every character of a name.
+    before every character of a name. Keys are cached, because each round sorts all connected learners.
     """
     group, _, ordinal = learner.rpartition("-")
     return f"{group} {ordinal.zfill(20)}" if ordinal.isdigit() else learner

@@ -94,6 +94,23 @@ async def test_chunks_are_stored_and_searched(uploads, flawed):
     assert upload.sound == (flawed is None)
 
 
+@pytest.mark.parametrize("flawed", [None, ELEMENTS - 1])
+async def test_borrowed_memory_is_searched_and_never_given_to_another_upload(uploads, flawed):
+    compile_all(kernels(SECTIONS.model))
+    upload, lent = begin(uploads), SECTIONS.model.layout.pack({"w": values(0)})
+    if flawed is not None:
+        lent.view(np.float32)[flawed] = np.inf
+    assert not upload.borrow(lent[:-4])
+    assert upload.borrow(lent)
+    assert upload.slot.buffer is lent
+    assert upload.slot.received() == lent.size
+    assert upload.sound == (flawed is None)
+
+    uploads.drop(upload)
+    assert not np.shares_memory(upload.slot.buffer, lent)
+    assert not np.shares_memory(begin(uploads, "a-1").slot.buffer, lent)
+
+
 @pytest.mark.parametrize("number", [0, BATCH + 1])
 async def test_a_damaged_chunk_fails_the_upload_and_the_next_attempt_succeeds(uploads, number):
     upload, sent = begin(uploads), values(0)

@@ -7,10 +7,9 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 from fractions import Fraction
-from functools import partial
 from typing import ClassVar
 
-from metisfl_controller.rounds.policies.selection.chance import uniform
+from metisfl_controller.rounds.policies.selection.chance import in_random_order
 from metisfl_controller.rounds.policies.selection.policy import Candidate
 
 
@@ -26,9 +25,8 @@ class Random:
     metric: ClassVar[str | None] = None
 
     def select(self, ready: Sequence[Candidate], round: int, extra: int = 0) -> list[str]:
-        in_random_order = sorted([candidate.learner for candidate in ready], key=partial(uniform, self.seed, round))
-        count = math.ceil(self.fraction * len(in_random_order)) + extra
-        return in_random_order[:count]
+        learners = in_random_order(self.seed, round, [candidate.learner for candidate in ready])
+        return learners[: math.ceil(self.fraction * len(learners)) + extra]
 
     def replacements(
         self, idle: Sequence[Candidate], round: int, count: int, staying: Sequence[Candidate]

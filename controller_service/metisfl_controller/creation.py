@@ -1,0 +1,157 @@
+"""Opens the state of a federation, and creates its conductor. It imports no server, because a simulation needs none."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+from pathlib import Path
+from typing import Any, BinaryIO
+
+from prometheus_client import CollectorRegistry
+
+from metisfl.federation.terms import transport_of
+from metisfl.host.files import remove_left_overs
+from metisfl.logs import ContextLogger
+from metisfl.spec import Federation
+from metisfl.spec.fields import quantity_bytes
+from metisfl.spec.initial_model import InitialModelSource
+from metisfl_controller.aggregation.compiler_process import CompilerProcess
+from metisfl_controller.aggregation.engine import Engine
+from metisfl_controller.aggregation.memory import ModelMemory, default_budget, largest_budget, streams_that_fit
+from metisfl_controller.aggregation.registry import kept_bytes, learner_state, maker_of_state, max_slots, stored_updates
+from metisfl_controller.clock import Clock
+from metisfl_controller.conductor.assembly import assemble_conductor
+from metisfl_controller.conductor.conductor import Conductor
+from metisfl_controller.conductor.requests.requested_round import RequestedRound
+from metisfl_controller.conductor.resuming import load
+from metisfl_controller.conductor.versions.served_versions import travelling_models
+from metisfl_controller.configuration import Configuration
+from metisfl_controller.memory_limit import available_memory
+from metisfl_controller.metrics import ControllerMetrics
+from metisfl_controller.rounds.plan import Plan
+from metisfl_controller.settings import Settings
+from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.registry import Registry
+from metisfl_controller.state.requests import read_request
+from metisfl_controller.state.store import Store
+from metisfl_controller.state.weights import Weighing
+from metisfl_controller.transfers.given_model import EarlierFederation, open_given_model
+from metisfl_controller.transfers.uploads import Uploads
+
+
+async def create_conductor(
+    settings: Settings,
+    configuration: Configuration,
+    uid: str,
+    clock: Clock,
+    log: ContextLogger,
+    compiler: CompilerProcess | None = None,
+    *,
+    plan: Plan | None = None,
+    simulated: bool = False,
+) -> Conductor:
+    """Create a conductor with the state in `settings.state_dir`. The caller starts and closes it.
+
+    A simulation passes its own `plan`, because only some of its learners are connected. With
+    `simulated`, the times of rounds are recorded even if participants are secret, because they are among the results.
+    Raises StateError and OSError.
+    """
+    federation = configuration.federation
+    aggregation = federation.spec.aggregation
+    # The store is opened first, because that may fail, and the later steps start threads.
+    store = Store(
+        directory=settings.state_dir,
+        uid=uid,
+        name=federation.metadata.name,
+        checkpoints=settings.checkpoints,
+        adopt=settings.adopt_state,
+        keep_versions=federation.spec.controller.keep_versions,
+        maker=maker_of_state(aggregation),
+        learner_state=learner_state(aggregation),
+        federation=federation,
+        keep_initial=federation.spec.parent is not None,
+        continue_before=settings.continue_before,
+        source_sha256=settings.source_sha256,
+        code_folders=settings.code_folders,
+    )
+    if store.lost:
+        log.warning("the files of model versions %s are missing", ", ".join(map(str, store.lost)))
+    # Temporary files are only removed now that the store's lock excludes other controllers that could write them.
+    for file in filter(None, (settings.state_dir / "uid", settings.endpoint_file)):
+        remove_left_overs(file)
+
+    if store.has_earlier_defaults:
+        configuration = configuration.with_earlier_defaults()
+    spec = configuration.federation.spec
+    transport = transport_of(spec)
+    available_bytes = available_memory()
+    budget = _memory_budget(federation, available_bytes, log)
+    memory = ModelMemory(
+        budget=budget,
+        directory=settings.state_dir / "staging",
+        kept_bytes=lambda layout: kept_bytes(aggregation, layout, spec.total_learners, transport),
+        max_slots=max_slots(aggregation),
+        travelling=travelling_models(transport, spec.protocol),
+        stored=transport.stored,
+        stored_updates=stored_updates(aggregation, spec.total_learners),
+        streams=streams_that_fit(available_bytes, budget),
+        limit=available_bytes,
+    )
+
+    committed = CommittedState(store, memory, transport, Weighing.of(spec))
+    try:
+        await committed.keep_code(spec)
+        resumed = await load(committed, spec.protocol)
+    except BaseException:
+        await committed.close()
+        raise
+
+    newest_version = committed.latest.version if committed.latest else None
+    request = read_request(settings.state_dir, newest_version) if spec.parent else None
+    secret_rounds = federation.spec.noise.facts.secret_participants and not simulated
+    return assemble_conductor(
+        settings=settings,
+        configuration=configuration,
+        uid=uid,
+        registry=Registry(configuration.sources, settings.lease_seconds),
+        engine=Engine(settings.threads, compiler),
+        committed=committed,
+        resumed=resumed,
+        # In clear text, the copier makes rounds on two cores a sixth slower. With TLS, it costs nothing.
+        uploads=Uploads(memory, log, with_copier=federation.spec.security.tls.enabled),
+        metrics=ControllerMetrics(CollectorRegistry(), federation.metadata.name, log, secret_rounds=secret_rounds),
+        clock=clock,
+        plan=plan,
+        log=log,
+        open_given_model=_given_model_opener(federation, settings, memory.directory, log),
+        requested=RequestedRound.stored(request, clock()) if request else None,
+    )
+
+
+def _given_model_opener(
+    federation: Federation, settings: Settings, folder: Path, log: ContextLogger
+) -> Callable[[], Coroutine[Any, Any, BinaryIO]] | None:
+    """Return a function that opens the initial model that the spec names, or None if a learner creates the model."""
+    spec = federation.spec.initial_model
+    address = settings.earlier_controller
+    if spec.from_ is InitialModelSource.FIRST_LEARNER:
+        return None
+    token = settings.earlier_token_file
+    earlier = None if address is None else EarlierFederation(address, token)
+    return lambda: open_given_model(spec, earlier, folder, log, mock=federation.is_mock)
+
+
+def _memory_budget(federation: Federation, available: int, log: ContextLogger) -> int:
+    """Return the memory budget for models in a process that may use `available` bytes."""
+    requested_budget = federation.spec.controller.memory_budget
+    if requested_budget is None:
+        return default_budget(available)
+    largest_bytes = largest_budget(available)
+    if quantity_bytes(requested_budget) <= largest_bytes:
+        return quantity_bytes(requested_budget)
+    log.warning(
+        "memoryBudget %s is lowered to %dMi, because this process may use only %dMi in all",
+        requested_budget,
+        largest_bytes >> 20,
+        available >> 20,
+    )
+    return largest_bytes
