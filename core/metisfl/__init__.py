@@ -66,4 +66,7 @@ def __getattr__(name: str) -> object:
             raise ImportError(f"metisfl.{name} {NEEDS_UNIX}")
     from importlib import import_module
 
-    return getattr(import_module(_FORWARDED[name]), name)
+    from metisfl.host.garbage import rare_collections
+
+    with rare_collections():
+        return getattr(import_module(_FORWARDED[name]), name)

@@ -6,24 +6,25 @@ import asyncio
 import os
 import subprocess
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from multiprocessing import Pipe
 from multiprocessing.connection import Connection
 from pathlib import Path
 
 
 def spawn(
-    module: str, environment: Mapping[str, str], log: Path, *, new_session: bool = False
+    module: str, environment: Mapping[str, str], log: Path, *, arguments: Sequence[str] = (), new_session: bool = False
 ) -> tuple[subprocess.Popen[bytes], Connection]:
     """Run a module in a child process, and return the process and the connection to it.
 
-    Its output is appended to `log`. Raises OSError. Processes of `multiprocessing` are not used, because they would
-    import the user's main module again, and cannot have their own environment.
+    It finds `arguments` in `sys.argv[2:]`, and its output is appended to `log`. Raises OSError. Processes of
+    `multiprocessing` are not used, because they would import the user's main module again, and cannot have their own
+    environment.
     """
     parent_end, child_end = Pipe()
     with child_end, log.open("ab") as output:
         process = subprocess.Popen(
-            [sys.executable, "-P", "-m", module, str(child_end.fileno())],
+            [sys.executable, "-P", "-m", module, str(child_end.fileno()), *arguments],
             env=environment,
             stdin=subprocess.DEVNULL,
             stdout=output,

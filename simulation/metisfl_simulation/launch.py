@@ -7,7 +7,7 @@ import os
 import signal
 import subprocess
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
 from multiprocessing.connection import Connection
@@ -15,6 +15,7 @@ from pathlib import Path
 
 from metisfl.host.disks import DiskError, disk_errors
 from metisfl.host.files import write_text
+from metisfl.host.gpus import visible_gpus
 from metisfl.host.platforms import usable_processors
 from metisfl.variables import LearnerVariable
 from metisfl_driver.local.definition import Definition
@@ -30,6 +31,7 @@ from metisfl_simulation.population.clients import Clients
 from metisfl_simulation.population.file import Population, read_population
 from metisfl_simulation.progress import SimulationProgress
 from metisfl_simulation.scenario import Scenario
+from metisfl_simulation.workers.processes import WorkerProcesses, gpus_of_workers, worker_environment
 
 STOP_SECONDS = 30.0
 """The time that the coordination process gets, after an interrupt, to finish a commit and to end its workers."""
@@ -105,7 +107,6 @@ def launch(
         folder=folder,
         uid=uid,
         import_paths=paths,
-        workers=workers or min(usable_processors(), scenario.capacity),
         one_worker_per_gpu=workers is None and ray is None,
         ray=ray,
     )
@@ -116,6 +117,7 @@ def launch(
         progress.open(scenario, str(folder.root))
         process, coordination = spawn("metisfl_simulation.coordination", environment, log, new_session=True)
         try:
+            coordination.send(_local_workers(request, workers, environment))
             coordination.send(request)
             ended = _follow(coordination, progress)
         except Interrupted as interrupt:
@@ -126,6 +128,26 @@ def launch(
             coordination.close()
             _end(process)
     return replace(ended, outcome=replace(ended.outcome, seconds=time.monotonic() - began))
+
+
+def _local_workers(
+    request: SimulationRequest, wanted: int | None, environment: Mapping[str, str]
+) -> list[WorkerProcesses]:
+    """Return the workers to start on this machine. `wanted` is their number, if the user has chosen it."""
+    scenario = request.scenario
+    if request.ray is not None:
+        return []
+    count = wanted or min(usable_processors(), scenario.capacity)
+    # Most workers may be ended once the learner turns out to use a GPU. Its module must not fill that in all of them.
+    may_be_too_many = request.one_worker_per_gpu and bool(visible_gpus(environment))
+    entrypoint = "" if may_be_too_many else scenario.federation.spec.learner.entrypoint
+
+    gpus = gpus_of_workers(scenario.whole.spec, environment)
+    workers = []
+    for number in range(count if scenario.training else 1):
+        log = request.folder.logs / f"worker-{number}.log"
+        workers.append(WorkerProcesses(worker_environment(environment, gpus, number), log, entrypoint))
+    return workers
 
 
 def ending_lines(ended: Ended, folder: RunFolder, resume_command: str) -> list[str]:

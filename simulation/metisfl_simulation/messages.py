@@ -14,13 +14,15 @@ from metisfl_simulation.summary import Summary
 
 @dataclass(frozen=True)
 class SimulationRequest:
-    """The first message to the coordination process. Any further one, or the end of the connection, interrupts it."""
+    """The second message to the coordination process, after the list of its local workers.
+
+    Any further one, or the end of the connection, interrupts it.
+    """
 
     scenario: Scenario
     folder: RunFolder
     uid: str
     import_paths: tuple[Path, ...]
-    workers: int
     one_worker_per_gpu: bool
     """Whether there are only as many workers as GPUs if the learner uses one."""
     ray: str | None

@@ -19,8 +19,18 @@ def read_state(folder: Path) -> dict[str, bytes]:
 
     The result is empty if the folder does not exist. Raises OSError.
     """
+    # Most clients have no state, which is found out much faster than by a walk.
+    if _is_empty(folder):
+        return {}
     files = (Path(parent, name) for parent, _, names in os.walk(folder) for name in names if name != _UNFINISHED)
     return {str(file.relative_to(folder)): file.read_bytes() for file in files}
+
+
+def _is_empty(folder: Path) -> bool:
+    try:
+        return not os.listdir(folder)  # noqa: PTH208
+    except FileNotFoundError:
+        return True
 
 
 def write_state(folder: Path, state: Mapping[str, bytes], before: Mapping[str, bytes]) -> None:
@@ -50,14 +60,14 @@ class StateDirectories:
         """Provide a temporary state directory that contains exactly the files in `state`. Raises OSError."""
         folder = next(self._paths)
         if self._empty:
-            self._empty.pop().rename(folder)
+            os.rename(self._empty.pop(), folder)  # noqa: PTH104 - Path.rename would parse the new path again
         else:
             folder.mkdir()
         try:
             write_state(folder, state, {})
             yield folder
         finally:
-            if any(folder.iterdir()):
-                shutil.rmtree(folder)
-            else:
+            if _is_empty(folder):
                 self._empty.append(folder)
+            else:
+                shutil.rmtree(folder)

@@ -9,6 +9,7 @@ from pathlib import Path
 import click
 
 from metisfl.host.extras import LOCAL
+from metisfl.host.garbage import rare_collections
 from metisfl_cli.extras import require
 from metisfl_cli.options import DiskFailed, json_option, no_progress_option, output_option, overrides_option
 
@@ -80,15 +81,16 @@ def simulate(
         raise click.UsageError("--workers is for this machine, and with --ray the whole cluster is used: choose one")
     if resume and output is None:
         raise click.UsageError("--resume requires --output DIR, the folder of the simulation to continue")
-    from rich.console import Console
+    with rare_collections():
+        from rich.console import Console
 
-    from metisfl.host.disks import DiskError
-    from metisfl_driver.local.definition import Definition, DefinitionError
-    from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
-    from metisfl_driver.local.results.outcome import shown_path
-    from metisfl_simulation.errors import InputError
-    from metisfl_simulation.launch import ending_lines, launch, scenario_of
-    from metisfl_simulation.progress import SimulationProgress
+        from metisfl.host.disks import DiskError
+        from metisfl_driver.local.definition import Definition, DefinitionError
+        from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
+        from metisfl_driver.local.results.outcome import shown_path
+        from metisfl_simulation.errors import InputError
+        from metisfl_simulation.launch import ending_lines, launch, scenario_of
+        from metisfl_simulation.progress import SimulationProgress
 
     progress = SimulationProgress(Console(stderr=as_json), quiet=no_progress)
     try:

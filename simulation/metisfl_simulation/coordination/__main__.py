@@ -10,12 +10,14 @@ from contextlib import suppress
 import uvloop
 
 from metisfl.host.allocator import keep_chunk_memory
+from metisfl.host.garbage import skip_collections_at_exit
 from metisfl.logs import configure
 from metisfl.variables import ControllerVariable
 from metisfl_controller import kernel_cache
 from metisfl_controller.libraries import configure_libraries
 from metisfl_controller.open_files import raise_limit
 from metisfl_simulation.children import connection_to_parent
+from metisfl_simulation.workers.processes import WorkerProcesses
 
 
 def main() -> None:
@@ -25,15 +27,21 @@ def main() -> None:
     gc.disable()
     keep_chunk_memory(one_arena=True)
     raise_limit()
-    configure_libraries(os.environ)
-    kernel_cache.prepare(os.environ)
-    # Imported after the variables for Numba have been set.
-    from metisfl_simulation.coordination.assembly import Coordination
-
     with connection_to_parent() as user:
-        ended = uvloop.run(Coordination(user.recv(), user, environment).run())
+        # Workers import the user's framework while this process imports the controller.
+        workers: list[WorkerProcesses] = user.recv()
+        for worker in workers:
+            worker.start_first()
+
+        configure_libraries(os.environ)
+        kernel_cache.prepare(os.environ)
+        # Imported after the variables for Numba have been set.
+        from metisfl_simulation.coordination.assembly import Coordination
+
+        ended = uvloop.run(Coordination(user.recv(), user, environment, workers).run())
         with suppress(OSError):
             user.send(ended)
+    skip_collections_at_exit()
 
 
 if __name__ == "__main__":

@@ -28,10 +28,10 @@ from metisfl_controller.conductor.monitoring.final_version.account import Popula
 from metisfl_controller.conductor.view import ConductorView
 from metisfl_controller.configuration import Configuration
 from metisfl_controller.cpus import available_cpus
+from metisfl_controller.creation import create_conductor
 from metisfl_controller.libraries import allow_scipy
 from metisfl_controller.rounds.phases import Phase
 from metisfl_controller.rounds.plan import Plan
-from metisfl_controller.service import create_conductor
 from metisfl_controller.settings import Address, Settings
 from metisfl_controller.state.records import DiskFailedError, StateError
 from metisfl_controller.state.splits import began_by_position
@@ -49,8 +49,9 @@ from metisfl_simulation.coordination.tasks import Traffic
 from metisfl_simulation.errors import LearnerEndedError, SimulationError
 from metisfl_simulation.messages import Ended, Note, SimulationRequest, Status
 from metisfl_simulation.workers import jobs
-from metisfl_simulation.workers.local import LocalWorker, gpus_of_workers, worker_environment
+from metisfl_simulation.workers.local import LocalWorker
 from metisfl_simulation.workers.pool import Worker, Workers
+from metisfl_simulation.workers.processes import WorkerProcesses, gpus_of_workers
 
 STATUS_SECONDS = 0.5
 MIN_PATIENCE_SECONDS = 1800.0
@@ -67,9 +68,18 @@ _NOT_REPEATABLE = (
 
 
 class Coordination:
-    """Runs one simulation in the coordination process. `environment` is the environment of its workers."""
+    """Runs one simulation in the coordination process.
 
-    def __init__(self, request: SimulationRequest, user: Connection, environment: dict[str, str]) -> None:
+    `environment` is the environment of its workers. `processes` are those of the local workers, which have started.
+    """
+
+    def __init__(
+        self,
+        request: SimulationRequest,
+        user: Connection,
+        environment: dict[str, str],
+        processes: Sequence[WorkerProcesses],
+    ) -> None:
         if began_with_earlier_defaults(request.folder.root / HISTORY):
             federation = with_earlier_defaults(request.scenario.federation)
             request = replace(request, scenario=replace(request.scenario, federation=federation))
@@ -77,6 +87,7 @@ class Coordination:
         self._scenario = request.scenario
         self._user = user
         self._environment = environment
+        self._processes = processes
         self._began = time.monotonic()
         self._tally = Tally(request.folder, len(request.scenario.clients))
         self._clock = SimulatedClock(self._tally.epoch)
@@ -187,13 +198,7 @@ class Coordination:
             threads = {name: self._environment[name] for name in THREAD_VARIABLES}
             return ray_workers(request.ray, setup, request.import_paths, threads)
 
-        count = request.workers if self._scenario.training else 1
-        gpus = gpus_of_workers(self._scenario.whole.spec, self._environment)
-        workers = []
-        for number in range(count):
-            environment = worker_environment(self._environment, gpus, number)
-            workers.append(LocalWorker(setup, environment, request.folder.logs / f"worker-{number}.log"))
-        return nullcontext(workers)
+        return nullcontext([LocalWorker(setup, processes) for processes in self._processes])
 
     async def _start_conductor(self, stack: AsyncExitStack) -> Conductor:
         conductor = await self._create_conductor()
@@ -306,7 +311,9 @@ def _activity(conductor: Conductor) -> str:
         return "evaluating" if machine.phase in (Phase.EVALUATING, Phase.ENDED) else "waiting for clients"
     if not machine.round.participants:
         return "training"
-    return f"{machine.round.contributions} of {plural(machine.round.participants, 'participant')}"
+    training = f"training with {plural(machine.round.participants, 'client')}"
+    # Clients of equal speed all deliver at the same simulated time, so a short round is mostly seen before any has.
+    return f"{training}, {machine.round.contributions} done" if machine.round.contributions else training
 
 
 def _latest_metrics(conductor: Conductor) -> tuple[int | None, dict[str, float] | None]:

@@ -59,8 +59,8 @@ class Learners(ABC):
         """Return the numbers of training and held-out examples of an evaluator."""
 
     @abstractmethod
-    def submit(self, job: jobs.Execute, version: jobs.Version | None, examples: int) -> Submitted:
-        """Start a job, which has no state yet. `examples`: the size of the client's training data."""
+    def submit(self, job: jobs.Execute, version: jobs.Version | None, client: int | None) -> Submitted:
+        """Start a job, which has no state yet. `client` has been measured, or is None for an evaluator."""
 
 
 class Submitted(ABC):
@@ -90,6 +90,8 @@ class RealLearners(Learners):
         self._states = states
         self._counts = counts
         self._sizes = np.zeros((len(clients), 2), np.int64)
+        self._silent = np.zeros(len(clients), np.bool_)
+        """See `Measurements.silent`."""
         self._failures: dict[str, int] = {}
         """The number of failures in a row of each client whose last task failed."""
 
@@ -109,31 +111,39 @@ class RealLearners(Learners):
 
         futures = [self._submit_measure(list(map(self._clients.name, part))) for part in parts]
         for part, future in zip(parts, futures, strict=True):
-            self._sizes[part] = await self._await_sizes(future)
+            measured = await self._measurements(future)
+            self._sizes[part] = measured.sizes
+            self._silent[part] = measured.silent
 
     def sizes(self, client: int) -> tuple[int, int]:
         return self._sizes.item(client, 0), self._sizes.item(client, 1)
 
     async def evaluator_sizes(self, name: str) -> tuple[int, int]:
-        sizes = await self._await_sizes(self._submit_measure([name]))
-        return sizes[0]
+        measured = await self._measurements(self._submit_measure([name]))
+        return measured.sizes[0]
 
-    def submit(self, job: jobs.Execute, version: jobs.Version | None, examples: int) -> Submitted:
+    def submit(self, job: jobs.Execute, version: jobs.Version | None, client: int | None) -> Submitted:
         folder = self._states / job.learner
+        state = read_state(folder)
+        failures = self._failures.get(job.learner, 0)
+        is_silent = client is not None and self._silent.item(client) and not state and not failures
+        if is_silent and job.task.kind == pb.TASK_KIND_EVALUATE:
+            # The last version is evaluated by all connected clients, which may be far more than have ever trained.
+            return _Answered(jobs.Executed(evaluation=_without_metrics(job.task)))
+
         initial_weights = self.introduction.initial_weights if job.task.kind == pb.TASK_KIND_INITIALISE else None
-        job = replace(
-            job, state=read_state(folder), initial_weights=initial_weights, failures=self._failures.get(job.learner, 0)
-        )
+        if state or initial_weights or failures:
+            job = replace(job, state=state, initial_weights=initial_weights, failures=failures)
         future = self._workers.submit(job, version)
         return _AtWorker(self._workers, future, folder=folder, job=job, counts=self._counts, failures=self._failures)
 
     def _submit_measure(self, names: Sequence[str]) -> asyncio.Future[jobs.Answer]:
         return self._workers.submit(jobs.Measure(names, self.introduction.description))
 
-    async def _await_sizes(self, future: asyncio.Future[jobs.Answer]) -> Sequence[tuple[int, int]]:
+    async def _measurements(self, future: asyncio.Future[jobs.Answer]) -> jobs.Measurements:
         answer = await self._workers.answer(future, jobs.Measurements)
         self._counts.real_setup_seconds += answer.setup_seconds
-        return answer.sizes
+        return answer
 
 
 class _AtWorker(Submitted):
@@ -198,15 +208,17 @@ class StandIns(Learners):
     async def evaluator_sizes(self, name: str) -> tuple[int, int]:
         return 0, 0
 
-    def submit(self, job: jobs.Execute, version: jobs.Version | None, examples: int) -> Submitted:
+    def submit(self, job: jobs.Execute, version: jobs.Version | None, client: int | None) -> Submitted:
         task = job.task
         done = jobs.Executed()
         if job.evaluate:
-            done.evaluation = pb.Evaluation(task_id=task.task_id, model_version=task.model_version)
+            done.evaluation = _without_metrics(task)
         if job.train:
             header = pb.UploadHeader()
             header.CopyFrom(self._header)
             if task.kind == pb.TASK_KIND_TRAIN:
+                assert client is not None
+                examples, _ = self.sizes(client)
                 header.kind = pb.UPLOAD_KIND_UPDATE if self._updates else pb.UPLOAD_KIND_MODEL
                 header.report.examples = examples
                 header.report.batches = planned_batches(task, examples)
@@ -214,6 +226,10 @@ class StandIns(Learners):
             model = np.array([task.round], np.float32).view(np.uint8)
             done.uploads = [jobs.Upload(header, [model])]
         return _Answered(done)
+
+
+def _without_metrics(task: pb.Task) -> pb.Evaluation:
+    return pb.Evaluation(task_id=task.task_id, model_version=task.model_version)
 
 
 class _Answered(Submitted):

@@ -126,7 +126,7 @@ class Link:
         try:
             upload = calls.begin_upload(attempt, task, sent.header)
             try:
-                if await calls.wait_for_space(attempt, upload):
+                if await calls.wait_for_space(attempt, upload) and not calls.lend(upload, sent.sections):
                     for chunk in _chunks(sent):
                         await upload.take(chunk)
                     await attempt.settled(upload)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import time
 from functools import partial
 from itertools import takewhile
 from weakref import ref
@@ -42,6 +43,9 @@ With these, only clients that get a task need to be measured.
 
 _MEASURE_AHEAD_FACTOR = 4
 """The number of upcoming clients whose data is measured in advance, as a multiple of `Learners.ahead`."""
+
+_BUSY_SECONDS = 0.01
+"""How long results are delivered without a pause. In a pause, workers get new jobs, and updates are folded together."""
 
 
 class Simulation:
@@ -106,8 +110,12 @@ class Simulation:
         self._clock.at(self._clock.now + TICK_SECONDS, self._tick)
         await self._connect_evaluators()
 
+        paused_at = time.monotonic()
         try:
             while await self._step():
+                if time.monotonic() - paused_at > _BUSY_SECONDS:
+                    await asyncio.sleep(0)
+                    paused_at = time.monotonic()
                 action = self._clock.advance()
                 if (awaitable := action()) is not None:
                     await awaitable
@@ -165,11 +173,11 @@ class Simulation:
 
     async def _count_rounds(self) -> None:
         """Add the rounds that have been committed since the last call to the tally, and save it."""
-        records = await self._view.read(lambda history: history.rounds(self._version))
-        for record in records:
+        rounds = await self._view.read(lambda history: history.tasks_of_rounds(self._version))
+        for version, tasks in rounds.items():
             are_participants_secret = self._scenario.federation.spec.noise.facts.secret_participants
-            self._tally.committed(record.version, None if are_participants_secret else record.tasks)
-        if records:
+            self._tally.committed(version, None if are_participants_secret else tasks)
+        if rounds:
             self._waiting_since = self._clock.now
             self._tally.save()
 

@@ -284,9 +284,7 @@ class Tasks:
         """Start a step's job unless it has already been started, and return the started job."""
         if step.submitted is None:
             self._submitted_count += 1
-            step.submitted = self._learners.submit(
-                step.job, step.work.version, step.work.session.learner.train_examples
-            )
+            step.submitted = self._learners.submit(step.job, step.work.version, step.work.session.client)
         return step.submitted
 
     async def _complete(self, step: Step) -> None:

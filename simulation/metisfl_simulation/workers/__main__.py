@@ -9,10 +9,9 @@ from contextlib import suppress
 
 from metisfl import logs
 from metisfl.host.allocator import keep_chunk_memory
+from metisfl.host.garbage import rare_collections
 from metisfl.variables import LearnerVariable
 from metisfl_simulation.children import connection_to_parent
-from metisfl_simulation.workers.runner import Runner
-from metisfl_simulation.workers.shared_memory import SharingConnection
 
 
 def main() -> None:
@@ -22,12 +21,26 @@ def main() -> None:
         # Otherwise, a worker that gets a job takes the sender's core at once, and the others wait for theirs.
         if sys.platform == "linux" and os.sched_getscheduler(0) == os.SCHED_OTHER:
             os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
+
+    with rare_collections():
+        from metisfl_learner.exits import FatalError
+        from metisfl_learner.user_code.loading import load_class
+        from metisfl_simulation.workers.runner import Runner
+        from metisfl_simulation.workers.shared_memory import SharingConnection
+
+        if entrypoint := sys.argv[2]:
+            with suppress(FatalError):  # The first job tries again, and reports the error.
+                load_class(entrypoint)
+        # The objects of modules would otherwise be visited by every full collection.
+        gc.freeze()
+
     with connection_to_parent() as connection, suppress(EOFError, BrokenPipeError):
         coordination = SharingConnection(connection)
-        runner = Runner(*coordination.receive())
+        setup, scratch = coordination.receive()
+        runner = Runner(setup, scratch, coordination.allocate)
         coordination.send(None)
         coordination.send(runner.run(*coordination.receive()))
-        # The first job has imported the framework, whose objects would otherwise be visited by every full collection.
+        # The first job may have imported more, or have loaded data.
         gc.collect()
         gc.freeze()
         while True:

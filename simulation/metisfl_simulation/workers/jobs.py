@@ -86,6 +86,10 @@ class Measurements:
     """The answer to `Measure`."""
 
     sizes: Sequence[tuple[int, int]]
+    silent: Sequence[bool]
+    """For each learner, whether it would have nothing to report in an evaluation, and nothing to store: it has no
+    held-out examples, and creating it has caused no warning and has written no file."""
+
     setup_seconds: float = 0.0
 
 

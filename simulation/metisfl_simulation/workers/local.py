@@ -4,44 +4,28 @@ from __future__ import annotations
 
 import asyncio
 import subprocess
-from collections.abc import Mapping, Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from metisfl.host.gpus import VISIBLE_GPUS, visible_gpus
-from metisfl.spec import FederationSpec
-from metisfl_simulation.children import spawn, when_readable
+from metisfl_simulation.children import when_readable
 from metisfl_simulation.workers.jobs import Answer, Job, Setup, Version
 from metisfl_simulation.workers.pool import WorkerLostError
+from metisfl_simulation.workers.processes import WorkerProcesses
 from metisfl_simulation.workers.shared_memory import SharingConnection
-
-
-def gpus_of_workers(spec: FederationSpec, environment: Mapping[str, str]) -> list[str]:
-    """Return the GPUs that are divided among workers. There are none if parameter `device` names one by its number."""
-    parameter_sets = [spec.learner.parameters, *(group.parameters for group in spec.learner_groups)]
-    if any(":" in parameters.get("device", "") for parameters in parameter_sets):
-        return []
-    return visible_gpus(environment)
-
-
-def worker_environment(environment: Mapping[str, str], gpus: Sequence[str], number: int) -> Mapping[str, str]:
-    """Return an environment with one visible GPU. Otherwise, a worker's clients would hold memory on all of them."""
-    return {**environment, VISIBLE_GPUS: gpus[number % len(gpus)]} if gpus else environment
 
 
 class LocalWorker:
     """A `Worker` that is a child process."""
 
-    def __init__(self, setup: Setup, environment: Mapping[str, str], log: Path) -> None:
+    def __init__(self, setup: Setup, processes: WorkerProcesses) -> None:
         self._setup = setup
-        self._environment = environment
-        self._log = log
+        self._processes = processes
         self._running: tuple[subprocess.Popen[bytes], SharingConnection, TemporaryDirectory[str]] | None = None
 
     async def start(self) -> None:
         scratch = TemporaryDirectory(prefix="metisfl-worker-", ignore_cleanup_errors=True)
-        process, connection = spawn("metisfl_simulation.workers", self._environment, self._log)
+        process, connection = self._processes.next()
         self._running = process, SharingConnection(connection), scratch
         await self._exchange((self._setup, Path(scratch.name)))
 
@@ -71,6 +55,6 @@ class LocalWorker:
             return messages.receive()
         except (EOFError, OSError) as error:
             process.kill()
-            raise WorkerLostError(f"its exit status is {process.wait()}; see {self._log}") from error
+            raise WorkerLostError(f"its exit status is {process.wait()}; see {self._processes.log}") from error
         finally:
             loop.remove_reader(messages.connection.fileno())

@@ -18,7 +18,7 @@ MAX_ATTEMPTS = 3
 """The number of workers that may crash on one job before that job counts as the cause."""
 
 # Short jobs are sent together. A switch of processes after each would empty the processor's caches for both.
-_MOST_TOGETHER = 8
+_MOST_TOGETHER = 16
 _TOGETHER_SECONDS = 0.1
 
 
@@ -156,7 +156,7 @@ class Workers:
         if first.alone or first.version is None:
             return requests
         # A worker takes fewer as the queue empties, so that all finish at the same time.
-        max_requests = min(self.together, 1 + self._queue.qsize() // (self.count + 1))
+        max_requests = min(self.together, 1 + self._queue.qsize() // self.count)
         for _ in range(max_requests - 1):
             request = self._queue.get_nowait()
             if request.alone or request.version is not first.version:

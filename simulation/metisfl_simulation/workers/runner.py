@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -12,7 +12,7 @@ from pathlib import Path
 import numpy as np
 
 from metisfl import logs
-from metisfl.federation.terms import training_of
+from metisfl.federation.terms import training_of, transport_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.capabilities import announced
 from metisfl.wire.layout import Buffer, aligned_zeros
@@ -44,13 +44,22 @@ _GPU_ROUNDING = 0.01
 class Runner:
     """Runs the jobs of simulated learners in a worker.
 
-    `scratch` is a folder for the state directories of the learners that exist at the moment.
+    `scratch` is a folder for the state directories of the learners that exist at the moment. `allocate_answer` provides
+    memory from which an answer is sent without a copy.
     """
 
-    def __init__(self, setup: jobs.Setup, scratch: Path) -> None:
+    def __init__(
+        self, setup: jobs.Setup, scratch: Path, allocate_answer: Callable[[int], Buffer] | None = None
+    ) -> None:
         self._setup = setup
         self._spec = setup.federation.spec
-        self._terms = LocalTerms(setup.federation, setup.partitions, setup.uid)
+        self._terms = LocalTerms(
+            setup.federation,
+            setup.partitions,
+            setup.uid,
+            stable_split=setup.stable_split,
+            layout_flags=setup.layout_flags,
+        )
         self._directories = StateDirectories(scratch)
         self._threads: str | None = None
         self._tried: set[tuple[str, bool]] = set()
@@ -60,7 +69,11 @@ class Runner:
         self._states_after_import: dict[GlobalGenerator, object] = {}
         """The states of the global generators after the import of a `Reusable` class."""
         self._model: ReceivedModel | None = None
-        self._result_memory = ReusedMemory(REUSED_RESULT_BYTES)
+        self._model_memory = ReusedMemory(REUSED_RESULT_BYTES)
+        self._allocate_result: Callable[[int], Buffer] = ReusedMemory(REUSED_RESULT_BYTES).allocate
+        # The trained model is only part of the answer if no update is computed from it.
+        if allocate_answer is not None and not transport_of(self._spec).updates:
+            self._allocate_result = allocate_answer
         self._learner = ""
 
     def run(self, job: jobs.Job, model: ReceivedModel | None = None) -> jobs.Answer:
@@ -118,7 +131,7 @@ class Runner:
             prepared = without_codec(prepared) if _uses_gpu(kept) else prepared
             settings = replace(training_of(self._spec.training, seed=round), steps=2).message()
             task = pb.Task(task_id=str(round), round=round, model_version=round - 1, training=settings)
-            result = local_steps(task, prepared).train(_model_for(prepared.learner, received), None)
+            result = local_steps(task, prepared).train(self._model_for(prepared.learner, received), None)
             prepared.encoder.accepted(task.task_id)
             return result.content.buffers[0]
 
@@ -137,11 +150,13 @@ class Runner:
     def _measure(self, job: jobs.Measure) -> jobs.Measurements:
         began = time.perf_counter()
         sizes = []
+        silent = []
         for learner in job.learners:
             with self._prepared_learner(learner, {}, reuses=True) as prepared:
                 _require_same_model(job.expected, prepared.description)
                 sizes.append((prepared.description.train_examples, prepared.description.test_examples))
-        return jobs.Measurements(sizes, time.perf_counter() - began)
+                silent.append(_is_silent(prepared))
+        return jobs.Measurements(sizes, silent, time.perf_counter() - began)
 
     def _execute(self, job: jobs.Execute) -> jobs.Executed:
         """Run a job on its learner, and return the results with the learner's new state.
@@ -177,8 +192,9 @@ class Runner:
             done.training_seconds = time.perf_counter() - began - done.setup_seconds
 
             # Collect the warnings and the state that the job has left.
-            message = WarningSender(prepared.context.warnings, share_text=True).attach(pb.LearnerMessage())
-            done.warnings = list(message.warnings)
+            if prepared.context.warnings.latest:
+                message = WarningSender(prepared.context.warnings, share_text=True).attach(pb.LearnerMessage())
+                done.warnings = list(message.warnings)
             done.state = read_state(_state_dir(prepared))
             if done.uploads and prepared.encoder.stateful:
                 prepared.encoder.accepted(task.task_id)
@@ -191,15 +207,29 @@ class Runner:
             done.uploads = _uploads(steps.initialise())
         else:
             assert self._model is not None
-            received = _model_for(steps.prepared.learner, self._model)
+            received = self._model
+            if job.train or steps.prepared.description.test_examples:
+                received = self._model_for(steps.prepared.learner, received)
             if job.evaluate:
                 done.evaluation = steps.evaluate(received.model)
             if job.train:
-                done.uploads = _uploads(steps.train(received, job.charge, self._result_memory.allocate))
+                done.uploads = _uploads(steps.train(received, job.charge, self._allocate_result))
             elif job.task.kind == pb.TASK_KIND_TRAIN:
                 done.charge = steps.charge()
                 return  # Another job finishes the task.
         done.failures = 0
+
+    def _model_for(self, learner: Learner, shared: ReceivedModel) -> ReceivedModel:
+        """Return the model for a learner to use: `shared` itself, or a copy if the learner might write to it.
+
+        `torch.from_numpy` can write even to read-only arrays, which would change the next client's model.
+        """
+        modules = {getattr(method, "__module__", None) for method in (learner.train, learner.evaluate)}
+        if "torch" not in sys.modules or modules == {"metisfl_learner.adapters.torch.learner"}:
+            return shared
+        copy = self._model_memory.allocate(shared.model.size)
+        copy[:] = shared.model
+        return ReceivedModel(copy, shared.control)
 
     def _load_frozen(self, prepared: PreparedLearner, task: pb.Task) -> None:
         """Load the federation's frozen tensors into the learner, if the task names others than it has.
@@ -244,7 +274,13 @@ class Runner:
             trial = (group, context.private_training)
             is_first = trial not in self._tried or context.parameters.get("threads") != self._threads
             prepared = execution.prepare(
-                entrypoint, learner_class, context, terms.transport, first=is_first, kept=reused_learner
+                entrypoint,
+                learner_class,
+                context,
+                terms.transport,
+                first=is_first,
+                kept=reused_learner,
+                checksums=False,
             )
             self._tried.add(trial)
             self._threads = context.parameters.get("threads")
@@ -287,9 +323,7 @@ class Runner:
 
     def _terms_of(self, learner: str) -> Terms:
         group, _, ordinal = learner.rpartition("-")
-        terms = self._terms.of(group, int(ordinal))
-        layout_flags = self._setup.layout_flags or terms.layout_flags
-        return replace(terms, stable_split=self._setup.stable_split, layout_flags=layout_flags)
+        return self._terms.of(group, int(ordinal))
 
 
 def _uses_gpu(prepared: PreparedLearner) -> bool:
@@ -300,24 +334,17 @@ def _aligned(buffer: Buffer) -> Buffer:
     """Return the buffer, or a copy with the alignment of a download, on which some libraries' rounding depends."""
     if buffer.flags.writeable and buffer.ctypes.data % ALIGNMENT == 0:
         return buffer
-    return _copy(buffer)
-
-
-def _copy(buffer: Buffer) -> Buffer:
     copy = aligned_zeros(buffer.size)
     copy[:] = buffer
     return copy
 
 
-def _model_for(learner: Learner, shared: ReceivedModel) -> ReceivedModel:
-    """Return the model for a learner to use: `shared` itself, or a copy if the learner might write to it.
-
-    `torch.from_numpy` can write even to read-only arrays, which would change the next client's model.
-    """
-    modules = {getattr(method, "__module__", None) for method in (learner.train, learner.evaluate)}
-    if "torch" not in sys.modules or modules == {"metisfl_learner.adapters.torch.learner"}:
-        return shared
-    return ReceivedModel(_copy(shared.model), shared.control)
+def _is_silent(prepared: PreparedLearner) -> bool:
+    """See `Measurements.silent`. With private metrics, even an evaluation without examples has a form of its own."""
+    context = prepared.context
+    if prepared.description.test_examples or context.private_metrics or context.warnings.latest:
+        return False
+    return not read_state(_state_dir(prepared))
 
 
 def _state_dir(prepared: PreparedLearner) -> Path:

@@ -17,6 +17,21 @@ def ends():
         yield SharingConnection(one), SharingConnection(other)
 
 
+def lent_copy(connection, array):
+    copy = connection.allocate(array.nbytes).view(array.dtype)
+    copy[:] = array
+    return copy
+
+
+def test_an_allocated_array_is_not_copied(ends):
+    sender, receiver = ends
+    array = lent_copy(sender, np.zeros(SHARED_BYTES))
+    sender.send(array)
+    received = receiver.receive()
+    array[-1] = 7
+    assert received[-1] == 7
+
+
 @pytest.mark.parametrize("least", [0, shared_memory.SEGMENT_BYTES])
 @pytest.mark.parametrize("seed", range(5))
 def test_arrays_stay_intact_while_a_view_refers_to_them(ends, seed, least, monkeypatch):
@@ -26,7 +41,11 @@ def test_arrays_stay_intact_while_a_view_refers_to_them(ends, seed, least, monke
         sender, receiver = ends[:: rng.choice([1, -1])]
         sizes = rng.choice([0, 5, SHARED_BYTES // 4, SHARED_BYTES // 4 + 3], rng.integers(3))
         sent = [rng.standard_normal(size, np.float32) for size in sizes]
-        sender.send({"arrays": sent})
+        # Some arrays are made in the connection's memory, and some of that memory is not used.
+        given = [lent_copy(sender, array) if rng.random() < 0.5 else array for array in sent]
+        if rng.random() < 0.2:
+            sender.allocate(SHARED_BYTES)[:] = 0
+        sender.send({"arrays": given})
         for array, expected in zip(receiver.receive()["arrays"], sent, strict=True):
             assert array.nbytes < SHARED_BYTES or array.ctypes.data % 64 == 0
             held.append((array[1:].data, expected[1:]))
@@ -35,7 +54,8 @@ def test_arrays_stay_intact_while_a_view_refers_to_them(ends, seed, least, monke
             np.testing.assert_array_equal(view, expected, strict=True)
 
 
-def test_segments_are_used_again_and_spare_ones_are_closed(ends):
+def test_segments_are_used_again_and_spare_ones_are_closed(ends, monkeypatch):
+    monkeypatch.setattr(shared_memory, "_SPARE_BYTES", 0)
     worker, coordination = ends
 
     def exchange():

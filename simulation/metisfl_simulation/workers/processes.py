@@ -1,0 +1,54 @@
+"""Starts the processes of local workers. It imports little, so that they can start before the controller is loaded."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Mapping, Sequence
+from multiprocessing.connection import Connection
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from metisfl.host.gpus import VISIBLE_GPUS, visible_gpus
+from metisfl_simulation.children import spawn
+
+if TYPE_CHECKING:
+    from metisfl.spec import FederationSpec
+
+
+def gpus_of_workers(spec: FederationSpec, environment: Mapping[str, str]) -> list[str]:
+    """Return the GPUs that are divided among workers. There are none if parameter `device` names one by its number."""
+    parameter_sets = [spec.learner.parameters, *(group.parameters for group in spec.learner_groups)]
+    if any(":" in parameters.get("device", "") for parameters in parameter_sets):
+        return []
+    return visible_gpus(environment)
+
+
+def worker_environment(environment: Mapping[str, str], gpus: Sequence[str], number: int) -> Mapping[str, str]:
+    """Return an environment with one visible GPU. Otherwise, a worker's clients would hold memory on all of them."""
+    return {**environment, VISIBLE_GPUS: gpus[number % len(gpus)]} if gpus else environment
+
+
+class WorkerProcesses:
+    """Starts the processes of one worker: the first, and those that replace it. Its methods raise OSError.
+
+    The first one imports the class of `entrypoint` while it waits for jobs, unless that is empty. The others do not, so
+    that a crash of the import is blamed on a job.
+    """
+
+    def __init__(self, environment: Mapping[str, str], log: Path, entrypoint: str) -> None:
+        self.log = log
+        self._environment = environment
+        self._entrypoint = entrypoint
+        self._waiting: tuple[subprocess.Popen[bytes], Connection] | None = None
+
+    def start_first(self) -> None:
+        self._waiting = self._spawn(self._entrypoint)
+
+    def next(self) -> tuple[subprocess.Popen[bytes], Connection]:
+        """Return the first process with the connection to it, and after that a new one for each call."""
+        started = self._waiting or self._spawn("")
+        self._waiting = None
+        return started
+
+    def _spawn(self, entrypoint: str) -> tuple[subprocess.Popen[bytes], Connection]:
+        return spawn("metisfl_simulation.workers", self._environment, self.log, arguments=[entrypoint])
