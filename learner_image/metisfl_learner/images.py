@@ -203,11 +203,17 @@ def _is_image(file: Path) -> bool:
 
 
 def _count_pages(tiff: ImageFile.ImageFile) -> int:
-    """Return the number of pages of a TIFF file. Smaller copies and masks that follow the first page do not count."""
+    """Return the number of pages of a TIFF file. Smaller copies and masks that follow the first page do not count.
+
+    Raises OSError.
+    """
     pages = 1
-    for frame in range(1, getattr(tiff, "n_frames", 1)):
-        tiff.seek(frame)
-        pages += not tiff.getexif().get(_TIFF_SUBFILE_TYPE, 0) & _TIFF_PREVIEW_OR_MASK
+    try:
+        for frame in range(1, getattr(tiff, "n_frames", 1)):
+            tiff.seek(frame)
+            pages += not tiff.getexif().get(_TIFF_SUBFILE_TYPE, 0) & _TIFF_PREVIEW_OR_MASK
+    except (EOFError, SyntaxError, TypeError, ValueError) as error:  # Pillow only converts these for the first page.
+        raise OSError(f"one of its later pages is not valid: {error}") from None
     tiff.seek(0)
     return pages
 

@@ -15,6 +15,7 @@ import click
 import numpy as np
 
 from metisfl.spec.table import ColumnType, TableSpec, comparable
+from metisfl.tables.preparation import is_missing
 from metisfl.text import listed
 from metisfl_cli.projects.dates import with_date_parts
 from metisfl_cli.projects.notes import Notes
@@ -62,6 +63,9 @@ def draft_for_sites(
         table, found_parameters = with_date_parts(table, drafts, notes.add)
         check_draft(table, listed(map(str, files)))
         table, rows = _read_files(table, {file: {**parameters, **found_parameters[file]} for file in files}, notes)
+        for of_file in rows:
+            if is_missing(of_file.columns[table["target"]]).all():
+                raise click.ClickException(f"{of_file.name}: the target '{table['target']}' has no values")
         table = _without_constant_inputs(table, rows, notes)
     finally:
         for text in notes.summary():

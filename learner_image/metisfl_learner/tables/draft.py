@@ -47,6 +47,10 @@ With fewer, a learner that gets a part of the file would often have none to hold
 _TEXT_WORDS = 4
 """A column with too many values for a category is free text if these have at least so many words on average."""
 
+_NAMES_DATE = re.compile(r"(\b(date|day|time)|datetime|timestamp)$|^date\b")
+_LEAST_DATE = 20_000
+"""A recent date is a larger number than this, whether it counts a spreadsheet's days or seconds, or is YYYYMMDD."""
+
 _PERSON = "patient|pat|subject|participant|person|record|case|study|row|sample|customer|client"
 _IDENTIFIER = re.compile(
     rf"(.*\W)?(id|identifier|uuid|guid|mrn|ssn|usubjid|subjid)|({_PERSON})\W?(id|no|nb?r|num|number|#|name|code)\.?|"
@@ -332,6 +336,12 @@ class _Column:
             return self._category(values, int(repeats.min()))
         if not len(self.filled):
             self._note("has no values in this file: check its type")
+        elif not self.is_target and _NAMES_DATE.search(comparable(self.name)) and self.filled.min() > _LEAST_DATE:
+            self._note(
+                "may have dates, and is read as a number",
+                "to learn from their parts, write them as YYYY-MM-DD HH:MM, or name a format such as "
+                + self.notation.own.parameter("dates", "YYYYMMDD"),
+            )
         elif self.are_whole and self._differs_in_each_row:
             self._note("has another whole number in each row: remove it if it is an identifier")
         return self._number()

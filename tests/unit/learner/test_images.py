@@ -1,6 +1,7 @@
 """Images are read as people have them."""
 
 import struct
+import warnings
 import zlib
 from unittest.mock import Mock
 
@@ -110,6 +111,9 @@ def test_a_tiff_with_several_pages_is_refused_unless_they_are_previews(tmp_path)
     red.save(tmp_path / "stack.tif", save_all=True, append_images=[blue, blue])
     with pytest.raises(ValueError, match=r"stack\.tif has 3 pages"):
         read_image(tmp_path / "stack.tif")
+    (tmp_path / "cut.tif").write_bytes((tmp_path / "stack.tif").read_bytes()[:200])
+    with pytest.raises(ValueError, match=r"cut\.tif is damaged"), warnings.catch_warnings(action="ignore"):
+        read_image(tmp_path / "cut.tif")
 
     with TiffImagePlugin.AppendingTiffWriter(tmp_path / "photo.tif", new=True) as file:
         red.save(file, "TIFF")

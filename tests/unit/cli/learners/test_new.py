@@ -374,6 +374,12 @@ def test_a_table_without_an_input_is_refused(cells: Iterable[object]) -> None:
     assert not Path("mine").exists()
 
 
+def test_a_table_without_a_value_in_its_target_is_refused() -> None:
+    write_site("north", 100, ill=[""])
+    assert "the target 'ill' has no values" in new("mine", "--data", "north/rows.csv", "--target", "ill").output
+    assert not Path("mine").exists()
+
+
 def test_a_column_that_only_names_the_site_is_left_out() -> None:
     write_site("north", 100, town=["Oslo"], code=[1], smokes=[0], ill=[0, 1])
     write_site("south", 100, town=["Rome"], code=[2], smokes=[0, 1], ill=[0, 1])

@@ -74,6 +74,8 @@ def test_the_draft_uses_the_options_of_the_site(tmp_path):
         ("born", ["1971-01-02", "1980-03-04", "1990-05-06"] * 10, None, "is a date whose parts are inputs"),
         ("seen", ["2020-01-02", "2020-03-04", "2020-05-06"] * 10, "left out", "too few dates"),
         ("seen", ["1/2/20", "3/4/20", "5/6/20"] * 10, "left out", "as YYYY-MM-DD HH:MM"),
+        ("visit_date", [43831.25, 43832.5, 43840] * 10, None, "may have dates, and is read as a number"),
+        ("time", [12.5, 400, 43840] * 10, None, ""),
         ("remark", [f"came back after {n} days" for n in range(30)], "left out", "--framework transformers"),
         ("uric acid", [3, 4, 5] * 10, None, ""),
     ],
