@@ -26,13 +26,11 @@ from PIL import Image
 from tests.integration.released.machine import Machine
 from tests.integration.released.release import output_of
 from tests.integration.released.store_0_2_dev import LEARNER, STORED_ROUNDS, write_federation
-from tests.integration.released.store_0_3 import STORED_0_3, storing
-from tests.integration.released.store_0_4 import RUN, STORED_0_4, store_script
+from tests.integration.released.store_0_3 import storing
+from tests.integration.released.store_0_4 import RUN, store_script
 from tests.support.waiting import eventually
 
 STORED_0_5 = Path(__file__).with_name("stored_0_5.tar.xz")
-ARCHIVES = {"0.3.0": STORED_0_3, "0.4.0": STORED_0_4, "0.5.0": STORED_0_5}
-"""The archives that have the folders of `store_0_3`, by version."""
 
 PROJECTS = {
     "classification": ("rows.csv", "--target", "outcome"),
@@ -50,8 +48,8 @@ def main() -> None:
     with storing("0.5.0", STORED_0_5) as (release, stored):
         store_script(Machine(stored / "script", release.environment))
         for name in PROJECTS:
-            _project(Machine(stored / "projects" / name, release.environment))
-        _asynchronous(Machine(stored / "asynchronous", release.environment))
+            store_project(Machine(stored / "projects" / name, release.environment))
+        store_asynchronous(Machine(stored / "asynchronous", release.environment))
         _examples(Machine(stored / "examples", release.environment))
 
 
@@ -66,15 +64,15 @@ def predict(machine: Machine, run: str) -> str:
     return output_of(command, machine.folder, machine.environment)
 
 
-def _project(machine: Machine) -> None:
+def store_project(machine: Machine, *more_options: str) -> None:
     folder = machine.folder
-    folder.mkdir(parents=True)
+    folder.mkdir(parents=True, exist_ok=True)
     data, *options = PROJECTS[folder.name]
     if data == "images":
         _write_images(folder / data)
     else:
-        _write_rows(folder / data)
-    machine.metisfl("new", ".", "--data", data, *options)
+        write_rows(folder / data)
+    machine.metisfl("new", ".", "--data", data, *options, *more_options)
     # `new` writes the absolute path of the data.
     file = folder / "federation.yaml"
     file.write_text(file.read_text().replace(f"{folder}/", ""))
@@ -82,9 +80,9 @@ def _project(machine: Machine) -> None:
     (folder / "predictions.txt").write_text(predict(machine, "trained"))
 
 
-def _write_rows(file: Path) -> None:
-    random = np.random.default_rng(0)
-    age = random.integers(30, 80, 600)
+def write_rows(file: Path, rows: int = 600, seed: int = 0) -> None:
+    random = np.random.default_rng(seed)
+    age = random.integers(30, 80, rows)
     ward = random.choice(["east", "north", "west"], len(age))
     pressure = 70 + age + 15 * (ward == "north") + random.normal(0, 4, len(age))
     outcome = np.where(pressure + random.normal(0, 4, len(age)) > 130, "ill", "well")
@@ -102,7 +100,7 @@ def _write_images(folder: Path) -> None:
             Image.fromarray(pixels).save(folder / colour / f"{number}.png")
 
 
-def _asynchronous(machine: Machine) -> None:
+def store_asynchronous(machine: Machine) -> None:
     spec = {
         "learner": {"entrypoint": "continued_learners:AsynchronousLearner"},
         "learnerGroups": [{"name": "silo", "replicas": 3}],

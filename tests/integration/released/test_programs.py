@@ -17,7 +17,7 @@ from metisfl_site.offers.settings import Site
 from tests.integration.released import interface
 from tests.integration.released.interface import breaks, part
 from tests.integration.released.release import ROOT
-from tests.integration.released.store_0_5 import ARCHIVES
+from tests.integration.released.store_0_6 import ARCHIVES
 from tests.support.controller_rest import plain_client
 
 TOKEN = "t" * 43
@@ -26,7 +26,7 @@ OPTIONAL_ADAPTERS = {
 }
 """Their frameworks may not be installed, so their source is read instead."""
 
-WITH_USED_NAMES = ("0.4.0", "0.5.0")
+WITH_USED_NAMES = ("0.4.0", "0.5.0", "0.6.0")
 """The archives of these versions also list the names that users receive, import or run."""
 
 

@@ -1,4 +1,4 @@
-"""The projects that `metisfl new` of 0.5.0 wrote for tables and images run, continue and predict without an edit."""
+"""The projects that `metisfl new` wrote for tables and images since 0.5.0 run, continue and predict unedited."""
 
 from __future__ import annotations
 
@@ -11,15 +11,16 @@ import pytest
 import metisfl
 from tests.integration.released.machine import Machine
 from tests.integration.released.release import unpacked
-from tests.integration.released.store_0_5 import PROJECT_ROUNDS, PROJECTS, STORED_0_5, predict, run_project
+from tests.integration.released.store_0_5 import PROJECT_ROUNDS, PROJECTS, predict, run_project
+from tests.integration.released.store_0_6 import ARCHIVES
 
 NUMBER = re.compile(r"-?\d+\.?\d*")
 WRONG_SPLIT = {"ClassesDiffer", "ExamplesRepeated", "HeldOutExamplesTrained", "SplitChanged"}
 
 
-@pytest.fixture
-def machine(name, tmp_path):
-    return Machine(unpacked(STORED_0_5, tmp_path) / "projects" / name)
+@pytest.fixture(params=[pytest.param("0.5.0", marks=pytest.mark.slow), "0.6.0"])
+def machine(request, name, tmp_path):
+    return Machine(unpacked(ARCHIVES[request.param], tmp_path) / "projects" / name)
 
 
 def summary_of(machine, run):
@@ -61,7 +62,7 @@ def test_a_stored_run_continues_with_the_same_examples(machine):
     # The learners evaluate the last stored version again in float32, whose rounding depends on the processor.
     assert earlier[-1] == pytest.approx(losses_of(before)[-1], rel=1e-6)
     assert last < earlier[-1]
-    assert not reasons_of(now) & {"SettingsChanged", *WRONG_SPLIT}
+    assert not reasons_of(now) & {"PartitionsChanged", "SettingsChanged", *WRONG_SPLIT}
 
 
 @pytest.mark.parametrize("name", ["classification", "regression", "images"])

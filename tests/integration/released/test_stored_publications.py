@@ -1,4 +1,4 @@
-"""A program that reads a publication of 0.5.0 finds the same files, fields and columns in today's."""
+"""A program that reads a publication of 0.5.0 or later finds the same files, fields and columns in today's."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 
 from tests.integration.released.machine import Machine
 from tests.integration.released.release import unpacked
-from tests.integration.released.store_0_5 import STORED_0_5
+from tests.integration.released.store_0_6 import ARCHIVES
 
 
 def fields_of(value, path=""):
@@ -43,8 +43,9 @@ def names_in(folder):
     ],
     ids=["analyses", "statistics"],
 )
-def test_a_publication_that_is_written_again_keeps_its_files_fields_and_columns(run, example, tmp_path):
-    folder = unpacked(STORED_0_5, tmp_path) / run
+@pytest.mark.parametrize("version", ["0.5.0", "0.6.0"])
+def test_a_publication_that_is_written_again_keeps_its_files_fields_and_columns(version, run, example, tmp_path):
+    folder = unpacked(ARCHIVES[version], tmp_path) / run
     before = names_in(folder / "publication")
     assert example in before
     Machine(folder.parent).at_once("results", folder.name, "--publication", "-o", "today")

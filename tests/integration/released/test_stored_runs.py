@@ -1,7 +1,8 @@
 """Stored runs continue to the right model.
 
 Those of 0.2.0.dev have frozen tensors, masks and aggregators. Those of 0.2.0 have CKKS, a table, and a simulation.
-Those of 0.5.0 are asynchronous, or have fingerprints of their examples.
+Those of 0.5.0 are asynchronous, or have fingerprints of their examples. Those of 0.6.0 are asynchronous with
+balanced steps, or have a site that has left.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from tests.integration.released.store_0_2 import STORED_0_2
 from tests.integration.released.store_0_2_dev import ROUNDS, STORED_0_2_DEV, STORED_ROUNDS
 from tests.integration.released.store_0_4 import RUN
 from tests.integration.released.store_0_5 import STORED_0_5, VERSIONS
+from tests.integration.released.store_0_6 import STORED_0_6
 
 RESUME = ("--output", "run", "--resume")
 RESTORE = ("--output", "restored", "--from", "archive.tar")
@@ -102,6 +104,31 @@ def test_an_asynchronous_run_continues_with_the_defaults_of_its_release(tmp_path
         versions.append((1 - weight) * versions[-1] + weight * trained)
     np.testing.assert_allclose(load_file(folder / "run" / "model.safetensors")["w"], versions[-1], atol=1e-5)
     assert "SettingsChanged" not in {each["reason"] for each in summary["warnings"]}
+
+
+def test_an_asynchronous_run_with_balanced_steps_keeps_its_versions_and_their_weights(tmp_path):
+    folder = unpacked(STORED_0_6, tmp_path) / "asynchronous"
+
+    def task_weights():
+        with closing(sqlite3.connect(folder / "run" / "history.sqlite")) as history:
+            return history.execute("SELECT * FROM task_weights ORDER BY version, task").fetchall()
+
+    before = task_weights()
+    assert before
+    Machine(folder).metisfl(*RUN, "--resume")
+
+    assert task_weights()[: len(before)] == before
+    summary = json.loads((folder / "run" / "summary.json").read_text())
+    assert len(summary["rounds"]) == VERSIONS
+    assert "SettingsChanged" not in {each["reason"] for each in summary["warnings"]}
+
+
+def test_a_run_continues_without_the_site_that_has_left_and_still_counts_its_part(tmp_path):
+    folder = unpacked(STORED_0_6, tmp_path) / "departed"
+    printed = Machine(folder).metisfl(*RUN, "--resume")
+    steps = STORED_ROUNDS * np.mean([1, 2, 1]) + (ROUNDS - STORED_ROUNDS) * np.mean([1, 2])
+    np.testing.assert_allclose(load_file(folder / "run" / "model.safetensors")["w"], steps * STEP, atol=1e-5)
+    assert "30 examples at 3 of 3 sites" in printed
 
 
 @pytest.mark.parametrize(("first_held_out", "is_warned"), [("0", False), ("1", True)], ids=["same", "other"])
