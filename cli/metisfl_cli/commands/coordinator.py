@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
 from contextlib import chdir, suppress
 from datetime import UTC, datetime
-from functools import wraps
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
 from metisfl_cli.commands.key import key_option
-from metisfl_cli.commands.offer import one_line_errors, print_escaped
+from metisfl_cli.commands.offer import folder_option, print_escaped
 from metisfl_cli.options import overrides_option
 
 if TYPE_CHECKING:
@@ -42,32 +40,20 @@ def coordinator() -> None:
     """
 
 
-def _in_folder(command: Callable[..., None]) -> Callable[..., None]:
-    """Decorate a command so that it has the option --dir, and gets that CoordinatorFolder as its first argument."""
+def _open_folder(root: Path) -> CoordinatorFolder:
+    from metisfl.host.extras import LOCAL
+    from metisfl_cli.extras import require
 
-    @click.option(
-        "--dir",
-        "root",
-        metavar="DIR",
-        type=click.Path(path_type=Path, file_okay=False),
-        default=".",
-        help="The coordinator's folder.  [default: the current folder]",
-    )
-    @wraps(command)
-    def with_folder(root: Path, **options: Any) -> None:
-        from metisfl.host.extras import LOCAL
-        from metisfl_cli.extras import require
+    if not sys.platform.startswith("linux"):
+        raise click.ClickException("`metisfl coordinator` needs Linux; use `metisfl run` and `metisfl offer`")
+    require("local", *LOCAL)
+    require("cluster", "packaging", "pathspec")
+    from metisfl_site.coordinator.folder import CoordinatorFolder
 
-        if not sys.platform.startswith("linux"):
-            raise click.ClickException("`metisfl coordinator` needs Linux; use `metisfl run` and `metisfl offer`")
-        require("local", *LOCAL)
-        require("cluster", "packaging", "pathspec")
-        from metisfl_site.coordinator.folder import CoordinatorFolder
+    return CoordinatorFolder(root)
 
-        with one_line_errors():
-            command(CoordinatorFolder(root.absolute()), **options)
 
-    return with_folder
+_in_folder = folder_option("coordinator", _open_folder)
 
 
 @coordinator.command(short_help="Create the coordinator's key and settings.")

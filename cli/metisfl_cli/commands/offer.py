@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import shlex
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
+from functools import wraps
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -39,6 +40,30 @@ def one_line_errors() -> Iterator[None]:
         raise
     except OSError as error:
         raise click.ClickException(escaped(f"{error.filename or 'a file'}: {error.strerror or error}")) from error
+
+
+def folder_option(
+    owner: str, open_folder: Callable[[Path], object]
+) -> Callable[[Callable[..., None]], Callable[..., None]]:
+    """Return a decorator that adds the option --dir. The command gets the opened folder as its first argument."""
+
+    def decorate(command: Callable[..., None]) -> Callable[..., None]:
+        @click.option(
+            "--dir",
+            "root",
+            metavar="DIR",
+            type=click.Path(path_type=Path, file_okay=False),
+            default=".",
+            help=f"The {owner}'s folder.  [default: the current folder]",
+        )
+        @wraps(command)
+        def with_folder(root: Path, **options: Any) -> None:
+            with one_line_errors():
+                command(open_folder(root.absolute()), **options)
+
+        return with_folder
+
+    return decorate
 
 
 def print_escaped(lines: Iterable[str], *, err: bool = False) -> None:

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from datetime import UTC, datetime
-from functools import wraps
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
-from metisfl_cli.commands.offer import one_line_errors, print_escaped
+from metisfl_cli.commands.offer import folder_option, print_escaped
 from metisfl_site.confinement.gaps import Gap, in_order
 
 if TYPE_CHECKING:
@@ -32,31 +30,19 @@ def site() -> None:
     """
 
 
-def _in_folder(command: Callable[..., None]) -> Callable[..., None]:
-    """Decorate a command so that it has the option --dir, and gets that SiteFolder as its first argument."""
+def _open_folder(root: Path) -> SiteFolder:
+    from metisfl.host.windows import NEEDS_UNIX, on_windows
+    from metisfl_cli.extras import require
 
-    @click.option(
-        "--dir",
-        "root",
-        metavar="DIR",
-        type=click.Path(path_type=Path, file_okay=False),
-        default=".",
-        help="The site's folder.  [default: the current folder]",
-    )
-    @wraps(command)
-    def with_folder(root: Path, **options: Any) -> None:
-        from metisfl.host.windows import NEEDS_UNIX, on_windows
-        from metisfl_cli.extras import require
+    if on_windows():
+        raise click.ClickException(f"`metisfl site` {NEEDS_UNIX}")
+    require("learner", "threadpoolctl", "packaging")
+    from metisfl_site.offers.folder import SiteFolder
 
-        if on_windows():
-            raise click.ClickException(f"`metisfl site` {NEEDS_UNIX}")
-        require("learner", "threadpoolctl", "packaging")
-        from metisfl_site.offers.folder import SiteFolder
+    return SiteFolder(root)
 
-        with one_line_errors():
-            command(SiteFolder(root.absolute()), **options)
 
-    return with_folder
+_in_folder = folder_option("site", _open_folder)
 
 
 _DATE = click.DateTime(["%Y-%m-%d"])
