@@ -15,8 +15,6 @@ from metisfl.analyses.built_in import listed
 from metisfl.api.analyses import AnalysisResult, Cell, RegressionResult, SubgroupEffect, TableResult, Term
 from metisfl.disclosure.counts import rounded_count
 
-REASON = "SmallDifference"
-
 
 @dataclass(frozen=True)
 class SmallDifference:

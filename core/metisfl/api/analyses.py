@@ -124,6 +124,8 @@ class ProblemReason(StrEnum):
     changed, the results are wrong."""
     ROWS_REPEATED = "RowsRepeated"
     """Several learners read the same path, so its rows may count several times."""
+    SMALL_DIFFERENCE = "SmallDifference"
+    """Subtracting the counts of two results reveals a count that each of them hides."""
 
 
 class Problem(_Document):

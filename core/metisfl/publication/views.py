@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from metisfl.analyses import differences
+from metisfl.analyses.differences import small_differences
 from metisfl.analyses.presenting import excluded_lines, weighting_blocks
 from metisfl.analyses.types import view_for
-from metisfl.api.analyses import AnalysisResult, CustomResult
+from metisfl.api.analyses import AnalysisResult, CustomResult, ProblemReason
 from metisfl.api.views import Caution, Note, ResultView
 from metisfl.publication.corrections import corrected
 from metisfl.text import plural
@@ -16,8 +16,9 @@ from metisfl.text import plural
 def views_of(results: Mapping[str, AnalysisResult]) -> dict[str, ResultView]:
     """Return the view of each result, for the team or for publication, by the name of its analysis."""
     views = {name: _view(corrected(result)) for name, result in results.items()}
-    for difference in differences.small_differences(results):
-        views[difference.analysis].warnings.append(Caution(reason=differences.REASON, message=difference.message))
+    for difference in small_differences(results):
+        caution = Caution(reason=ProblemReason.SMALL_DIFFERENCE, message=difference.message)
+        views[difference.analysis].warnings.append(caution)
     return views
 
 

@@ -331,7 +331,8 @@ class Analyses(SumsHost[Asked]):
                 distinct_reasons = dict.fromkeys(reasons)
                 summaries.append(f"{name}: {', '.join(distinct_reasons)}")
         for difference in differences.small_differences(self.document.root):
-            summaries.append(f"{', '.join(difference.others)} and {difference.analysis}: {differences.REASON}")
+            names = f"{', '.join(difference.others)} and {difference.analysis}"
+            summaries.append(f"{names}: {ProblemReason.SMALL_DIFFERENCE}")
 
         if summaries:
             message = f"results must be read with care, and `metisfl results` says why: {'; '.join(summaries)}"
