@@ -12,6 +12,7 @@ import sqlite3
 import zipfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from itertools import pairwise
 from pathlib import Path, PurePosixPath, PureWindowsPath
 from tempfile import TemporaryDirectory
 from typing import Annotated, Self
@@ -86,11 +87,11 @@ class CodeCopy(_Document):
     """The `where` of each analysis that has one."""
 
     @classmethod
-    def of(cls, spec: FederationSpec, code: CodeFiles) -> Self:
+    def of(cls, spec: FederationSpec, code: CodeFiles, script: str = "") -> Self:
         groups = spec.training_groups or spec.learner_groups
         return cls(
             entrypoint=spec.learner.entrypoint,
-            script=script_module(spec.learner.command or ()),
+            script=script,
             code=code,
             parameters={group.name: _without_secrets(spec.learner.parameters | group.parameters) for group in groups},
             best=spec.best,
@@ -164,12 +165,26 @@ class CodeHistory(_Document):
         return next(iter(confirmed or earlier), None)
 
 
-def script_module(command: Sequence[str]) -> str:
-    """Return the name of the project's first Python file in a command as that of a module, or "" if it names none."""
-    file = next((PurePosixPath(word) for word in command if word.endswith(".py")), None)
-    if file is None or file.is_absolute() or ".." in file.parts:
-        return ""
-    return ".".join(file.with_suffix("").parts)
+def read_script(command: Sequence[str], folders: Sequence[Path]) -> tuple[str, CodeFiles]:
+    """Return the module and the code of the project's script that a command runs, or empty ones if it names none."""
+    for module in _named_modules(command):
+        code = CodeFiles.read(module, folders)
+        if code.sha256:
+            return module, code
+    return "", CodeFiles()
+
+
+def _named_modules(command: Sequence[str]) -> Iterator[str]:
+    """Yield the modules that a command names with `-m`, or as a file in the project's top folder.
+
+    A file in a subfolder imports from that subfolder, so its copy would be incomplete.
+    """
+    for before, word in pairwise(["", *command]):
+        file = PurePosixPath(word)
+        if before in ("-m", "--module") and all(map(str.isidentifier, word.split("."))):
+            yield from (f"{word}.__main__", word)
+        elif file.suffix == ".py" and len(file.parts) == 1:
+            yield file.stem
 
 
 @contextmanager

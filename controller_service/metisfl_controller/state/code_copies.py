@@ -6,7 +6,7 @@ import sqlite3
 from collections.abc import Sequence
 from pathlib import Path
 
-from metisfl.kept_code import CodeCopy, CodeFiles, script_module
+from metisfl.kept_code import CodeCopy, CodeFiles, read_script
 from metisfl.spec import FederationSpec
 from metisfl_controller.state.database import transaction
 
@@ -17,6 +17,7 @@ class CodeCopies:
     def __init__(self, database: sqlite3.Connection, folders: Sequence[Path]) -> None:
         self._database = database
         self._folders = folders
+        self._script = ""
         self._code: CodeFiles | None = None
 
     def record(self, spec: FederationSpec) -> None:
@@ -26,9 +27,11 @@ class CodeCopies:
             return
         # The files are only read at the start, because learners that run do not notice later edits either.
         if self._code is None:
-            module = script_module(spec.learner.command or ()) or spec.learner.entrypoint
-            self._code = CodeFiles.read(module, self._folders)
-        document = CodeCopy.of(spec, self._code).to_json()
+            if spec.learner.command:
+                self._script, self._code = read_script(spec.learner.command, self._folders)
+            else:
+                self._code = CodeFiles.read(spec.learner.entrypoint, self._folders)
+        document = CodeCopy.of(spec, self._code, self._script).to_json()
 
         with transaction(database):
             # A copy that has not trained any round is forgotten.

@@ -60,6 +60,11 @@ def code_for_program(
     return kept_code(provenance, copy, beside, notify), copy.entrypoint
 
 
+def unrecorded(what: str) -> str:
+    """Return the note for code that cannot be compared with the code that made the model."""
+    return f"note: nothing records which code made this model; {what} must be the same, or the results are wrong"
+
+
 def _warn_if_other(provenance: Provenance, sha256: str, what: str, notify: Notify) -> None:
     """Warn unless the code with this digest is known to have made the model."""
     history = provenance.history
@@ -70,7 +75,7 @@ def _warn_if_other(provenance: Provenance, sha256: str, what: str, notify: Notif
     if not digests and provenance.copy is not None and provenance.copy.code.sha256:
         digests = {provenance.copy.code.sha256}
     if not digests:
-        notify(f"note: nothing records which code made this model; {what} must be the same, or the results are wrong")
+        notify(unrecorded(what))
     elif sha256 not in digests:
         trained = listed(sorted(digest[:SHOWN_DIGITS] for digest in digests))
         notify(

@@ -17,7 +17,7 @@ from metisfl.kept_code import CodeHistory
 from metisfl.script_command import ENTRYPOINT as SCRIPT
 from metisfl.wire.model_files import find_model
 from metisfl_driver.prediction import Notify, PredictionError
-from metisfl_driver.prediction.code import code_for_program
+from metisfl_driver.prediction.code import code_for_program, unrecorded
 from metisfl_driver.prediction.models import Batch, Model, load_model
 from metisfl_driver.prediction.output import check_output, collect, write_csv, write_lines
 from metisfl_driver.prediction.scores import Scores, score_classes, score_numbers
@@ -102,7 +102,7 @@ def open_model(run: str | os.PathLike[str], *, current_code: bool = False) -> It
     **This executes the run's code.** Import the project's modules inside of the block.
 
     If the run has no copy of its code, or if `current_code` is true, the block imports today's code, with a warning
-    if that differs. Nothing can be checked for a file outside of its run, or for a script without a copy.
+    if that differs or cannot be checked.
     Raises FileNotFoundError and PredictionError.
     """
     file = find_model(run)
@@ -113,6 +113,7 @@ def open_model(run: str | os.PathLike[str], *, current_code: bool = False) -> It
         provenance = replace(provenance, history=CodeHistory(copies=provenance.history.copies))
         entrypoint = copy.script
     if entrypoint is None or entrypoint == SCRIPT:
+        _notifier()(unrecorded("today's code"))
         yield file
         return
     code, _ = code_for_program(provenance, entrypoint, _notifier(), is_current=current_code, option="current_code=True")

@@ -165,16 +165,36 @@ def test_the_script_of_a_frameworks_template_is_not_silently_changed_by_an_edit(
     assert ("differs from the code that made this model" in capsys.readouterr().err) != keeps_code
 
 
-def test_the_model_of_a_training_script_is_not_changed_by_an_edit(capsys, monkeypatch):
+@pytest.mark.parametrize(
+    ("script", "command", "is_kept"),
+    [
+        ("train.py", "torchrun --standalone ./train.py", True),
+        ("train.py", "python -m torch.distributed.run train.py", True),
+        ("train.py", "python -m train --config predict.py", True),
+        ("study/train.py", "python -m study.train", True),
+        ("study/__main__.py", "torchrun --module study", True),
+        ("study/train.py", "python study/train.py", False),
+        ("train.py", "sh start.sh", False),
+    ],
+)
+def test_the_model_of_a_training_script_is_not_silently_changed_by_an_edit(
+    script, command, is_kept, capsys, monkeypatch
+):
     monkeypatch.syspath_prepend(project("script").absolute())
     monkeypatch.setattr(sys, "argv", ["predict.py", "run"])
+    Path("project/study").mkdir()
+    Path("project/train.py").rename(f"project/{script}")
     model = runpy.run_path("project/network.py")["build_network"]()
-    train(model, command=["torchrun", "--standalone", "./train.py"])
+    train(model, command=command.split())
     Path("project/network.py").write_text(Path("project/network.py").read_text().replace("ReLU", "Tanh"))
 
     x = torch.randn(20, 2)
-    assert torch.equal(runpy.run_path("project/predict.py")["model"](x), model(x))
-    assert "warning" not in capsys.readouterr().err
+    predicted = runpy.run_path("project/predict.py")["model"](x)
+    sys.modules.pop("network", None)
+    said = capsys.readouterr().err
+    assert torch.equal(predicted, model(x)) == is_kept
+    assert ("nothing records which code made this model" in said) != is_kept
+    assert "warning" not in said
 
 
 def test_a_models_file_alone_needs_its_project(patients, capsys):
