@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
+from pathlib import Path
 from threading import Lock
 from typing import Any
 
@@ -158,11 +159,11 @@ def _present(tls: ssl.SSLContext, credentials: Credentials) -> None:
     """Use the client certificate, if there is one. Python only reads it from a file. Raises KubeconfigError."""
     if not credentials.certificate:
         return
-    with tempfile.NamedTemporaryFile() as file:
-        file.write(credentials.certificate)
-        file.flush()
+    with tempfile.TemporaryDirectory() as private_folder:
+        file = Path(private_folder, "client.pem")
+        file.write_bytes(credentials.certificate)
         try:
-            tls.load_cert_chain(file.name, password="")
+            tls.load_cert_chain(file, password="")
         except ssl.SSLError as error:
             raise KubeconfigError("the user's client certificate and key are damaged, or do not match") from error
 
