@@ -1,1 +1,1 @@
-"""Experiments on how well and how fast federations train: real runs of `metisfl run`, with tables and plots."""
+"""The experiments behind the pages of docs/measurements, other than benchmarks.md."""

@@ -1,8 +1,8 @@
-"""What confinement adds to a round: python -m benchmarks.experiments.confinement [PARAMETERS [ROUNDS]]
+"""What confinement adds to a round: python -m benchmarks.experiments.confinement [PARAMETERS [ROUNDS [REPEATS]]]
 
-One site joins over TLS, with and without `--confine`, and with a policy, so that its record is written. It trains the
-model of `scripts` for one step and evaluates it, so a round is mostly transport. The result is the median time of a
-round, over runs that alternate.
+One site joins over TLS, with and without `--confine`, and with a policy, so that its record is written. It trains its
+model for one step and evaluates it, so a round is mostly transport. The result is the median time of a round, over runs
+that alternate.
 """
 
 from __future__ import annotations
@@ -16,22 +16,34 @@ import tempfile
 import time
 from pathlib import Path
 
+import torch
 import yaml
 
 from benchmarks.experiments.runs import LIMIT_SECONDS, ROOT
 from metisfl_driver.local.results.record import RunRecord
+from metisfl_learner import LearnerContext
+from metisfl_learner.adapters.torch import TorchLearner
 from metisfl_site.confinement.probe import probe
 
 _REPEATS = 3
 _WARM_UP = 2
+_WIDTH = 1000
 _METISFL = [sys.executable, "-m", "metisfl"]
+
+
+class Site(TorchLearner):
+    def __init__(self, context: LearnerContext) -> None:
+        layers = max(1, round(context.integer("parameters", 0) / _WIDTH**2))
+        model = torch.nn.Sequential(*(torch.nn.Linear(_WIDTH, _WIDTH) for _ in range(layers)))
+        examples = torch.randn(2, _WIDTH), torch.arange(2)
+        super().__init__(context, model, examples, examples)
 
 
 def round_seconds(options: list[str], parameters: int, rounds: int) -> list[float]:
     """Run a federation, and return the time of each round. `options` are passed to `metisfl join`."""
     spec = {
         "learner": {
-            "entrypoint": "benchmarks.experiments.scripts:AsClass",
+            "entrypoint": "benchmarks.experiments.confinement:Site",
             "parameters": {"parameters": str(parameters)},
         },
         "training": {"steps": 1},

@@ -1,18 +1,13 @@
 """What private statistics and metrics cost (docs/measurements/cost-of-privacy.md).
 
-    python -m benchmarks.experiments.private_studies [scaling] [metrics] [noise] [epsilon]
+    python -m benchmarks.experiments.private_studies [scaling] [metrics]
 
-Sites are simulated in one process, with the product's questions, noise, budgets and private steps. `epsilon` needs
-`pip install dp-accounting`. The data has seeds, and the noise has none, so figures vary a little.
+Sites are simulated in one process, with the product's questions, noise, budgets and private steps. The data has seeds,
+and the noise has none, so figures vary a little.
 
 In `scaling`, each site has 2,000 rows, of which it trains on 1,600. There are 20 log-normal columns, whose declared
 `max` is two to four times their 99.99th percentile. A logistic regression is trained for ten rounds of one epoch, with
 batches of 200 and the best of six learning rates. The AUC is that on 20,000 other rows.
-
-`noise` compares the deviation of 50,000 draws with what is charged, in multiples of the sensitivity: 6.678 for each of
-the two sums of the statistics, and 1.493 for the histogram of one version. `epsilon` compares a learner's accounts
-after two sums and ten rounds, or after four evaluations, for ε = 1, 3 and 8, sampling rates of 0.01 and 0.125, and 8
-and 100 steps in a round.
 """
 
 from __future__ import annotations
@@ -20,8 +15,6 @@ from __future__ import annotations
 import itertools
 import sys
 from collections.abc import Callable, Sequence
-from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any
 
 import numpy as np
@@ -33,18 +26,13 @@ from metisfl.differential_privacy.budget import Budget
 from metisfl.differential_privacy.integer_noise import SCALE, with_noise
 from metisfl.differential_privacy.shares import metrics_noise, statistics_cost, statistics_noise
 from metisfl.metrics.private import NoisyCounts, Predictions
-from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec.table import TableSpec
 from metisfl.tables.counted import Counted
 from metisfl.tables.preparation import Preparation
 from metisfl.tables.private_statistics import NoisyMeans, PrivateMeans, PrivateQuestion, TrainingPlan, Units
 from metisfl.tables.statistics import statistics_of_rows
 from metisfl.wire.sums import Summands
-from metisfl.wire.transport import Transport
-from metisfl_learner.learner import PartitionPlace
-from metisfl_learner.privacy.budgets import Budgets, ChargedSteps, NoisyAnswer
 from metisfl_learner.private_training import PrivateTraining
-from metisfl_learner.terms import Terms
 
 Floats = NDArray[Any]
 
@@ -158,43 +146,12 @@ def metrics() -> None:
         )
 
 
-def noise() -> None:
-    multipliers = {"statistics": statistics_noise(EPSILON, DELTA), "metrics": metrics_noise(EPSILON, DELTA, 1)}
-    for name, multiplier in multipliers.items():
-        drawn = np.array(with_noise([0] * 50_000, multiplier * SCALE)) / SCALE
-        print(f"{name}: deviation {drawn.std():.3f}, planned {multiplier:.3f}; mean {drawn.mean():.3f}")
-
-
-def epsilon() -> None:
-    """What a learner's own accounts say after a whole study, against Google's accountant for the same noise."""
-    import dp_accounting as dp  # type: ignore[import-not-found,unused-ignore]
-
-    for budget, rate, steps in itertools.product((1.0, 3.0, 8.0), (0.01, 0.125), (8, 100)):
-        privacy = pb.DifferentialPrivacy(epsilon=budget, delta=DELTA, clip_norm=1, private_evaluations=4)
-        terms = Terms("", "", "uid", (), {}, PartitionPlace(0, 1), False, Transport(), None, privacy)
-        rounds = [ChargedSteps(rate, steps, left, ROUNDS) for left in range(ROUNDS, 0, -1)]
-        accounts = {
-            "training": [NoisyAnswer(multiplier=statistics_noise(budget, DELTA), training=rounds[0])] * 2 + rounds,
-            "held-out": [NoisyAnswer(multiplier=metrics_noise(budget, DELTA, 4), held_out=True)] * 4,
-        }
-        with TemporaryDirectory() as folder:
-            for name, costs in accounts.items():
-                theirs = dp.rdp.RdpAccountant()
-                for cost in costs:
-                    charge = Budgets(Path(folder)).charge(terms, cost, (), lambda *_, **__: None)
-                    step = dp.PoissonSampledDpEvent(cost.rate, dp.GaussianDpEvent(charge.noise_multiplier))
-                    theirs.compose(step, cost.count)
-                ours = charge.spent.epsilon
-                other = theirs.get_epsilon(DELTA)
-                print(f"ε {budget:g}, rate {rate:g}, {steps} steps, {name}: {ours:.4f}, {ours / other - 1:+.2%}")
-
-
 def _sigmoid(logits: Floats) -> Floats:
     return np.asarray(0.5 + 0.5 * np.tanh(logits / 2))
 
 
-EXPERIMENTS: dict[str, Callable[[], None]] = {each.__name__: each for each in (scaling, metrics, noise, epsilon)}
+EXPERIMENTS: dict[str, Callable[[], None]] = {each.__name__: each for each in (scaling, metrics)}
 
 if __name__ == "__main__":
-    for chosen in sys.argv[1:] or ["scaling", "metrics", "noise"]:
+    for chosen in sys.argv[1:] or EXPERIMENTS:
         EXPERIMENTS[chosen]()

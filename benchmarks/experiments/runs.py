@@ -1,72 +1,87 @@
-"""Real runs, as a user would start them."""
+"""Runs an experiment's federation with several seeds, and formats the results."""
 
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
-import tempfile
-from collections.abc import Mapping
-from dataclasses import dataclass
+import asyncio
+from collections.abc import Iterable, Mapping, Sequence
+from functools import reduce
 from pathlib import Path
+from statistics import mean
+from tempfile import TemporaryDirectory
+from typing import Any
 
-from metisfl_driver.local.results.record import RunRecord
+import httpx
+
+from metisfl.api import RoundDocument
+from metisfl_learner import Learner
+from metisfl_learner.user_code.worker import Worker
+from tests.support import in_process
 
 ROOT = Path(__file__).parents[2]
 LIMIT_SECONDS = 600.0
 
+Settings = Mapping[str, Any]
+"""Values in the spec of a Federation, by their paths."""
 
-@dataclass(frozen=True)
-class Trace:
-    """How a run went: one metric of every version that was evaluated, and the wall-clock time of the rounds."""
+Rounds = Sequence[RoundDocument]
 
-    values: Mapping[int, float]
-    seconds: Mapping[int, float]
-    """For each version, the seconds from the beginning of the first round to the end of the one that made it."""
 
-    @property
-    def last(self) -> float:
-        return self.values[max(self.values)]
+def _federation(sites: int, rounds: int, settings: Settings) -> dict[str, Any]:
+    document = in_process.federation(sites, rounds)
+    for path, value in settings.items():
+        *parents, name = path.split(".")
+        reduce(lambda parent, key: parent.setdefault(key, {}), parents, document["spec"])[name] = value
+    return document
 
 
 def run(
-    file: Path,
-    overrides: Mapping[str, str],
-    metric: str = "accuracy",
-    *,
-    simulate: bool = False,
-    population: Path | None = None,
-) -> Trace:
-    """One metric of a run: see `record_of`."""
-    return _trace(record_of(file, overrides, simulate=simulate, population=population), metric)
+    learner: type[Learner], sites: int, rounds: int, settings: Settings, seeds: Sequence[int] = (1, 2, 3)
+) -> list[Rounds]:
+    """Run a federation once for each seed, and return the rounds of each run.
+
+    The real controller and real learners talk over loopback. They share this process, because starting their own
+    processes would take longer than the training.
+    """
+    runs = []
+    for seed in seeds:
+        document = _federation(sites, rounds, {"training.seed": seed, **settings})
+        with TemporaryDirectory(prefix="metisfl-experiment-") as folder:
+            runs.append(asyncio.run(_serve(document, learner, sites, Path(folder))))
+    return runs
 
 
-def record_of(
-    file: Path, overrides: Mapping[str, str], *, simulate: bool = False, population: Path | None = None
-) -> RunRecord:
-    """Run a Federation file to its end, with `--set` for each override. Entrypoints may be modules of this repository.
-    With `simulate` or a `population` file, the times are simulated. Raises RuntimeError when it fails."""
-    verb = "simulate" if simulate or population else "run"
-    search_path = [str(ROOT)]
-    if inherited := os.environ.get("PYTHONPATH"):
-        search_path.append(inherited)
-    environment = os.environ | {"PYTHONPATH": os.pathsep.join(search_path)}
-    with tempfile.TemporaryDirectory(prefix="metisfl-experiment-") as name:
-        output = Path(name) / "run"
-        command = [sys.executable, "-m", "metisfl", verb, str(file), "--output", str(output), "--no-progress"]
-        if population:
-            command += ["--population", str(population), "--workers", "1"]
-        for path, value in overrides.items():
-            command += ["--set", f"{path}={value}"]
-        done = subprocess.run(
-            command, capture_output=True, text=True, timeout=LIMIT_SECONDS, check=False, env=environment
-        )
-        if done.returncode:
-            raise RuntimeError(f"{' '.join(command)} ended with {done.returncode}:\n{done.stdout}{done.stderr}")
-        return RunRecord.model_validate_json((output / "summary.json").read_text())
+async def _serve(document: Mapping[str, Any], learner: type[Learner], sites: int, folder: Path) -> Rounds:
+    # The sites take turns in one thread, because random generators belong to the process.
+    worker = Worker()
+    async with in_process.controller(folder, document) as addresses:
+        async with asyncio.TaskGroup() as sessions:
+            for site in range(sites):
+                sessions.create_task(in_process.learn(addresses["grpc"], site, learner, folder, worker=worker))
+        async with httpx.AsyncClient(base_url=f"http://{addresses['http']}/v1", trust_env=False) as client:
+            status = (await client.get("federation")).json()
+            listed = (await client.get("rounds")).json()
+    if status["state"] != "Complete":
+        raise RuntimeError(f"the federation has not completed: {status['message']}")
+    return [RoundDocument.model_validate(each) for each in listed]
 
 
-def _trace(record: RunRecord, metric: str) -> Trace:
-    values = {each.version: found.value for each in record.rounds for found in each.metrics if found.name == metric}
-    began = min((each.started_at for each in record.rounds), default=record.created_at)
-    return Trace(values, {each.version: (each.ended_at - began).total_seconds() for each in record.rounds})
+def _accuracies(rounds: Rounds) -> dict[int, float]:
+    """Return the accuracy in percent of each version that was evaluated."""
+    return {each.version: 100 * found.value for each in rounds for found in each.metrics if found.name == "accuracy"}
+
+
+def accuracy_cell(runs: Sequence[Rounds], version: int) -> str:
+    """Format the mean accuracy of a version over the runs, and its range if there are several runs."""
+    values = [_accuracies(rounds)[version] for rounds in runs]
+    if len(values) == 1:
+        return f"{values[0]:.1f}"
+    return f"{mean(values):.1f} ({min(values):.1f}–{max(values):.1f})"
+
+
+def print_head(titles: Sequence[str]) -> None:
+    print_row(titles)
+    print("|---" * len(titles) + "|")
+
+
+def print_row(cells: Iterable[str]) -> None:
+    print(f"| {' | '.join(cells)} |", flush=True)

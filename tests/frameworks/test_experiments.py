@@ -8,7 +8,7 @@ from pathlib import Path
 from benchmarks.experiments.simulators.sizes import Sizes
 
 ROOT = Path(__file__).parents[2]
-OPTIONAL = ("datasets", "flax", "flwr", "jax", "keras", "optax", "peft", "pfl", "transformers")
+OPTIONAL = ("flwr", "pfl")
 """A module is left out if it needs one of these frameworks, and that framework is not installed."""
 
 IMPORT_ALL = f"""
@@ -31,7 +31,7 @@ def test_each_module_of_the_experiments_can_be_imported(tmp_path):
     # Some experiments change the search path or the number of threads, so they get a process of their own.
     command = [sys.executable, "-c", IMPORT_ALL, *modules]
     sizes = Sizes(clients=2, per_round=1, rounds=1, workers=1, parameters=0)
-    environment = os.environ | {"KERAS_BACKEND": "torch"} | sizes.variables(tmp_path / "result")
+    environment = os.environ | sizes.variables(tmp_path / "result")
     done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=110)
     assert done.returncode == 0, done.stderr
-    assert "benchmarks.experiments.accuracy.digits_cnn" in done.stdout.split()
+    assert "benchmarks.experiments.private_training" in done.stdout.split()

@@ -1,12 +1,6 @@
-"""Seeded studies with a planted secret, readers who solve for it from the result alone, and honest studies.
-
-`python -m tests.promises.studies` prints the share of honest studies that each rule stops.
-"""
+"""Seeded studies with a planted secret, readers who solve for it from the result alone, and honest studies."""
 
 from __future__ import annotations
-
-from collections import Counter
-from itertools import product
 
 import numpy as np
 import pandas as pd
@@ -457,15 +451,9 @@ HONEST = {
 }
 
 
-def stopped(seed, count=None, sites=None):
+def stopped(seed):
     """The analyses of an honest study that have a problem which release 0.3.0 did not name, each with its reason."""
-    frame = cohort(np.random.default_rng(seed), count, sites)
+    frame = cohort(np.random.default_rng(seed))
     results = {name: run(frame, min_sites=3, **entry) for name, entry in HONEST.items()}
     found = {(name, problem.reason.value) for name, result in results.items() for problem in result.problems}
     return {(name, reason) for name, reason in found if reason in ("FewRowsDominate", "FewSites")}
-
-
-if __name__ == "__main__":
-    for count, sites in product((100, 500), (3, 5)):
-        shares = Counter(each for seed in range(50) for each in stopped(seed, count, sites))
-        print(f"{count} rows at {sites} sites, of 50 studies:", dict(sorted(shares.items())), flush=True)

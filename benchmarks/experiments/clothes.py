@@ -1,9 +1,8 @@
-"""A perceptron on Fashion-MNIST, from Debian's package dataset-fashion-mnist.
+"""A perceptron on Fashion-MNIST (Xiao et al. 2017, arXiv 1708.07747), from Debian's package dataset-fashion-mnist.
 
-The sites' shares of each class follow Dirichlet(0.3). The 10,000 test images are divided evenly. Parameter: `seed`, for
+The images are scaled down to 14 × 14 pixels. The parameter `examples` limits the number of training images. The sites'
+shares of each class follow Dirichlet(`alpha`), and the 10,000 test images are divided evenly. `training.seed` chooses
 the shares and the initial model.
-
-In each round, four sites take 30 steps of SGD on 32 images each. The measurements use the seeds 0, 1 and 2.
 """
 
 from __future__ import annotations
@@ -16,20 +15,19 @@ from pathlib import Path
 import numpy as np
 
 from metisfl_learner import LearnerContext
-from metisfl_learner.adapters.numpy import NumpyLearner
+from metisfl_learner.adapters.numpy import Examples, NumpyLearner
 from metisfl_learner.learner import Array, Weights
 from metisfl_learner.partitioning import dirichlet, iid
 
 FOLDER = Path("/usr/share/datasets/fashion-mnist")
-PIXELS = 784
+PIXELS = 14 * 14
 HIDDEN = 64
 CLASSES = 10
-ALPHA = 0.3
 
 
 class Site(NumpyLearner):
     def __init__(self, context: LearnerContext) -> None:
-        seed = context.integer("seed", 0)
+        seed = context.seed or 0
         random = np.random.default_rng(seed)
         weights = {
             "hidden": random.normal(0, (2 / PIXELS) ** 0.5, (PIXELS, HIDDEN)),
@@ -37,7 +35,7 @@ class Site(NumpyLearner):
             "output": random.normal(0, (1 / HIDDEN) ** 0.5, (HIDDEN, CLASSES)),
             "output_bias": np.zeros(CLASSES),
         }
-        train, test = examples(context.partition.index, context.partition.count, seed)
+        train, test = examples_of(context)
         super().__init__(context, {name: value.astype(np.float32) for name, value in weights.items()}, train, test)
 
     def gradient(self, weights: Mapping[str, Array], inputs: Array, targets: Array) -> Mapping[str, Array]:
@@ -61,19 +59,24 @@ def _forward(weights: Mapping[str, Array], inputs: Array) -> tuple[Array, Array]
     return hidden, hidden @ weights["output"] + weights["output_bias"]
 
 
-@cache
-def examples(index: int, count: int, seed: int) -> tuple[tuple[Array, Array], tuple[Array, Array]]:
-    labels = _read("train-labels-idx1", 8)
-    test_labels = _read("t10k-labels-idx1", 8)
-    mine = dirichlet(labels, index, count, ALPHA, seed)
-    held_out = iid(len(test_labels), index, count)
-    return (_images("train", mine), labels[mine]), (_images("t10k", held_out), test_labels[held_out])
-
-
-def _images(part: str, rows: Array) -> Array:
-    return _read(f"{part}-images-idx3", 16).reshape(-1, PIXELS)[rows].astype(np.float32) / 255 - 0.3
+def examples_of(context: LearnerContext) -> tuple[Examples, Examples]:
+    """Return the training and the held-out examples of one site."""
+    images, labels = _read("train")
+    test_images, test_labels = _read("t10k")
+    used = labels[: context.integer("examples", len(labels))]
+    place = context.partition
+    own = dirichlet(used, place.index, place.count, context.number("alpha", 0.3), context.seed or 0, minimum=100)
+    held_out = iid(len(test_labels), place.index, place.count)
+    return (images[own], labels[own]), (test_images[held_out], test_labels[held_out])
 
 
 @cache
-def _read(name: str, header: int) -> Array:
-    return np.frombuffer(gzip.decompress((FOLDER / f"{name}-ubyte.gz").read_bytes()), np.uint8, offset=header)
+def _read(part: str) -> Examples:
+    """Return the images and the labels of the part "train" or "t10k"."""
+
+    def content(name: str, header: int) -> Array:
+        return np.frombuffer(gzip.decompress((FOLDER / f"{part}-{name}-ubyte.gz").read_bytes()), np.uint8)[header:]
+
+    images = content("images-idx3", 16).reshape(-1, 28, 28)
+    sums = sum(images[:, row::2, column::2].astype(np.float32) for row in (0, 1) for column in (0, 1))
+    return np.reshape(sums, (-1, PIXELS)) / (4 * 255) - 0.3, content("labels-idx1", 8)

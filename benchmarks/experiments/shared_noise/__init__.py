@@ -1,1 +1,0 @@
-"""Shared noise, compared with DP-SGD on the pooled rows."""

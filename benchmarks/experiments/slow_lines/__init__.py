@@ -1,1 +1,0 @@
-"""What Int4 and overlap cost in accuracy."""
