@@ -61,8 +61,10 @@ def test_a_folder_of_images_is_learned(tmp_path: Path) -> None:
         Image.fromarray((pixels * 15).astype(np.uint8)).save(folder / f"{index:04}.PNG")
     (tmp_path / "digits" / "one" / "._0001.png").write_text("metadata of macOS")
     assert np.mean(names[digits.target[:100]] == predictions(tmp_path, "unseen", "--data", "digits")) > 0.93
-    (matrix,) = json.loads((tmp_path / "mine/trained/summary.json").read_text())["document"]["confusionMatrices"]
+    document = json.loads((tmp_path / "mine/trained/summary.json").read_text())["document"]
+    (matrix,) = document["confusionMatrices"]
     assert matrix["classes"] == ["one", "two", "zero"]
+    assert document["reason"] == "Plateau"
 
 
 @pytest.mark.slow

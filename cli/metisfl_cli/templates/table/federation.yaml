@@ -17,8 +17,8 @@ spec:
   evaluation:
     best: {metric: loss, goal: Minimise}
   termination:
-    # The run ends when ten rounds in a row have not lowered the held-out loss.
-    plateau: {metric: loss, goal: Minimise, rounds: 10}
+    # The run ends when ten rounds in a row have not lowered the held-out loss by more than minDelta.
+    plateau: {metric: loss, goal: Minimise, rounds: 10, minDelta: "0.0001"}
     maxRounds: 100
   # In a cluster, the controller stops an hour after the end. Commands that need it start it again.
   ttlSecondsAfterFinished: 3600
