@@ -63,6 +63,8 @@ class Server(ThreadingHTTPServer):
     tls: ssl.SSLContext | None = None
     api_port = 0
     """For a proxy: where all tunnels lead."""
+    busy_for = 0
+    """The number of requests that will get the status 429."""
 
     def __init__(self, handler: type[StreamRequestHandler]) -> None:
         super().__init__(("127.0.0.1", 0), handler)
@@ -87,7 +89,10 @@ class Api(BaseHTTPRequestHandler):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         caller = self._caller()
         self.server.seen.append(caller)
-        if self.server.expired & {caller.get("token"), caller.get("certificate")}:
+        if self.server.busy_for:
+            self.server.busy_for -= 1
+            self._answer(429, {"kind": "Status", "apiVersion": "v1", "message": "Too many requests, try again later"})
+        elif self.server.expired & {caller.get("token"), caller.get("certificate")}:
             self._answer(401, {"kind": "Status", "apiVersion": "v1", "message": "Unauthorized"})
         elif self.path.endswith("/proxy/without-token"):
             self._answer(401, {"detail": "the controller's token is missing"})
@@ -115,6 +120,8 @@ class Api(BaseHTTPRequestHandler):
     def _answer(self, status: int, document: Any) -> None:
         content = json.dumps(document).encode()
         self.send_response(status)
+        if status == 429:
+            self.send_header("Retry-After", "0")
         self.send_header("Content-Type", "application/json")
         self.send_header("Content-Length", str(len(content)))
         self.end_headers()

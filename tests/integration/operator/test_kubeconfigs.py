@@ -250,9 +250,38 @@ def test_what_kubectl_refuses_is_refused_without_showing_a_secret(laptop: Laptop
     assert laptop.servers["api"].seen == []
 
 
-def test_a_request_without_tls_is_sent_to_the_proxy_itself(laptop: Laptop) -> None:
-    laptop.configure(Case({}, {"server": f"{REMOTE}:8080"}, {}, {"http_proxy": f"http://{LOGIN}@<http>"}))
+@pytest.mark.parametrize("user", [TOKEN, plugin("exit 1")], ids=["token", "plug-in"])
+def test_a_request_without_tls_has_no_credentials_and_is_sent_to_the_proxy_itself(laptop: Laptop, user: Json) -> None:
+    laptop.configure(Case({}, {"server": f"{REMOTE}:8080"}, user, {"http_proxy": f"http://{LOGIN}@<http>"}))
     assert connect(None, None).get(CALLER) == laptop.kubectl() == {"prefix": f"http://{REMOTE}:8080"}
+
+
+def test_a_request_is_repeated_while_the_server_is_busy_but_not_for_ever(laptop: Laptop) -> None:
+    laptop.configure(Case({}))
+    api = laptop.servers["api"]
+    cluster = connect(None, None)
+    calls = [
+        (laptop.kubectl, TOKEN),
+        (lambda: cluster.get(CALLER), TOKEN),
+        (lambda: cluster.create(CALLER, {}), TOKEN | {"body": "{}"}),
+        (lambda: cluster.send(CALLER, io.BytesIO(b"content"), 7), TOKEN | {"body": "content"}),
+    ]
+    for call, expected in calls:
+        api.busy_for = 10
+        assert call() == expected
+    api.busy_for = 11
+    with pytest.raises(RefusedError, match="try again later"):
+        cluster.get(CALLER)
+
+
+def test_yaml_is_read_as_by_kubectl(laptop: Laptop) -> None:
+    document = laptop.configure(Case({}, user={"token": "="}))
+    document["contexts"][0]["context"]["namespace"] = "2026-01-31"
+    without_quotes = yaml.safe_dump(document).replace("'", "")
+    Path("kube/config").write_text(f"---\n{without_quotes}---\n")
+    cluster = connect(None, None)
+    assert cluster.namespace == "2026-01-31"
+    assert cluster.get(CALLER) == laptop.kubectl() == {"token": "="}
 
 
 def test_the_first_of_several_files_wins_and_paths_start_at_their_own_file(laptop: Laptop) -> None:
@@ -378,6 +407,7 @@ def test_the_tokens_of_an_identity_provider_are_saved_for_kubectl(laptop: Laptop
         "id-token": id_token(2**32),
         "refresh-token": "after-first",
     }
+    Path("kube/config").write_text(yaml.safe_dump(json.loads(Path("kube/config").read_text())))
     connect(None, None)
     assert yaml.safe_load(Path("kube/config").read_text()) == expected
     assert laptop.kubectl() == {"token": id_token(2**32)}

@@ -345,7 +345,7 @@ def test_the_controllers_token_is_sent_by_those_who_may_read_it(
     assert metisfl("model", "get", "digits", "-o", str(tmp_path / "model")).exit_code == 0
     sent = dict(zip(server.asked, server.headers, strict=True))
     assert sent[f"{PROXY}/models/latest"]["X-Metisfl-Token"] == "a-token-of-the-controller"
-    assert sent[OBJECT]["Authorization"] == "Bearer secret"
+    assert "Authorization" not in sent[OBJECT], "this API server has no TLS"
 
 
 def test_a_token_that_may_not_be_read_is_told(server: ApiServer, metisfl: Metisfl) -> None:

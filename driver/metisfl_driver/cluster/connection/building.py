@@ -15,7 +15,7 @@ from threading import Lock
 from typing import Any
 
 import certifi
-from urllib3 import HTTPConnectionPool, HTTPHeaderDict, Timeout
+from urllib3 import HTTPConnectionPool, HTTPHeaderDict, Retry, Timeout
 from urllib3.connection import HTTPConnection
 from urllib3.exceptions import HTTPError
 from websocket import WebSocket
@@ -27,6 +27,19 @@ from metisfl_driver.cluster.connection.proxies import Address
 
 _IDLE_SOCKETS = 16
 _HANDSHAKE_SECONDS = 20
+_LONGEST_PAUSE_SECONDS = 10
+
+
+class _RetryWhileBusy(Retry):
+    """Repeats a request that gets the status 429 with the header Retry-After. The server has not acted on it."""
+
+    RETRY_AFTER_STATUS_CODES = frozenset([429])
+
+    def parse_retry_after(self, retry_after: str) -> float:
+        return min(super().parse_retry_after(retry_after), _LONGEST_PAUSE_SECONDS)
+
+
+_WHILE_BUSY = _RetryWhileBusy(total=10, connect=False, read=False, other=0, allowed_methods=None, raise_on_status=False)
 
 
 class NotConnectedError(HTTPError):
@@ -85,7 +98,10 @@ class Connection:
     expires_at: float
 
     def request(self, method: str, target: str, headers: Mapping[str, str], body: Any, timeout: Timeout) -> Any:
-        """Send a request, and return urllib3's response with its body unread. Raises HTTPError."""
+        """Send a request, and return urllib3's response with its body unread. Raises HTTPError.
+
+        As with kubectl, the request is repeated if a busy API server asks for that.
+        """
         server = self._route.server
         all_headers = self._headers.copy()
         all_headers.update({"Host": server.host_and_port.removesuffix(_default_port(server)), **headers})
@@ -94,7 +110,7 @@ class Connection:
             all_headers.update(proxies.proxy_headers(proxy))
             url = f"{server}{target}"
         return self._pool.urlopen(
-            method, url, body, all_headers, retries=False, redirect=False, timeout=timeout, preload_content=False
+            method, url, body, all_headers, retries=_WHILE_BUSY, redirect=False, timeout=timeout, preload_content=False
         )
 
     def websocket(self, target: str, protocol: str) -> WebSocket:
@@ -119,7 +135,9 @@ def build_connection(context: Context) -> Connection:
     """Build the connection of a context, which may run a plug-in. Raises KubeconfigError and CredentialsError."""
     server = proxies.server_address(context.server.server)
     proxy = proxies.choose_proxy(server, context.server.proxy_url, os.environ)
-    credentials = obtain_credentials(context.user, context.server)
+    credentials = Credentials()
+    if server.scheme == "https":  # As with kubectl, a URL that lacks its https:// must not expose a token.
+        credentials = obtain_credentials(context.user, context.server)
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     if server.scheme == "https" or (proxy and proxy.scheme == "https"):
         _trust(tls, context.server)

@@ -14,11 +14,11 @@ from datetime import datetime
 from urllib.parse import quote
 
 import certifi
-import yaml
 from kubernetes.client import Configuration
 from kubernetes.config.kube_config import KubeConfigLoader
 
 from metisfl.host.files import write_private
+from metisfl.spec.reading.documents import plain, yaml_text
 from metisfl_driver.cluster.connection.kubeconfig import AuthProvider, Json, Plugin, Server, User, read_document
 
 _PLUGIN_SECONDS = 600
@@ -179,6 +179,6 @@ def _save_tokens(user: User, tokens: Json) -> None:
         if entry.get("name") == user.name:
             entry["user"]["auth-provider"].setdefault("config", {}).update(tokens)
     try:
-        write_private(user.file.resolve(), yaml.safe_dump(document).encode())
+        write_private(user.file.resolve(), yaml_text(plain(document)).encode())
     except OSError as error:
         raise CredentialsError(f"the renewed token cannot be saved in {user.file}: {error.strerror}") from error

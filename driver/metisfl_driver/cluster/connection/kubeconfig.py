@@ -12,6 +12,8 @@ from typing import Any, TypeVar
 import yaml
 from pydantic import BaseModel, ConfigDict, Field, ValidationError, model_validator
 
+from metisfl.spec.reading.yaml_types import Loader
+
 Json = dict[str, Any]
 
 
@@ -172,7 +174,7 @@ def read_document(file: Path) -> Json:
         try:
             document = json.loads(content)  # JSON may be indented with tabs, which PyYAML refuses.
         except ValueError:
-            document = yaml.safe_load(content) or {}
+            document = next(yaml.load_all(content, Loader), None) or {}  # kubectl ignores further documents.
     except OSError as error:
         raise KubeconfigError(f"{file} cannot be read: {error.strerror}") from error
     except yaml.YAMLError as error:
