@@ -1,9 +1,10 @@
 """Write the list of the packages in the default learner image, from which `metisfl submit` knows what pods install.
 
 The versions are those of constraints.txt. Which packages the image has follows from its extras and from the metadata
-of the installed packages.
+of the installed packages. A comment says which versions of a package the other packages accept.
 """
 
+from collections import defaultdict
 from importlib.metadata import distribution
 
 from packaging.requirements import Requirement
@@ -17,8 +18,9 @@ TARGET = ROOT / "driver" / "metisfl_driver" / "submission" / "learner_image.txt"
 _POD = {"sys_platform": "linux", "platform_system": "Linux", "python_version": learner_image.PYTHON}
 
 
-def names() -> set[str]:
-    """Return the canonical names of the packages that the image's extras need."""
+def needed() -> dict[str, set[str]]:
+    """Return the packages that the image's extras need by canonical names, each with the limits on its version."""
+    limits: dict[str, set[str]] = defaultdict(set)
     seen = set()
     pending = [(learner_image.OWN, extra) for extra in learner_image.EXTRAS]
     while pending:
@@ -28,8 +30,10 @@ def names() -> set[str]:
         seen.add((name, extra))
         for requirement in map(Requirement, distribution(name).requires or ()):
             if requirement.marker is None or requirement.marker.evaluate({**_POD, "extra": extra}):
-                pending += [(canonicalize_name(requirement.name), each) for each in ("", *requirement.extras)]
-    return {name for name, _ in seen}
+                dependency = canonicalize_name(requirement.name)
+                limits[dependency].update(map(str, requirement.specifier))
+                pending += [(dependency, each) for each in ("", *requirement.extras)]
+    return limits
 
 
 def page() -> str:
@@ -37,8 +41,12 @@ def page() -> str:
     pins = {
         canonicalize_name(name): version for name, _, version in (line.partition("==") for line in lines) if version
     }
-    # setuptools comes with the environment, and is not pinned.
-    return "".join(f"{name}=={pins[name]}\n" for name in sorted(names() & pins.keys()))
+    text = ""
+    for name, limits in sorted(needed().items()):
+        if name in pins:  # setuptools comes with the environment, and is not pinned.
+            comment = f"  # {','.join(sorted(limits))}" if limits else ""
+            text += f"{name}=={pins[name]}{comment}\n"
+    return text
 
 
 def main() -> None:

@@ -2,7 +2,8 @@
 
 Pods install the versions of this machine, with two exceptions. They keep the image's PyTorch, which is too large to
 download at each start, together with the versions of torchvision and torchaudio that are built for it. They also keep
-the image's version of a package if the one here needs a newer Python. Neither happens against a requirement.
+the image's version of a package if the one here does not work with the image's Python or its other packages. Neither
+happens against a requirement.
 """
 
 from __future__ import annotations
@@ -87,19 +88,28 @@ def torch_objection(resolution: Resolution) -> str | None:
     return resolution.objection("torch", f"{learner_image.TORCH}+cpu")
 
 
-def keep_for_python(resolution: Resolution) -> Resolution:
-    """Use the image's version of each package whose version here needs a newer Python, if the requirements allow it."""
+def keep_compatible(resolution: Resolution) -> Resolution:
+    """Use the image's version of each package whose version here does not suit its Python or its other packages.
+
+    A version that a requirement excludes is not used.
+    """
     in_image = learner_image.packages()
-    candidates = {
-        name: Release(in_image[name])
-        for name, release in resolution.releases.items()
-        if name in in_image and not learner_image.suits_python(release.requires_python)
-    }
-    # The versions here may need each other, as SciPy needs a recent NumPy, so all are changed before the check.
-    changed = resolution.with_releases(candidates)
-    return resolution.with_releases(
-        {name: release for name, release in candidates.items() if not changed.objection(name, release.version)}
-    )
+    limits = learner_image.limits()
+    candidates = {}
+    for name in resolution.releases.keys() & in_image.keys():
+        here = resolution.releases[name]
+        suits_packages = limits[name].contains(here.version, prereleases=True)
+        if not (suits_packages and learner_image.suits_python(here.requires_python)):
+            candidates[name] = Release(in_image[name])
+
+    # The versions here may need each other, as SciPy needs a recent NumPy, so all are changed before the check. A
+    # package that stays as it is here may then exclude further ones.
+    while True:
+        changed = resolution.with_releases(candidates)
+        allowed = {name: each for name, each in candidates.items() if not changed.objection(name, each.version)}
+        if allowed == candidates:
+            return changed
+        candidates = allowed
 
 
 def kept_from_image(resolution: Resolution, dependencies: Iterable[str]) -> dict[str, str]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from importlib.metadata import distribution
 from importlib.resources import files
 
@@ -28,9 +28,22 @@ _NOT_FOR_LEARNERS = ("cluster", "dev", "local", "operator", "output", "ray")
 
 
 def packages() -> dict[str, str]:
-    """Return the versions of the image's packages by their canonical names. hack/image-packages writes the list."""
+    """Return the versions of the image's packages by their canonical names."""
+    return {name: version for name, version, _ in _listed_packages()}
+
+
+def limits() -> dict[str, SpecifierSet]:
+    """Return which versions of each of the image's packages work with its other packages, by canonical names."""
+    return {name: SpecifierSet(limit) for name, _, limit in _listed_packages()}
+
+
+def _listed_packages() -> Iterator[tuple[str, str, str]]:
+    """Yield the name, the version and the limits of each package in the list that hack/image-packages writes."""
     text = files("metisfl_driver.submission").joinpath("learner_image.txt").read_text(encoding="utf-8")
-    return dict(line.split("==") for line in text.split())
+    for line in text.splitlines():
+        pin, _, limit = line.partition("  # ")
+        name, version = pin.split("==")
+        yield name, version, limit
 
 
 def requirements_of_extras(extras: Iterable[str], where: str) -> list[Requirement]:

@@ -176,12 +176,25 @@ def test_the_image_keeps_its_version_if_the_one_here_needs_a_newer_python(projec
 
 
 def test_a_requirement_that_the_image_has_gets_the_version_of_this_machine(project: Write, installed) -> None:
-    installed("pillow", "1.0")
+    installed("pillow", "11.0")
     installed("viewer", "1.0", "Requires-Dist: pillow")
-    installed("old_viewer", "1.0", "Requires-Dist: pillow<2")
-    assert listing(project, "pillow") == ["pods install pillow==1.0"]
+    installed("old_viewer", "1.0", "Requires-Dist: pillow<12")
+    assert listing(project, "pillow") == ["pods install pillow==11.0"]
     assert listing(project, "viewer") == ["pods install viewer==1.0"]
-    assert listing(project, "old_viewer") == ["pods install old-viewer==1.0, pillow==1.0"]
+    assert listing(project, "old_viewer") == ["pods install old-viewer==1.0, pillow==11.0"]
+
+
+def test_the_image_keeps_its_version_if_its_other_packages_refuse_the_one_here(project: Write, installed) -> None:
+    """The image's pandas cannot be imported with NumPy 1."""
+    installed("numpy", "1.26.4")
+    installed("pandas", "2.1.4", "Requires-Dist: numpy<2")
+    numpy, pandas = (learner_image.packages()[name] for name in ("numpy", "pandas"))
+    assert listing(project, "numpy") == [f"pods keep the image's numpy {numpy} (1.26.4 here)"]
+    assert listing(project, "numpy\npandas") == [
+        f"pods keep the image's numpy {numpy} (1.26.4 here), pandas {pandas} (2.1.4 here)"
+    ]
+    assert listing(project, "numpy<2") == ["pods install numpy==1.26.4"]
+    assert listing(project, "numpy\npandas<2.2") == ["pods install numpy==1.26.4, pandas==2.1.4"]
 
 
 TORCH = learner_image.TORCH
