@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from threading import Lock
-from typing import Any
+from typing import Any, Self
 
 import certifi
 from urllib3 import HTTPConnectionPool, HTTPHeaderDict, Retry, Timeout
@@ -38,8 +38,14 @@ class _RetryWhileBusy(Retry):
     def parse_retry_after(self, retry_after: str) -> float:
         return min(super().parse_retry_after(retry_after), _LONGEST_PAUSE_SECONDS)
 
+    def increment(self, *arguments: Any, **options: Any) -> Self:
+        """Count an attempt. The error of a broken connection is raised as it is, and not as "Max retries exceeded"."""
+        if error := options.get("error"):
+            raise error
+        return super().increment(*arguments, **options)
 
-_WHILE_BUSY = _RetryWhileBusy(total=10, connect=False, read=False, other=0, allowed_methods=None, raise_on_status=False)
+
+_WHILE_BUSY = _RetryWhileBusy(total=10, allowed_methods=None, raise_on_status=False)
 
 
 class NotConnectedError(HTTPError):
