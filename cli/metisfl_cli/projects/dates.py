@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from metisfl.spec.table import comparable
-from metisfl_learner.tables.date_drafts import DateColumn, useful_parts
+from metisfl_learner.tables.date_drafts import DateColumn, has_times, useful_parts
 from metisfl_learner.tables.draft import Draft, Note
 from metisfl_learner.tables.errors import TableError
 from metisfl_learner.tables.options import PREFIX, column_key
@@ -50,8 +50,7 @@ def _parts_and_formats(
         try:
             read[file] = column.read()
         except TableError as error:
-            # The advice differs from column to column, so it is no detail that a summary may leave out.
-            note(Note(f"is left out: {error}", name), file)
+            note(Note("is left out, because its dates are not clear", name, str(error)), file)
     if len(read) < len(dates):
         return [], {}
 
@@ -61,4 +60,10 @@ def _parts_and_formats(
         reason = "is left out, because it has too few dates to learn from their parts, or other columns have these"
         note(Note(reason, name, "declare it with type Date to derive a column such as an age"), None)
         return [], {}
+
+    if any(has_times(each.days) for each in read.values()):
+        for file, each in read.items():
+            if len(each.days) and not has_times(each.days):
+                advice = "export the times here too, as in the other files"
+                note(Note("has no times of day, so the hour is not an input at any site", name, advice), file)
     return parts, {file: each.format for file, each in read.items() if each.format}

@@ -334,11 +334,17 @@ def _table_reader(
 
 def _reading_options(settings: CodeCopy, given: Mapping[str, str], notify: Notify) -> dict[str, str]:
     """Return the run's reading options with the `given` ones applied, and name them. An empty value drops one."""
-    merged = {**settings.reading_options, **given}
+
+    def is_replaced(name: str) -> bool:
+        # `metisfl new` names a format for each date, which would win over the format that is given for the whole file.
+        return name in given or (name.startswith(f"{PREFIX}dates.") and f"{PREFIX}dates" in given)
+
+    kept = {name: value for name, value in settings.reading_options.items() if not is_replaced(name)}
+    merged = {**kept, **given}
     options = {name: value for name, value in merged.items() if name.startswith(PREFIX) and value}
     if options:
         notify(f"reading options: {shlex.join(f'{name}={value}' for name, value in options.items())}")
-    if own := [name for name in settings.own_reading_options if name not in given]:
+    if own := [name for name in settings.own_reading_options if not is_replaced(name)]:
         notify(f"note: the sites differ in {listed(own)}; if this file needs such an option, add -p NAME=VALUE")
     return options
 

@@ -7,7 +7,7 @@ never guess from the rows that they happen to have.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 from itertools import islice
 from typing import NamedTuple
@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 from metisfl.spec.table import DatePart
 from metisfl.tables.date_parts import part_of
 from metisfl_learner.tables.cells import Cells
-from metisfl_learner.tables.dates import ISO, parse_date, plain_date, to_days
+from metisfl_learner.tables.dates import ISO, MONTHS, parse_date, plain_date, to_days
 from metisfl_learner.tables.errors import CellError, TableError, shown
 from metisfl_learner.tables.labels import distinct_codes
 from metisfl_learner.tables.numbers import Notation
@@ -29,14 +29,33 @@ _FORMATS = (
     *("YYYY/MM/DD", "YYYY.MM.DD", "DD-MMM-YYYY", "DD MMM YYYY", "DDMMMYYYY", "MMM DD, YYYY"),
 )
 _TIME = re.compile(r"(,? |[t:])\d\d?:\d\d.*")
+_MONTH = f"({'|'.join(name[:3] for name in MONTHS)})[a-z]*"
+_ANY_DATE = re.compile(
+    rf"""
+    ((mon|tue|wed|thu|fri|sat|sun)[a-z]*,?[ ])?
+    ( \d{{4}} [-./] [01]?\d [-./] [0-3]?\d
+    | [0-3]?\d [-./] [0-3]?\d [-./] (\d\d){{1,2}}
+    | [0-3]?\d [-/ ]? {_MONTH} [-/ ]? (\d\d){{1,2}}
+    | {_MONTH} [ ] [0-3]?\d ,?[ ] \d{{4}}
+    )
+    ([ t,:].*)?
+    """,
+    re.VERBOSE,
+)
+"""A date as people write it, also in a format that cannot be read, such as one with a year of two digits."""
+
+_ANY_TIME = re.compile(r"\d\d?:\d\d(:\d\d)?( ?[ap]m)?")
+_MOST_TIMES = 96
+"""So many times of day, such as the quarters of each hour, can be the values of a category."""
+
 _SAMPLE = 1000
 
 _ROWS_PER_VALUE = 20
 """A part is only drafted if each of its values has so many rows on average. With fewer, a model learns their noise."""
 
-_LEAST_DAYS = {DatePart.MONTH: 334, DatePart.YEAR: 548}
-"""The shortest period for which a part is drafted. Within less than a year, later dates would have months that the
-model has never seen. Within less than a year and a half, one of the years may have only a few days."""
+_LEAST_DAYS = {DatePart.WEEKDAY: 6, DatePart.MONTH: 334, DatePart.YEAR: 548}
+"""The shortest period for which a part is drafted. Otherwise, later dates would have weekdays or months that the model
+has never seen. Within less than a year and a half, one of the years may have only a few days."""
 
 
 class ReadDates(NamedTuple):
@@ -89,9 +108,24 @@ class DateColumn:
 def are_dates(texts: Iterable[str], notation: Notation) -> bool:
     """Return whether most of a column's distinct texts look like dates in a known format."""
     patterns = [date_pattern(form) for form in (ISO, notation.dates, *_FORMATS) if form]
+    return _holds_for_most(texts, lambda text: any(pattern.fullmatch(text) for pattern in patterns))
+
+
+def are_unusable_dates(texts: Collection[str]) -> bool:
+    """Return whether a column that is not read as dates has dates nevertheless, or too many times for a category."""
+    if _holds_for_most(texts, _ANY_TIME.fullmatch):
+        return len(texts) > _MOST_TIMES
+    return len(texts) > 2 and _holds_for_most(texts, _ANY_DATE.fullmatch)
+
+
+def _holds_for_most(texts: Iterable[str], condition: Callable[[str], object]) -> bool:
     sample = [plain_date(text) for text in islice(texts, _SAMPLE)]
-    date_count = sum(any(pattern.fullmatch(text) for pattern in patterns) for text in sample)
-    return 2 * date_count > len(sample)
+    return 2 * sum(bool(condition(text)) for text in sample) > len(sample)
+
+
+def has_times(days: NDArray[np.float64]) -> bool:
+    """Return whether dates have times of day. A fixed time can have two hours, because of daylight saving time."""
+    return len(np.unique(part_of(days, DatePart.HOUR))) > 2
 
 
 def useful_parts(files: Sequence[NDArray[np.float64]]) -> list[DatePart]:
@@ -103,8 +137,7 @@ def useful_parts(files: Sequence[NDArray[np.float64]]) -> list[DatePart]:
         if not has_enough_rows or np.ptp(days) < _LEAST_DAYS.get(part, 0):
             return False
         if part is DatePart.HOUR:
-            # Every site needs times of day. A fixed time can have two hours, because of daylight saving time.
-            return all(len(np.unique(part_of(own, part))) > 2 for own in files if len(own))
+            return all(has_times(own) for own in files if len(own))
         return len(np.unique(part_of(days, part))) > 1
 
     return list(filter(is_useful, DatePart))

@@ -17,10 +17,14 @@ from metisfl_learner.tables.cells import Cells
 from metisfl_learner.tables.errors import CellError, shown
 from metisfl_learner.tables.labels import distinct_codes
 from metisfl_learner.tables.numbers import MISSING_NUMBERS, Notation
-from metisfl_learner.tables.options import date_pattern, time_zone
+from metisfl_learner.tables.options import PREFIX, date_pattern, time_zone
 
 ISO = "YYYY-MM-DD"
-_MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
+MONTHS = (
+    *("january", "february", "march", "april", "may", "june"),
+    *("july", "august", "september", "october", "november", "december"),
+)
+_MONTH_NUMBERS = {name[:length]: index + 1 for index, name in enumerate(MONTHS) for length in (3, 4, len(name))}
 _YEARS = range(1800, 2200)
 """The accepted years. Others are typing errors, or codes such as 9999-12-31."""
 
@@ -31,9 +35,13 @@ _EPOCHS = (day_of(datetime.date(1960, 1, 1)), 0)
 """The days that SAS and Stata (1960) and Unix time (1970) show for an empty date that was stored as 0."""
 
 _FAR = 5 * 365
+_MOST_MARKERS = 3
+"""If a column has more different texts that are no dates, they are in another format, and do not mean "missing"."""
+
 _MANY_MIDNIGHTS = 10
 """From this many different dates on, a column in which all times are midnight is taken to have no times."""
 
+_ZONE_PARAMETER = f"parameter {PREFIX}timezone=Europe/Berlin"
 _UTC_HOUR = re.compile(r"[ t](\d\d):(00|30)(?::00(?:\.0+)?)? ?(?:z|\+00(?::?00)?)$")
 
 
@@ -104,13 +112,14 @@ class _Dates:
             f"without a time such as 23:59. Correct it, or name the column's format, as in "
             f"{self._options.parameter('dates', 'DD.MM.YYYY')}"
         )
-        self._refuse(np.isinf(self.days), problem, may_be_missing=True)
+        is_other = np.isinf(self.days)
+        self._refuse(is_other, problem, may_be_missing=int(is_other.sum()) <= _MOST_MARKERS)
 
     def refuse_utc(self) -> None:
         """Refuse each time in UTC, whatever the other rows have, so that no batch of rows is read in another way."""
         problem = (
             "is in UTC, and the parts of a date are those of local time. Name the site's time zone, as in "
-            f"{self._options.parameter('timezone', 'Europe/Berlin')}, or name UTC to use the times as they are"
+            f"{_ZONE_PARAMETER}, or name UTC to use the times as they are"
         )
         self._refuse(self._is_utc, problem)
 
@@ -130,7 +139,7 @@ class _Dates:
         if _are_eastern_midnights(self._texts[index] for index in np.flatnonzero(is_date)):
             problem = (
                 "and the other dates look like local midnights that were converted to UTC, which makes them one day "
-                f"too early; name the site's time zone, as in {self._options.parameter('timezone', 'Europe/Berlin')}"
+                f"too early; name the site's time zone, as in {_ZONE_PARAMETER}"
             )
             self._refuse(is_date, problem)
 
@@ -157,7 +166,7 @@ def parse_date(
     """Return the first match that gives a valid date, and that date as it is written; None if there is none."""
     for match in filter(None, (pattern.fullmatch(text) for pattern in patterns)):
         with suppress(ValueError):
-            month = int(match["M"]) if match["M"].isdigit() else _MONTHS.index(match["M"]) + 1
+            month = _MONTH_NUMBERS.get(match["M"]) or int(match["M"])
             if int(match["Y"]) in _YEARS:
                 date = datetime.datetime(int(match["Y"]), month, int(match["D"]))
                 return match, times.with_time(date, match["time"]) if reads_times and match["time"] else date
@@ -198,6 +207,6 @@ def _perhaps_swapped(days: NDArray[np.float64], is_iso: NDArray[np.bool_]) -> ND
     converted = known & is_iso
     dates = days[converted].astype("datetime64[D]")
     day_in_month = (dates - dates.astype("datetime64[M]")).astype(np.int64)  # The first day is 0.
-    all_could_be_months = (day_in_month < len(_MONTHS)).all()
+    all_could_be_months = (day_in_month < len(MONTHS)).all()
     has_other_format = (known & ~is_iso).any()
     return converted & bool(has_other_format and all_could_be_months)

@@ -18,11 +18,11 @@ from metisfl.spec.table import MAX_COLUMNS, MAX_TEXT, MAX_VALUES, ColumnSpec, Co
 from metisfl.text import listed
 from metisfl_learner.tables.categories import finder, without_midnight
 from metisfl_learner.tables.cells import Cells, ReaderArguments, Sheet, as_text
-from metisfl_learner.tables.date_drafts import DateColumn, are_dates
+from metisfl_learner.tables.date_drafts import DateColumn, are_dates, are_unusable_dates
 from metisfl_learner.tables.errors import CellError, TableError, shown
 from metisfl_learner.tables.headings import positions_of
 from metisfl_learner.tables.labels import by_labels, contradict_codes, labels_of
-from metisfl_learner.tables.numbers import DATE, MISSING, Notation, legible_numbers, to_numbers
+from metisfl_learner.tables.numbers import MISSING, Notation, legible_numbers, to_numbers
 from metisfl_learner.tables.options import ColumnOptions, FileOptions
 from metisfl_learner.tables.other_rows import refuse_summaries, refuse_words
 from metisfl_learner.tables.reading import check_options, examples_of, logged, naming, notations_of
@@ -359,12 +359,13 @@ class _Column:
         """Declare the column as a category of its texts. Returns None, with a note, if they do not fit a category."""
         counts = self.counts if len(self.counts) > 10 * MAX_VALUES else self._counts_ignoring_case()
         max_values = MAX_VALUES if self.is_target else min(MAX_VALUES, max(2, len(self.rows) // 2))
-        date_count = 0 if self.is_target else sum(DATE.fullmatch(text) is not None for text in counts)
+        if not self.is_target and are_unusable_dates(counts):
+            example = shown(next(iter(counts)))
+            advice = f"it has {example}; write the date and any time in one column, as YYYY-MM-DD HH:MM"
+            self._note("is left out, because its dates or times cannot be read", advice)
+            return None
 
-        if len(counts) > 2 and 2 * date_count > len(counts):
-            reason = "its dates or times cannot be read"
-            problem = "write the date and the time in one column, as YYYY-MM-DD HH:MM"
-        elif not 0 < len(counts) <= max_values:
+        if not 0 < len(counts) <= max_values:
             reason = "it has too many different values" if counts else "it has no values"
             problem = (
                 f"it has {len(counts)} different values in {len(self.rows)} rows, and a category at most {max_values}"

@@ -29,7 +29,7 @@ LARGEST = 1e24
 
 _SAMPLE_ROWS = 1000
 _AMBIGUOUS = r"^[-+]?[1-9]\d{0,2}[.,]\d{3}$"
-DATE = re.compile(r"\d{4}-\d\d-\d\d([ T].*)?|\d\d?[./]\d\d?[./]\d{2,4}|\d\d?:\d\d(:\d\d)?")
+_DATE = re.compile(r"\d{4}-\d\d-\d\d([ T].*)?|\d\d?[./]\d\d?[./]\d{2,4}|\d\d?:\d\d(:\d\d)?")
 _SPACES = " '’\u00a0\u202f\u2009"
 """Characters that group digits with either decimal mark."""
 
@@ -185,7 +185,7 @@ def _parsed_strictly(texts: Any, notation: Notation) -> NDArray[np.float64]:
 
 def _why_no_number(text: str, own: ColumnOptions) -> str:
     """Return the part of a message that says why a text is not a number, and what to do about it."""
-    if DATE.fullmatch(text):
+    if _DATE.fullmatch(text):
         return "is a date or a time, and not a number; if a spreadsheet program has converted it, enter it again"
     # A marker would discard a measurement such as '12 cm' or '<0.1'.
     is_measured = any(map(str.isdigit, text))

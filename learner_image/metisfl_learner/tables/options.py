@@ -216,7 +216,7 @@ def date_pattern(form: str) -> re.Pattern[str]:
 
     # Without separators, 2020111 would have two readings.
     digits = r"\d\d?" if len(parts) > 4 or "MMM" in parts else r"\d\d"
-    widths = {"YYYY": r"\d{4}", "MMM": "[a-z]{3}"}
+    widths = {"YYYY": r"\d{4}", "MMM": "[a-z]{3,9}"}
     groups = []
     for part in parts:
         if part[0].isalnum():

@@ -19,7 +19,7 @@ _TIME = re.compile(
 def with_time(date: datetime.datetime, text: str) -> datetime.datetime:
     """Add the hour, the minute and any offset in a text such as " 8:30 pm" or "t20:30:00+02:00" to a date.
 
-    Raises ValueError if the text is no time.
+    24:00 is the start of the next day, as in ISO 8601. Raises ValueError if the text is no time.
     """
     match = _TIME.fullmatch(text)
     if match is None:
@@ -32,7 +32,10 @@ def with_time(date: datetime.datetime, text: str) -> datetime.datetime:
 
     offset = datetime.timedelta(hours=int(match["hours"] or 0), minutes=int(match["minutes"] or 0))
     zone = datetime.timezone(-offset if match["sign"] == "-" else offset) if match["zone"] else None
-    return date.replace(hour=hour, minute=int(match["minute"]), tzinfo=zone)
+    minute = int(match["minute"])
+    if (hour, minute) == (24, 0):
+        return date.replace(tzinfo=zone) + datetime.timedelta(days=1)
+    return date.replace(hour=hour, minute=minute, tzinfo=zone)
 
 
 def is_in_utc(moment: datetime.datetime) -> bool:

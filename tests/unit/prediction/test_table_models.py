@@ -249,3 +249,7 @@ def test_dates_are_read_in_the_day_order_of_the_training_whatever_a_batch_sugges
     assert scores["metrics"]["rmse"] == pytest.approx(1, rel=1e-3)
     with pytest.raises(metisfl.PredictionError, match=r"'12/25/2024' is not a date .* DD/MM/YYYY"):
         metisfl.predict("run", patients.assign(seen="12/25/2024"))
+
+    batch.assign(seen=dates.strftime("%m/%d/%Y")).to_csv("test.csv", index=False)
+    scores = json.loads(command("evaluate", "run", "test.csv", "--json", "-p", "table.dates=MM/DD/YYYY").stdout)
+    assert scores["metrics"]["rmse"] == pytest.approx(1, rel=1e-3)

@@ -314,6 +314,8 @@ def hours_of_learners() -> dict[str, list[int]]:
     [
         (TIMES, ["Hour", "Weekday", "Month", "Year"]),
         (TIMES.dt.date, ["Weekday", "Month", "Year"]),
+        (TIMES.dt.strftime("%d %B %Y"), ["Weekday", "Month", "Year"]),
+        (pd.date_range("2020-12-01", periods=600, freq="5min"), ["Hour"]),
         (pd.date_range("2020-12-01", periods=1500, freq="h"), ["Hour", "Weekday"]),
         (pd.date_range("1950-01-01", periods=60, freq="200D"), ["Year"]),
     ],
@@ -339,7 +341,7 @@ def test_each_site_gets_the_format_that_its_own_file_shows() -> None:
     [
         (TIMES[TIMES.dt.day <= 12].dt.strftime("%d/%m/%Y %H:%M"), "table.dates.seen=DD/MM/YYYY"),
         (TIMES.dt.tz_localize("Europe/Berlin", ambiguous=True, nonexistent="NaT").dropna(), None),
-        (TIMES.dt.strftime("%Y-%m-%dT%H:%MZ"), "table.timezone.seen=Europe/Berlin"),
+        (TIMES.dt.strftime("%Y-%m-%dT%H:%MZ"), "table.timezone=Europe/Berlin"),
     ],
 )
 def test_a_doubtful_date_is_left_out_with_advice_that_works(south: pd.Series, advice: str | None) -> None:
@@ -352,6 +354,34 @@ def test_a_doubtful_date_is_left_out_with_advice_that_works(south: pd.Series, ad
 
     assert new("mine", *options, *([f"-p{advice}"] if advice else [])).exit_code == 0
     assert hours_of_learners()["north-0"] == list(TIMES.dt.hour)
+
+
+def test_a_site_without_times_of_day_is_named() -> None:
+    write_site("north", len(TIMES), seen=list(TIMES), ill=[0, 1])
+    write_site("south", len(TIMES), seen=list(TIMES.dt.date), ill=[0, 1])
+    told = new("mine", "--data", "north/rows.csv", "--data", "south/rows.csv", "--target", "ill").output
+    (note,) = (line for line in told.splitlines() if "no times of day" in line)
+    assert "south/rows.csv" in note
+    assert "north" not in note
+
+
+@pytest.mark.parametrize("minutes", [60, 7])
+def test_times_in_their_own_column_are_a_category_if_they_are_few(minutes: int) -> None:
+    times = list(pd.date_range("2020-01-01", periods=600, freq=f"{minutes}min").strftime("%H:%M:%S"))
+    write_site("north", len(times), time=times, ill=[0, 1])
+    told = new("mine", "--data", "north/rows.csv", "--target", "ill").output
+    is_hourly = minutes == 60
+    assert declared_columns().get("time") == (sorted(set(times)) if is_hourly else None)
+    assert ("write the date and any time in one column" in told) is not is_hourly
+
+
+def test_dates_in_utc_share_one_note_whose_advice_covers_all() -> None:
+    in_utc = list(TIMES.dt.strftime("%Y-%m-%dT%H:%MZ"))
+    write_site("north", len(TIMES), booked=in_utc, seen=in_utc, ill=[0, 1])
+    options = ["--data", "north/rows.csv", "--target", "ill"]
+    assert new("first", *options).output.count("parameter table.timezone=Europe/Berlin") == 1
+    new("mine", *options, "-p", "table.timezone=Europe/Berlin")
+    assert {"booked", "seen"} <= declared_columns().keys()
 
 
 def test_dates_in_both_day_orders_are_left_out() -> None:

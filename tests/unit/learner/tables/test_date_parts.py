@@ -81,6 +81,7 @@ def assert_parts(table, dates):
         (LOCAL.dt.strftime("%d.%m.%Y %H:%M"), {"table.dates": "DD.MM.YYYY"}),
         (LOCAL.dt.strftime("%m/%d/%Y, %I:%M:%S\u202f%p"), {"table.dates.seen": "MM/DD/YYYY"}),
         (LOCAL.dt.strftime("%d%b%Y:%H:%M:%S"), {"table.dates": "DDMMMYYYY"}),
+        (LOCAL.dt.strftime("%B %d, %Y %H:%M"), {"table.dates": "MMM DD, YYYY"}),
         (BERLIN.map(pd.Timestamp.isoformat), {}),
         (BERLIN.dt.strftime("%Y-%m-%d %H:%M:%S %z"), {}),
         (INSTANTS.dt.strftime("%Y-%m-%dT%H:%M:%SZ"), IN_BERLIN),
@@ -104,6 +105,11 @@ def test_stored_times_give_the_same_parts(suffix, dates, parameters, tmp_path):
     assert_parts(read(tmp_path / f"site.{suffix}", parameters), LOCAL)
 
 
+def test_the_end_of_a_day_is_the_start_of_the_next():
+    expected = pd.Series(pd.to_datetime(["2020-12-31 23:00", "2021-01-01 00:00"]))
+    assert_parts(read(["2020-12-31 23:00", "2020-12-31 24:00:00"]), expected)
+
+
 def test_dates_before_1970_have_the_right_parts():
     dates = pd.Series(pd.date_range("1801-01-01", "2198-01-01", periods=500))
     assert_parts(read(dates), dates)
@@ -123,14 +129,17 @@ def test_the_zone_of_the_machine_does_not_matter(monkeypatch):
 @pytest.mark.parametrize(
     ("cells", "parameters", "message"),
     [
-        (["2020-07-01T08:00:00Z"], {}, "row 1, .* is in UTC.*table.timezone.seen=Europe/Berlin"),
+        (["2020-07-01T08:00:00Z"], {}, "row 1, .* is in UTC.*table.timezone=Europe/Berlin"),
         (["2020-07-01 08:00+01:00", "2020-12-01 08:00+00:00"], {}, "row 2, .* is in UTC"),
         (["2020-07-01 08:00"], {"table.timezone": "Berlin"}, "must be the name of a time zone"),
         (["2020-07-01 08:00"], {"table.timezone.seen": "localtime"}, "must be the name of a time zone"),
         (["2020-07-01 08:00"], {"table.timezone": "../UTC"}, "must be the name of a time zone"),
         (["03/04/2020 08:00"], {}, "is not a date .*table.dates.seen"),
         (["03/04/2020 08:00", "04/25/2020 08:00"], {"table.dates": "DD/MM/YYYY"}, "row 2, .* is not a date"),
-        (["2020-07-01 24:00"], {}, "is not a date"),
+        (["2020-07-01 24:30"], {}, "is not a date"),
+        (["1 Marsh 2020 08:00"], {"table.dates": "D MMM YYYY"}, "is not a date"),
+        (["2020-07-01 08:00", "unknown"], {}, "table.missing.seen=unknown"),
+        ([f"0{day}/04/2020 08:00" for day in range(1, 9)], {}, "table.dates.seen=DD.MM.YYYY$"),
         (["2020-07-01 13:00 AM"], {}, "is not a date"),
         (["2020-07-01 08:00 EST"], {}, "is not a date"),
         ([44013.33], {}, "is not a date"),
