@@ -34,6 +34,7 @@ T = TypeVar("T")
 _PORT = 8080
 _NOT_REACHED = "error trying to reach service"
 """How the API server reports that it cannot connect to a pod that is ready."""
+_NOT_LISTENING = "connection refused"
 
 
 def fetch_model(
@@ -213,6 +214,9 @@ def _client(cluster: Cluster, name: str) -> ControllerClient[Stream]:
             if not proxy_failed:
                 raise
             message = f"port-forwarding failed ({not_forwarded}), and so did the API server's proxy ({error})"
+            if _NOT_LISTENING in str(not_forwarded) and _NOT_LISTENING in str(error):
+                # No NetworkPolicy is to blame. After each change of the Federation, its status lags for a moment.
+                message = "it is probably restarting, because nothing listens on its port"
             raise RefusedError(error.code, message, by_api_server=True) from error
 
     return ControllerClient(transport, lambda: _token(cluster, name))

@@ -21,10 +21,12 @@ from metisfl.tls.authority import make_client_issuer, make_root
 from metisfl.tls.certificate_set import new_bootstrap
 from metisfl.tls.pem import certificates_pem
 from metisfl_driver.bundle import read_bundle
-from metisfl_driver.cluster.access import ClusterError, connect
+from metisfl_driver.cluster.access import Cluster, ClusterError, connect
+from metisfl_driver.cluster.controller import progress
 from metisfl_driver.cluster.crd import crd
 from metisfl_driver.cluster.diagnosis import ADVICE, ClusterFindings, diagnosis
 from metisfl_driver.cluster.formatting import details, table
+from metisfl_driver.cluster.forwarding import ForwardingError
 from metisfl_driver.cluster.logs import read_log, readable
 from metisfl_driver.cluster.watching import PATIENCE_SECONDS, Watch
 from metisfl_operator import names as operators_names
@@ -346,6 +348,23 @@ def test_the_controllers_token_is_sent_by_those_who_may_read_it(
     sent = dict(zip(server.asked, server.headers, strict=True))
     assert sent[f"{PROXY}/models/latest"]["X-Metisfl-Token"] == "a-token-of-the-controller"
     assert "Authorization" not in sent[OBJECT], "this API server has no TLS"
+
+
+def test_no_network_policy_is_blamed_while_the_controller_restarts(
+    server: ApiServer, metisfl: Metisfl, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    refused = "dial tcp 192.0.2.7:8080: connect: connection refused"
+
+    def forward(*_: object) -> None:
+        raise ForwardingError(f"error forwarding port 8080 to pod: {refused}")
+
+    monkeypatch.setattr(Cluster, "forward", forward)
+    server.answers = {
+        OBJECT: answer(federation(SERVING)),
+        f"{PROXY}/federation": status(503, f"error trying to reach service: {refused}"),
+    }
+    with pytest.raises(ClusterError, match=r"^the controller of 'digits' does not answer: it is probably restarting"):
+        progress(connect(None, None), "digits")
 
 
 def test_a_token_that_may_not_be_read_is_told(server: ApiServer, metisfl: Metisfl) -> None:
