@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from multiprocessing import Pipe
 from multiprocessing.connection import Connection
 from pathlib import Path
+from typing import NoReturn
 
 
 def spawn(
@@ -24,7 +25,7 @@ def spawn(
     parent_end, child_end = Pipe()
     with child_end, log.open("ab") as output:
         process = subprocess.Popen(
-            [sys.executable, "-P", "-m", module, str(child_end.fileno()), *arguments],
+            [*_command(module, child_end.fileno()), *arguments],
             env=environment,
             stdin=subprocess.DEVNULL,
             stdout=output,
@@ -42,6 +43,17 @@ def when_readable(connection: Connection, callback: Callable[[], None]) -> None:
     """
     asyncio.get_running_loop().add_reader(connection.fileno(), callback)
     os.set_blocking(connection.fileno(), True)
+
+
+def restart_without_arguments(module: str, environment: Mapping[str, str]) -> NoReturn:
+    """Replace a process that `spawn` has started by a new one, which has the same connection."""
+    descriptor = int(sys.argv[1])
+    os.set_inheritable(descriptor, True)
+    os.execve(sys.executable, _command(module, descriptor), environment)
+
+
+def _command(module: str, descriptor: int) -> list[str]:
+    return [sys.executable, "-P", "-m", module, str(descriptor)]
 
 
 def connection_to_parent() -> Connection:

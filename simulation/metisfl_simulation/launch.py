@@ -15,7 +15,6 @@ from pathlib import Path
 
 from metisfl.host.disks import DiskError, disk_errors
 from metisfl.host.files import write_text
-from metisfl.host.gpus import visible_gpus
 from metisfl.host.platforms import usable_processors
 from metisfl.variables import LearnerVariable
 from metisfl_driver.local.definition import Definition
@@ -138,15 +137,12 @@ def _local_workers(
     if request.ray is not None:
         return []
     count = wanted or min(usable_processors(), scenario.capacity)
-    # Most workers may be ended once the learner turns out to use a GPU. Its module must not fill that in all of them.
-    may_be_too_many = request.one_worker_per_gpu and bool(visible_gpus(environment))
-    entrypoint = "" if may_be_too_many else scenario.federation.spec.learner.entrypoint
-
+    module = scenario.federation.spec.learner.entrypoint.partition(":")[0]
     gpus = gpus_of_workers(scenario.whole.spec, environment)
     workers = []
     for number in range(count if scenario.training else 1):
         log = request.folder.logs / f"worker-{number}.log"
-        workers.append(WorkerProcesses(worker_environment(environment, gpus, number), log, entrypoint))
+        workers.append(WorkerProcesses(worker_environment(environment, gpus, number), log, module, leads=number == 0))
     return workers
 
 

@@ -198,7 +198,8 @@ class Coordination:
             threads = {name: self._environment[name] for name in THREAD_VARIABLES}
             return ray_workers(request.ray, setup, request.import_paths, threads)
 
-        return nullcontext([LocalWorker(setup, processes) for processes in self._processes])
+        leader = LocalWorker(setup, self._processes[0])
+        return nullcontext([leader, *(LocalWorker(setup, processes, leader) for processes in self._processes[1:])])
 
     async def _start_conductor(self, stack: AsyncExitStack) -> Conductor:
         conductor = await self._create_conductor()

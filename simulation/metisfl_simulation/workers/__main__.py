@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import importlib
 import os
 import sys
 from contextlib import suppress
@@ -11,7 +12,9 @@ from metisfl import logs
 from metisfl.host.allocator import keep_chunk_memory
 from metisfl.host.garbage import rare_collections
 from metisfl.variables import LearnerVariable
-from metisfl_simulation.children import connection_to_parent
+from metisfl_simulation.children import connection_to_parent, restart_without_arguments
+from metisfl_simulation.workers.libraries import import_libraries_of
+from metisfl_simulation.workers.processes import WHOLE_MODULE, WORKER_MODULE
 
 
 def main() -> None:
@@ -23,14 +26,11 @@ def main() -> None:
             os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
 
     with rare_collections():
-        from metisfl_learner.exits import FatalError
-        from metisfl_learner.user_code.loading import load_class
         from metisfl_simulation.workers.runner import Runner
         from metisfl_simulation.workers.shared_memory import SharingConnection
 
-        if entrypoint := sys.argv[2]:
-            with suppress(FatalError):  # The first job tries again, and reports the error.
-                load_class(entrypoint)
+        if sys.argv[2:]:
+            _import_early(*sys.argv[2:])
         # The objects of modules would otherwise be visited by every full collection.
         gc.freeze()
 
@@ -45,6 +45,19 @@ def main() -> None:
         gc.freeze()
         while True:
             coordination.send(runner.run(*coordination.receive()))
+
+
+def _import_early(extent: str, module: str) -> None:
+    """Import the user's module, or only its libraries. After an error, replace this process by one that does not."""
+    environment = dict(os.environ)
+    try:
+        if extent == WHOLE_MODULE:
+            importlib.import_module(module)
+        else:
+            import_libraries_of(module)
+    except BaseException:  # noqa: BLE001 - the first job meets the error again, and reports it
+        # In this process, a second import could fail because of what the first has left, and hide the cause.
+        restart_without_arguments(WORKER_MODULE, environment)
 
 
 if __name__ == "__main__":

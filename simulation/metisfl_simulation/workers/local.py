@@ -16,9 +16,15 @@ from metisfl_simulation.workers.shared_memory import SharingConnection
 
 
 class LocalWorker:
-    """A `Worker` that is a child process."""
+    """A `Worker` that is a child process.
 
-    def __init__(self, setup: Setup, processes: WorkerProcesses) -> None:
+    It takes no job before its `leader` does. The leader therefore creates the first learner, and no other worker runs
+    the user's code until that has fetched its data.
+    """
+
+    def __init__(self, setup: Setup, processes: WorkerProcesses, leader: LocalWorker | None = None) -> None:
+        self._leader = leader
+        self._has_started = asyncio.Event()
         self._setup = setup
         self._processes = processes
         self._running: tuple[subprocess.Popen[bytes], SharingConnection, TemporaryDirectory[str]] | None = None
@@ -28,6 +34,9 @@ class LocalWorker:
         process, connection = self._processes.next()
         self._running = process, SharingConnection(connection), scratch
         await self._exchange((self._setup, Path(scratch.name)))
+        self._has_started.set()
+        if self._leader is not None:
+            await self._leader._has_started.wait()
 
     async def run(self, job: Job, version: Version | None) -> Answer:
         answer: Answer = await self._exchange((job, version and version.received))

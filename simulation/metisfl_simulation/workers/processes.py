@@ -14,6 +14,11 @@ from metisfl_simulation.children import spawn
 if TYPE_CHECKING:
     from metisfl.spec import FederationSpec
 
+WORKER_MODULE = "metisfl_simulation.workers"
+
+WHOLE_MODULE = "module"
+ITS_LIBRARIES = "libraries"
+
 
 def gpus_of_workers(spec: FederationSpec, environment: Mapping[str, str]) -> list[str]:
     """Return the GPUs that are divided among workers. There are none if parameter `device` names one by its number."""
@@ -31,24 +36,24 @@ def worker_environment(environment: Mapping[str, str], gpus: Sequence[str], numb
 class WorkerProcesses:
     """Starts the processes of one worker: the first, and those that replace it. Its methods raise OSError.
 
-    The first one imports the class of `entrypoint` while it waits for jobs, unless that is empty. The others do not, so
-    that a crash of the import is blamed on a job.
+    While it waits for jobs, the first process imports the user's `module` if the worker `leads`, and otherwise only the
+    libraries of that module. Later processes do neither, so that a crash of the import is blamed on a job.
     """
 
-    def __init__(self, environment: Mapping[str, str], log: Path, entrypoint: str) -> None:
+    def __init__(self, environment: Mapping[str, str], log: Path, module: str, *, leads: bool) -> None:
         self.log = log
         self._environment = environment
-        self._entrypoint = entrypoint
+        self._early_import = (WHOLE_MODULE if leads else ITS_LIBRARIES, module)
         self._waiting: tuple[subprocess.Popen[bytes], Connection] | None = None
 
     def start_first(self) -> None:
-        self._waiting = self._spawn(self._entrypoint)
+        self._waiting = self._spawn(*self._early_import)
 
     def next(self) -> tuple[subprocess.Popen[bytes], Connection]:
         """Return the first process with the connection to it, and after that a new one for each call."""
-        started = self._waiting or self._spawn("")
+        started = self._waiting or self._spawn()
         self._waiting = None
         return started
 
-    def _spawn(self, entrypoint: str) -> tuple[subprocess.Popen[bytes], Connection]:
-        return spawn("metisfl_simulation.workers", self._environment, self.log, arguments=[entrypoint])
+    def _spawn(self, *arguments: str) -> tuple[subprocess.Popen[bytes], Connection]:
+        return spawn(WORKER_MODULE, self._environment, self.log, arguments=arguments)
