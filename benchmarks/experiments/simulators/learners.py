@@ -1,5 +1,7 @@
 """The learner classes for `with_metisfl`. As in a project of `metisfl new`, only the workers import them."""
 
+from torch import nn
+
 from benchmarks.experiments.simulators import work
 from metisfl_learner import Evaluation, Learner, Reusable, TrainingResult
 from metisfl_learner.adapters.torch import TorchLearner
@@ -13,12 +15,14 @@ class Client(TorchLearner, Reusable):
         self.set_examples(work.examples_of(self.context.partition.index), None)
 
 
-class LargeClient(Learner):
-    """Like Flower's client, it creates a model for each task, and loads the weights into it."""
+class LargeClient(Learner, Reusable):
+    """Like Flower's client, it keeps one model for each worker, and loads the weights of each task into it."""
 
     def __init__(self, context):
         super().__init__(context)
-        self.model = work.model()
+        self.model: nn.Module = work.model()
+
+    def load_client(self):
         self.train_examples = work.EXAMPLES
         self.test_examples = 0
 

@@ -19,7 +19,7 @@ ends = []
 
 @client.train()
 def train(message, context):
-    model = work.model()
+    model = work.kept_model()
     model.load_state_dict(message.content["arrays"].to_torch_state_dict())
     work.train(model, int(context.node_config["partition-id"]))
     content = {"arrays": ArrayRecord(model.state_dict()), "metrics": MetricRecord({"num-examples": work.EXAMPLES})}

@@ -26,6 +26,12 @@ def model() -> nn.Module:
 
 
 @cache
+def kept_model() -> nn.Module:
+    """The one model that this process uses for all its tasks. Each task loads its own weights."""
+    return model()
+
+
+@cache
 def _all_examples() -> tuple[torch.Tensor, torch.Tensor]:
     generator = torch.Generator().manual_seed(0)
     inputs = torch.rand(_DISTINCT_CLIENTS + EXAMPLES, 784, generator=generator)
