@@ -226,13 +226,14 @@ def prepare(
     first: bool = True,
     kept: Learner | None = None,
     checksums: bool = True,
+    known_finite: bool = False,
 ) -> PreparedLearner:
     """Create a learner, check it, and return it ready for tasks. Raises EntrypointError.
 
     `first` is False if this thread has already prepared a learner with the same parameters, as in a simulation.
     Limiting threads, trying a batch and describing the examples are then skipped, because they can take longer than a
     task. `kept` is an instance to use instead of a new one. It must have loaded the client of this context.
-    `checksums` is passed to the UpdateEncoder.
+    `checksums` is passed to the UpdateEncoder. `known_finite` says that these initial weights have been checked before.
     """
     with context.row_tally.counting((context.partition.index, context.partition.count)):
         learner = construct(entrypoint, learner_class, context) if kept is None else kept
@@ -245,7 +246,7 @@ def prepare(
         weights = _call("initial_weights()", learner._initial_views, learner)
         # An aggregator has no rows. Its learners report their persons.
         person_ids = None if learner.framework == AGGREGATOR else context.person_ids
-        description = checks.describe(learner, weights, context.evaluator, person_ids)
+        description = checks.describe(learner, weights, context.evaluator, person_ids, known_finite=known_finite)
         examples = description.train_examples + description.test_examples
         data_size = context.row_tally.size(examples, context.tables.taken, evaluator=context.evaluator)
         description = replace(description, data_size=data_size)

@@ -63,7 +63,14 @@ class Description:
     """The gate decides how much of it is sent."""
 
 
-def describe(learner: Learner, weights: Weights, evaluator: bool = False, ids: PersonIds | None = None) -> Description:
+def describe(
+    learner: Learner,
+    weights: Weights,
+    evaluator: bool = False,
+    ids: PersonIds | None = None,
+    *,
+    known_finite: bool = False,
+) -> Description:
     """Return the layout and data sizes of a learner whose `initial_weights()` returned `weights`. An `evaluator` needs
     held-out data, and other learners need training data. Raises LearnerError."""
     class_name = type(learner).__name__
@@ -72,7 +79,8 @@ def describe(learner: Learner, weights: Weights, evaluator: bool = False, ids: P
         layout = Layout.of(arrays, learner.not_trainable)
     except LayoutError as error:
         raise LearnerError(f"{class_name}.initial_weights(): {error}") from error
-    _require_finite("initial_weights()", arrays)
+    if not known_finite:
+        _require_finite("initial_weights()", arrays)
 
     train_rows = 0 if evaluator else _size(learner, "train_examples", minimum=1)
     test_rows = _size(learner, "test_examples", minimum=1 if evaluator else 0)

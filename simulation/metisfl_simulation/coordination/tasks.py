@@ -37,7 +37,7 @@ ACTIVITIES = {
 """The activity for each kind of task that can be simulated."""
 
 _BATCHES_TOLERANCE = 1.25
-"""Training loops may leave out a short last batch."""
+"""The factor by which a training may have more or fewer batches than planned, without a warning."""
 
 
 @dataclass(eq=False, slots=True, weakref_slot=True)
@@ -347,8 +347,8 @@ class Tasks:
 
     def _compare_batches(self, work: Work, reported: int) -> None:
         """Warn once if a learner trains on another number of batches than its simulated time was computed from."""
-        counts_differ = max(reported, work.batches) > _BATCHES_TOLERANCE * min(reported, work.batches)
-        if counts_differ and not self._has_warned:
+        is_as_planned = fits_plan(reported, work.task, work.session.learner.train_examples)
+        if not is_as_planned and not self._has_warned:
             self._has_warned = True
             message = (
                 f"train() reports {reported} batches, but its simulated time is that of {work.batches}, which follows "
@@ -389,6 +389,13 @@ class Tasks:
         work.version = None
         self._link.show(session.learner, pb.ACTIVITY_IDLE)
         self._on_end(session)
+
+
+def fits_plan(batches: int, task: pb.Task, examples: int) -> bool:
+    """Return whether a training had about the planned number of batches. It may leave out each epoch's short batch."""
+    most = planned_batches(task, examples)
+    fewest = planned_batches(task, examples - examples % task.training.batch_size) or most
+    return fewest / _BATCHES_TOLERANCE <= batches <= most * _BATCHES_TOLERANCE
 
 
 def _fraction_done(now: float, start: float, stop: float) -> float:

@@ -166,7 +166,8 @@ class Runner:
         began = time.perf_counter()
         done = jobs.Executed(failures=job.failures)
         task = job.task
-        with self._prepared_learner(job.learner, job.state, reuses=True) as prepared:
+        # Without a state, the learner is the same as when it was measured, which has checked its initial weights.
+        with self._prepared_learner(job.learner, job.state, reuses=True, known_finite=not job.state) as prepared:
             if task.without_ties or job.initial_weights:
                 prepared = replace(prepared, without_ties=task.without_ties, untrained=job.initial_weights)
             prepared.context.warnings.round = task.round
@@ -247,7 +248,7 @@ class Runner:
 
     @contextmanager
     def _prepared_learner(
-        self, learner: str, state: jobs.State, *, noise: bool = True, reuses: bool = False
+        self, learner: str, state: jobs.State, *, noise: bool = True, reuses: bool = False, known_finite: bool = False
     ) -> Iterator[PreparedLearner]:
         """Yield a learner with these files in its state directory. Raises FatalError.
 
@@ -281,6 +282,7 @@ class Runner:
                 first=is_first,
                 kept=reused_learner,
                 checksums=False,
+                known_finite=known_finite,
             )
             self._tried.add(trial)
             self._threads = context.parameters.get("threads")

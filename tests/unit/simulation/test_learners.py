@@ -15,6 +15,7 @@ from metisfl_learner.tasks.local import LocalTerms
 from metisfl_learner.updates.results import ReceivedModel
 from metisfl_simulation.coordination.assembly import _activity
 from metisfl_simulation.coordination.learners import RealLearners
+from metisfl_simulation.coordination.tasks import fits_plan
 from metisfl_simulation.population.clients import Clients
 from metisfl_simulation.population.file import Population
 from metisfl_simulation.states import write_state
@@ -61,6 +62,12 @@ class Client(Learner):
         return Evaluation(1, {"loss": 1.0})
 
 
+class Spoiled(Client):
+    def initial_weights(self):
+        is_spoiled = self.context.partition.index == 4 or (self.context.state_dir / "spoiled").exists()
+        return {"w": np.full(2, np.nan if is_spoiled else 0, np.float32)}
+
+
 class InProcess:
     def __init__(self, runner):
         self.runner, self.executed = runner, []
@@ -105,6 +112,15 @@ async def test_only_evaluations_that_report_nothing_are_answered_without_a_worke
     assert worker.executed == ["a-1", "a-2", "a-3", "a-4"]
 
 
+def test_initial_weights_are_checked_for_each_client_and_each_state(tmp_path, monkeypatch):
+    monkeypatch.setitem(globals(), "Client", Spoiled)
+    runner = Runner(jobs.Setup(FEDERATION, "uid", PLAN, tmp_path / "frozen"), tmp_path)
+    description = runner.run(jobs.Introduce("a-0", trains=False)).description
+    with_state = jobs.Execute("a-0", pb.Task(), {"spoiled": b""}, evaluate=True, train=False)
+    for job in (jobs.Measure(["a-4"], description), with_state):
+        assert "initial_weights() returned nan" in runner.run(job).message
+
+
 def test_the_terms_of_a_client_do_not_depend_on_who_has_asked_before():
     terms = LocalTerms(FEDERATION, PLAN)
     expected = [("a", 3, 3, {}), ("b", 1, 6, {"data": (1, 2)}), ("a", 0, 0, {}), ("b", 0, 5, {"data": (0, 2)})]
@@ -119,3 +135,18 @@ def test_the_terms_of_a_client_do_not_depend_on_who_has_asked_before():
 def test_the_progress_does_not_say_that_no_client_takes_part(done, text):
     machine = SimpleNamespace(round=SimpleNamespace(participants=3, contributions=done))
     assert _activity(SimpleNamespace(machine=machine)) == text
+
+
+@pytest.mark.parametrize(
+    ("settings", "examples", "fitting"),
+    [
+        ({"epochs": 1}, 49, [3, 4, 5]),
+        ({"epochs": 3}, 17, [3, 4, 5, 6, 7]),
+        ({"epochs": 1}, 32, [2]),
+        ({"epochs": 1}, 5, [1]),
+        ({"steps": 3}, 17, [3]),
+    ],
+)
+def test_a_training_may_leave_out_the_short_batch_of_each_epoch(settings, examples, fitting):
+    task = pb.Task(training={"batch_size": 16, **settings})
+    assert [batches for batches in range(20) if fits_plan(batches, task, examples)] == fitting
