@@ -51,7 +51,7 @@ def to_days(cells: Cells, notation: Notation, parts: Collection[DatePart] = ()) 
     If the date has `parts`, the fraction of each day is its hour in local time. Otherwise, the time of day is ignored,
     unless the site has named its time zone.
     """
-    column = _Dates(cells, notation, reads_times=bool(parts or notation.timezone))
+    column = _Dates(cells, notation, parts)
     column.refuse_other_texts()
     if parts and not notation.timezone:
         column.refuse_utc()
@@ -68,7 +68,7 @@ class _Dates:
     """Parses each distinct text of a column once. The arrays have one value for each text, and the checks raise
     CellError."""
 
-    def __init__(self, cells: Cells, notation: Notation, *, reads_times: bool) -> None:
+    def __init__(self, cells: Cells, notation: Notation, parts: Collection[DatePart]) -> None:
         self._notation = notation
         self._options = notation.own
         self._texts, self.positions = distinct_codes(cells)
@@ -80,7 +80,8 @@ class _Dates:
 
         markers = {*MISSING_NUMBERS, "nat", *map(plain_date, notation.missing)}
         patterns = [date_pattern(form) for form in (ISO, notation.dates) if form]
-        zone = time_zone(notation.timezone) if notation.timezone else None
+        reads_times = bool(parts or notation.timezone)
+        moments = {}
         for index in np.unique(self.positions):
             text = plain_date(self._texts[index])
             if not markers.isdisjoint((text, text.removesuffix(" 00:00:00"))):
@@ -89,12 +90,21 @@ class _Dates:
             if parsed is None:
                 self.days[index] = np.inf
                 continue
-            match, written = parsed
+            match, moments[index] = parsed
+            self._is_iso[index] = match.re is patterns[0]
+            self._has_time[index] = match["time"] is not None
+
+        # Exports write a date without a time as T00:00:00Z. West of Greenwich, converting it would give the day before.
+        # If the hour is a part, a few midnights are real times, such as those in a small batch to predict.
+        are_midnights = all(moment.time() == datetime.time() for moment in moments.values())
+        if are_midnights and (DatePart.HOUR not in parts or len(moments) >= _MANY_MIDNIGHTS):
+            moments = {index: moment.replace(tzinfo=None) for index, moment in moments.items()}
+
+        zone = time_zone(notation.timezone) if notation.timezone else None
+        for index, written in moments.items():
             moment = times.local(written, zone)
             self.days[index] = day_of(moment.date())
             self.hours[index] = moment.hour
-            self._is_iso[index] = match.re is patterns[0]
-            self._has_time[index] = match["time"] is not None
             self._is_utc[index] = times.is_in_utc(written)
 
     def _refuse(self, is_wrong: NDArray[np.bool_], problem: str, *, may_be_missing: bool = False) -> None:

@@ -54,6 +54,7 @@ INSTANTS = pd.Series(
 BERLIN = INSTANTS.dt.tz_convert("Europe/Berlin")
 LOCAL = BERLIN.dt.tz_localize(None)
 IN_BERLIN = {"table.timezone": "Europe/Berlin"}
+IN_SAO_PAULO = {"table.timezone": "America/Sao_Paulo"}
 
 
 def read(source, parameters=None, spec=SPEC, **fields):
@@ -105,6 +106,21 @@ def test_stored_times_give_the_same_parts(suffix, dates, parameters, tmp_path):
     assert_parts(read(tmp_path / f"site.{suffix}", parameters), LOCAL)
 
 
+@pytest.mark.parametrize("parameters", [{}, IN_BERLIN, IN_SAO_PAULO])
+@pytest.mark.parametrize("rows", [1, 20])
+def test_a_date_that_is_stored_as_midnight_in_utc_keeps_its_day(parameters, rows):
+    dates = pd.Series(pd.date_range("2020-01-01", periods=rows, tz="UTC"))
+    derived = [{"name": "days", "value": "seen - '2020-01-01'"}]
+    spec = federation([DATE | {"parts": ["Weekday", "Year"]}], UNSCALED, derived=derived).spec
+    expected = {"seen_weekday": list(dates.dt.day_name().str[:3]), "seen_year": [2020] * rows, "days": [*range(rows)]}
+    for cells in (dates, dates.dt.strftime("%Y-%m-%dT%H:%M:%SZ")):
+        assert read(cells, parameters, spec).frame.to_dict("list") == expected
+
+
+def test_midnight_in_utc_is_converted_if_the_hour_is_a_part():
+    assert_parts(read(["2020-01-01T00:00:00Z"], IN_SAO_PAULO), pd.Series([pd.Timestamp("2019-12-31 21:00")]))
+
+
 def test_the_end_of_a_day_is_the_start_of_the_next():
     expected = pd.Series(pd.to_datetime(["2020-12-31 23:00", "2021-01-01 00:00"]))
     assert_parts(read(["2020-12-31 23:00", "2020-12-31 24:00:00"]), expected)
@@ -145,6 +161,7 @@ def test_the_zone_of_the_machine_does_not_matter(monkeypatch):
         ([44013.33], {}, "is not a date"),
         (["2020-07-01", "2020-07-02"], {}, "no time of day; .* remove the part Hour"),
         (list(pd.date_range("2020-07-01", periods=10)), {}, "no time of day"),
+        (list(pd.date_range("2020-07-01", periods=10, tz="UTC")), IN_SAO_PAULO, "no time of day"),
     ],
 )
 def test_a_doubtful_time_is_refused(cells, parameters, message):
