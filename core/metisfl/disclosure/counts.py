@@ -27,16 +27,19 @@ def is_small(counts: ArrayLike, min_count: int) -> NDArray[np.bool_]:
     return np.asarray(np.greater(counts, 0) & np.less(counts, min_count))
 
 
-def hidden_parts(counts: NDArray[np.int64], min_count: int, of_few_sites: ArrayLike = False) -> NDArray[np.bool_]:
+def hidden_parts(
+    counts: NDArray[np.int64], min_count: int, of_few_sites: ArrayLike = False, *, last_choice: int | None = None
+) -> NDArray[np.bool_]:
     """Return a mask of the counts to hide when their total is known.
 
     These are the small counts and those marked by `of_few_sites`. The next larger counts are hidden too, until
-    subtracting from the total no longer reveals the hidden ones.
+    subtracting from the total no longer reveals the hidden ones. `last_choice` is the position of a count that a reader
+    may know from elsewhere, so that hiding it protects the least.
     """
     small = is_small(counts, min_count)
     hidden = small | np.asarray(of_few_sites)
     if hidden.any():
-        for index in np.argsort(counts, kind="stable"):
+        for index in sorted(range(len(counts)), key=lambda index: (index == last_choice, counts[index])):
             if counts[index] and not hidden[index]:
                 hidden[index] = True
                 if counts[hidden].sum() > small.sum() + min_count:  # Otherwise, each is at its lower bound.

@@ -186,7 +186,8 @@ class DescriptiveResultBuilder(DisclosureRules):
         if is_left_out:
             return [Cell()] * len(counts)
         size = int(counts.sum())
-        hidden = hidden_parts(counts, self.min_count, np.append(few, False))
+        # Other columns, such as the parts of the same date, can show the same number of missing values.
+        hidden = hidden_parts(counts, self.min_count, np.append(few, False), last_choice=len(counts) - 1)
         cells = []
         for count, is_hidden in zip(counts, hidden, strict=True):
             if is_hidden:

@@ -36,6 +36,7 @@ from metisfl_learner.tables.splitting import Share
 from metisfl_learner.terms import Terms
 from metisfl_learner.warnings.pending_warnings import PendingWarnings
 from metisfl_site.offers.table_jobs.site_columns import described
+from tests.support.analyses_in_memory import run
 from tests.support.derived_tables import federation, site_of
 
 DATE = {"name": "seen", "type": "Date", "parts": ["Hour", "Weekday", "Month", "Year"], "min": "1800", "max": "2199"}
@@ -275,6 +276,15 @@ def test_the_rules_on_sets_of_rows_cover_parts(tmp_path):
     used = analyse(tmp_path, LOCAL, {"columns": ["seen_weekday"]})
     assert used.sources["seen_weekday"] == ["seen"]
     np.testing.assert_array_equal(used.sets["it"][-1], True)
+
+
+def test_a_rare_hour_does_not_follow_from_the_missing_values_of_another_part():
+    hours = np.repeat([8, 9, 20, np.nan], [103, 62, 1, 17])
+    dates = pd.Series(pd.Timestamp("2020-07-01") + pd.to_timedelta(hours, unit="h"))
+    frame = read(dates).frame[["seen_hour", "seen_weekday"]].astype("category")
+    lines = run(frame, type="Table", masked=False).characteristics
+    exact = {line.value: line.cells[0].count for line in lines if line.cells[0].count and not line.cells[0].rounded}
+    assert exact == {"8": 103, "Wed": 166, None: 17}
 
 
 def test_a_sites_description_names_no_type_that_earlier_coordinators_lack(tmp_path):
