@@ -14,7 +14,6 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 
-import pytest
 import yaml
 
 from tests.integration.released.machine import SITE, Machine, write_document
@@ -28,12 +27,6 @@ from tests.support.waiting import eventually
 STORED_0_6 = Path(__file__).with_name("stored_0_6.tar.xz")
 ARCHIVES = {"0.3.0": STORED_0_3, "0.4.0": STORED_0_4, "0.5.0": STORED_0_5, "0.6.0": STORED_0_6}
 """The archives that have the folders of `store_0_3`, by version."""
-
-
-def versions_from(first: str) -> list:
-    """The versions for a test that starts processes. Those between the first and the newest are slow tests."""
-    first, *between, newest = (version for version in ARCHIVES if version >= first)
-    return [first, *(pytest.param(version, marks=pytest.mark.slow) for version in between), newest]
 
 
 def main() -> None:

@@ -22,7 +22,7 @@ from tests.integration.released.step_learner import STEP
 from tests.integration.released.store_0_2 import CKKS, TABLE, copy_learners, write_tables
 from tests.integration.released.store_0_2_dev import LEARNER, MASKS
 from tests.integration.released.store_0_3 import write_trial
-from tests.integration.released.store_0_6 import ARCHIVES, versions_from
+from tests.integration.released.store_0_6 import ARCHIVES
 from tests.integration.released.trial import ANALYSES, JOIN, check_results, check_trees
 from tests.support.waiting import eventually
 
@@ -113,7 +113,7 @@ def test_released_learners_share_a_model_key_with_those_of_today(
 
 
 @pytest.mark.parametrize("spec", [MASKS, {"privacy": {}}], ids=["masks", "no masks"])
-@pytest.mark.parametrize("version", versions_from("0.3.0"))
+@pytest.mark.parametrize("version", ARCHIVES)
 def test_a_released_site_answers_each_type_of_analysis(
     version: str, spec: dict[str, Any], release_of, tmp_path: Path
 ) -> None:
@@ -145,11 +145,11 @@ def test_a_site_of_release_0_3_0_never_ignores_a_criterion(release_of, spec: dic
     [
         (None, ["0.2.0", "0.3.0", None], {"PeersNotAttesting"}),
         (None, ["0.4.0", "0.6.0", None], set()),
-        pytest.param(None, ["0.4.0", "0.5.0", None], set(), marks=pytest.mark.slow),
+        (None, ["0.4.0", "0.5.0", None], set()),
         ("0.2.0", [None] * 3, {"AttestationsNotPassed"}),
         ("0.3.0", [None] * 3, {"AttestationsNotPassed"}),
         ("0.4.0", [None] * 3, set()),
-        pytest.param("0.5.0", [None] * 3, set(), marks=pytest.mark.slow),
+        ("0.5.0", [None] * 3, set()),
         ("0.6.0", [None] * 3, set()),
     ],
     ids=["sites before 0.4.0", "later sites", "sites before 0.6.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"],

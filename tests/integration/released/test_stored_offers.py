@@ -18,7 +18,7 @@ from tests.integration.released.release import assert_contains, unpacked
 from tests.integration.released.step_learner import STEP
 from tests.integration.released.store_0_2_dev import ROUNDS, STORED_ROUNDS
 from tests.integration.released.store_0_3 import MAX_TRAININGS, STATES
-from tests.integration.released.store_0_6 import ARCHIVES, versions_from
+from tests.integration.released.store_0_6 import ARCHIVES
 from tests.support.waiting import eventually
 
 BEGUN = 2 * STORED_ROUNDS + 1
@@ -28,7 +28,7 @@ UNSERVED = STATES | {"halfway": "approved"}
 """Release 0.3.0 said `running`, although its service had been killed."""
 
 
-@pytest.fixture(params=versions_from("0.3.0"))
+@pytest.fixture(params=ARCHIVES)
 def version(request):
     return request.param
 

@@ -18,7 +18,7 @@ NUMBER = re.compile(r"-?\d+\.?\d*")
 WRONG_SPLIT = {"ClassesDiffer", "ExamplesRepeated", "HeldOutExamplesTrained", "SplitChanged"}
 
 
-@pytest.fixture(params=[pytest.param("0.5.0", marks=pytest.mark.slow), "0.6.0"])
+@pytest.fixture(params=["0.5.0", "0.6.0"])
 def machine(request, name, tmp_path):
     return Machine(unpacked(ARCHIVES[request.param], tmp_path) / "projects" / name)
 
