@@ -17,13 +17,25 @@ ACTIVITIES = ("Downloading", "Evaluating", "Training", "Uploading", "Idle")
 
 REDRAW = """
 const buttons = document.querySelectorAll("#timeline .switch button");
-return Math.min(...Array.from({length: 10}, (_, n) => {
+const timed = (draw) => {
   const start = performance.now();
-  buttons[n % 2].click();
+  draw();
   document.body.getBoundingClientRect();
   return performance.now() - start;
-}));
+};
+const create = (name) => document.createElementNS("http://www.w3.org/2000/svg", name);
+const redraws = [], references = [];
+for (let n = 0; n < 10; n++) {
+  redraws.push(timed(() => buttons[n % 2].click()));
+  const drawing = document.body.appendChild(create("svg"));
+  references.push(timed(() => {
+    for (let x = 0; x < 5000; x++) drawing.appendChild(create("rect")).setAttribute("x", x);
+  }));
+  timed(() => drawing.remove());
+}
+return Math.min(...redraws) / Math.min(...references);
 """
+"""The time of a redraw, relative to drawing a quarter of the activities of 200 learners as separate elements."""
 
 
 @pytest.fixture
@@ -53,7 +65,7 @@ def page(browser: Browser, tmp_path: Path, request: pytest.FixtureRequest) -> Br
 def test_200_learners_have_a_row_each_and_stay_smooth(page: Browser) -> None:
     assert page.run("return document.querySelectorAll('[aria-label=Learners] tbody tr').length") == 200
     assert "200 learners" in page.run("return document.querySelector('#timeline .drawing').ariaLabel")
-    assert page.run(REDRAW) < 50, "milliseconds; the page draws once a second"
+    assert page.run(REDRAW) < 1
 
 
 @pytest.mark.parametrize("page", [201, 1000], indirect=True)
@@ -62,4 +74,4 @@ def test_more_learners_are_shown_by_group(page: Browser) -> None:
     groups = page.text("[aria-label='Learner groups']").splitlines()
     assert len(groups) == 6
     assert page.text("[aria-label=Learners]").splitlines()[1].startswith("silo-2-7\tits disk is full")
-    assert page.run(REDRAW) < 50
+    assert page.run(REDRAW) < 1
