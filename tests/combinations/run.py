@@ -24,7 +24,7 @@ from tests.combinations.schedule import Schedule
 from tests.support.processes import Process
 from tests.support.waiting import eventually
 
-LIMIT_SECONDS = 60
+LIMIT_SECONDS = 100
 """For each wait, on a busy machine."""
 
 
