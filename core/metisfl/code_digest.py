@@ -13,7 +13,7 @@ SHOWN_DIGITS = 10
 """Length of a digest in messages."""
 
 OWN_PACKAGES = ("metisfl", "metisfl_learner")
-_INSTALLED = ("site-packages", "dist-packages")
+INSTALL_FOLDERS = ("site-packages", "dist-packages")
 
 
 @dataclass(frozen=True)
@@ -62,7 +62,7 @@ def _read_sources(root: Path, first: str) -> dict[str, bytes]:
     while pending:
         module = pending.pop()
         top_package = module.partition(".")[0]
-        is_library = top_package in OWN_PACKAGES or (root.name in _INSTALLED and top_package != package)
+        is_library = top_package in OWN_PACKAGES or (root.name in INSTALL_FOLDERS and top_package != package)
         if not module or module in seen or is_library:
             continue
         seen.add(module)

@@ -12,8 +12,7 @@ from collections.abc import Iterator
 from importlib.machinery import PathFinder
 from pathlib import Path
 
-_OWN_PACKAGES = ("metisfl", "metisfl_learner")
-_INSTALLED = frozenset({"site-packages", "dist-packages"})
+from metisfl.code_digest import INSTALL_FOLDERS, OWN_PACKAGES
 
 
 def import_libraries_of(module: str) -> None:
@@ -53,10 +52,10 @@ def _statements(module: str) -> Iterator[ast.stmt]:
 
 
 def _is_library(package: str) -> bool:
-    if package in _OWN_PACKAGES or package in sys.modules:
+    if package in OWN_PACKAGES or package in sys.modules:
         return True
     spec = PathFinder.find_spec(package)
     if spec is None or spec.origin is None:
         return package in sys.builtin_module_names
     origin = Path(spec.origin)
-    return origin.is_relative_to(Path(ast.__file__).parent) or not _INSTALLED.isdisjoint(origin.parts)
+    return origin.is_relative_to(Path(ast.__file__).parent) or any(part in INSTALL_FOLDERS for part in origin.parts)
