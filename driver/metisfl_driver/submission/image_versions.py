@@ -112,6 +112,24 @@ def keep_compatible(resolution: Resolution) -> Resolution:
         candidates = allowed
 
 
+def conflicts(resolution: Resolution) -> list[str]:
+    """Describe the versions that remain after `keep_compatible`, although the image's other packages exclude them.
+
+    PyTorch is left out, because `torch_builds` warns whenever it is replaced.
+    """
+    in_image = learner_image.packages()
+    limits = learner_image.limits()
+    found = []
+    for name in sorted(resolution.releases.keys() & in_image.keys() - {"torch"}):
+        version = resolution.releases[name].version
+        if not limits[name].contains(version, prereleases=True):
+            found.append(
+                f"{resolution.objection(name, in_image[name])}, but other packages of the default learner image do not "
+                f"support {name} {version}, and may fail in pods; allow {name} {in_image[name]}, or use another image"
+            )
+    return found
+
+
 def kept_from_image(resolution: Resolution, dependencies: Iterable[str]) -> dict[str, str]:
     """Return the versions of the needed packages that pods do not install, by name.
 

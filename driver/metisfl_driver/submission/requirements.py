@@ -26,6 +26,7 @@ from metisfl_driver.submission import SubmissionError, learner_image
 from metisfl_driver.submission.image_versions import (
     Release,
     Resolution,
+    conflicts,
     keep_compatible,
     keep_torch,
     kept_from_image,
@@ -102,6 +103,7 @@ def pin(file: Path, index_url: str | None = None, pods: Pods = _DEFAULT_PODS) ->
     resolution = here
     if pods.default_image:
         resolution = keep_compatible(keep_torch(here, has_cpu_builds=index is not Index.OTHER))
+        warnings += conflicts(resolution)
     adds_cpu_index = pods.default_image and index is Index.PYPI and needs_cpu_builds(resolution)
     if adds_cpu_index:
         options.append(learner_image.CPU_INDEX)

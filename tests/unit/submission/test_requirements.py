@@ -193,8 +193,21 @@ def test_the_image_keeps_its_version_if_its_other_packages_refuse_the_one_here(p
     assert listing(project, "numpy\npandas") == [
         f"pods keep the image's numpy {numpy} (1.26.4 here), pandas {pandas} (2.1.4 here)"
     ]
-    assert listing(project, "numpy<2") == ["pods install numpy==1.26.4"]
-    assert listing(project, "numpy\npandas<2.2") == ["pods install numpy==1.26.4, pandas==2.1.4"]
+
+
+def test_a_requirement_that_the_images_packages_refuse_is_installed_with_a_warning(project: Write, installed) -> None:
+    installed("numpy", "1.26.4")
+    installed("pandas", "2.1.4", "Requires-Dist: numpy<2")
+    installs, warning = listing(project, "numpy<2")
+    assert installs == "pods install numpy==1.26.4"
+    assert re.match(r"warning: requirements.txt asks for numpy<2, but .* do not support numpy 1.26.4", warning)
+    installs, *warnings = listing(project, "numpy\npandas<2.2")
+    assert installs == "pods install numpy==1.26.4, pandas==2.1.4"
+    assert [warning.partition(",")[0] for warning in warnings] == [
+        "warning: pandas 2.1.4 asks for numpy<2",
+        "warning: requirements.txt asks for pandas<2.2",
+    ]
+    assert not pinned_for(project, "numpy<2", "{name: a, image: older}").warnings
 
 
 TORCH = learner_image.TORCH
