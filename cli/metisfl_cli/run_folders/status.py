@@ -23,7 +23,7 @@ from metisfl_driver.cluster.sites import site_states
 from metisfl_driver.display.choice import display_for
 from metisfl_driver.display.columns import in_columns
 from metisfl_driver.display.interface import Snapshot
-from metisfl_driver.local.results.metrics import by_shown_name
+from metisfl_driver.local.results.metrics import by_shown_name, partial_coverage
 from metisfl_driver.local.results.record import SummaryError, read_record
 
 _INTERRUPTED = "Interrupted"
@@ -98,9 +98,7 @@ def details(run: LocalRun, status: RunStatus) -> list[str]:
     if spec.kind.facts.has_rounds:
         facts.append(("round", f"{status.rounds}/{spec.termination.max_rounds}"))
     if (document := status.document) is not None:
-        for name, metric in by_shown_name(document.of_result()).items():
-            error = f" ± {metric.error:.2g}" if metric.error else ""
-            facts.append((name, f"{number(metric.value)}{error} (version {metric.version})"))
+        facts += _metric_facts(document.of_result())
         if document.result and document.global_model and document.result.version != document.global_model.version:
             facts.append(("result", f"version {document.result.version}, the best one"))
         if document.trained_on:
@@ -115,6 +113,16 @@ def details(run: LocalRun, status: RunStatus) -> list[str]:
 
     heading = ": ".join(filter(None, [run.identity.federation, status.state, status.message]))
     return [heading, *(f"  {line}" for line in in_columns(facts)), *warnings]
+
+
+def _metric_facts(document: FederationDocument) -> list[tuple[str, str]]:
+    coverage = partial_coverage(document)
+    facts = []
+    for name, metric in by_shown_name(document).items():
+        error = f" ± {metric.error:.2g}" if metric.error else ""
+        remark = f", {coverage[name]}" if name in coverage else ""
+        facts.append((name, f"{number(metric.value)}{error} (version {metric.version}){remark}"))
+    return facts
 
 
 def diagnosis(run: LocalRun) -> list[str]:

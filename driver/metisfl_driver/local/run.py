@@ -24,7 +24,7 @@ from metisfl_driver.local.processes.group import Launch, ProcessGroup
 from metisfl_driver.local.processes.interrupts import Interrupted, Interrupts
 from metisfl_driver.local.processes.supervisor import ProcessFailedError, Supervisor
 from metisfl_driver.local.results.baseline import trivial_baseline
-from metisfl_driver.local.results.metrics import by_shown_name
+from metisfl_driver.local.results.metrics import by_shown_name, partial_coverage
 from metisfl_driver.local.results.outcome import SCRIPT_UNFINISHED, FailedProcess, Outcome
 from metisfl_driver.local.results.publication import publication_of_run, write_publication
 from metisfl_driver.local.results.record import RunRecord, installed_versions
@@ -240,7 +240,7 @@ def conclude(
         best_metrics=by_shown_name(record.best_model) if record.best_model else {},
         result_version=document.result_version,
         result_metrics=by_shown_name(record.result),
-        held_out_examples=sum(learner.test_examples for learner in record.document.learners if learner.contributions),
+        partial_coverage=partial_coverage(record.result),
         baseline=trivial_baseline(record),
         output=document.output.url if document.output and document.output.delivered is not None else None,
         analyses=findings.analyses,

@@ -16,7 +16,7 @@ from metisfl.display.formatting import best_text, duration, number, size, traini
 from metisfl.page.comparison import Point, RunComparison, RunGroup, Spread
 from metisfl.spec.flat import flat_fields, flat_values, shown_value
 from metisfl_driver.display.columns import in_blocks
-from metisfl_driver.local.results.metrics import by_shown_name, metrics_by_round
+from metisfl_driver.local.results.metrics import by_shown_name, metrics_by_round, partial_coverage
 from metisfl_driver.local.results.record import RunRecord
 
 T = TypeVar("T")
@@ -142,7 +142,7 @@ def _spread_text(values: Sequence[float], text: Callable[[float], str]) -> str:
 
 
 def _totals(records: Sequence[RunRecord]) -> dict[str, str]:
-    """Return the cells that summarise a group, by row: its ending, rounds, time, traffic, warnings and best version."""
+    """Return the cells that summarise a group apart from its metrics' values, by row, such as its ending and time."""
     first = records[0]
     documents = [record.document for record in records]
     reasons = _distinct(document.reason for document in documents)
@@ -164,6 +164,8 @@ def _totals(records: Sequence[RunRecord]) -> dict[str, str]:
         totals["best"] = best_text(first.document.best)
     elif best_versions := [str(document.best.version) for document in documents if document.best]:
         totals["best"] = f"versions {', '.join(best_versions)}"
+    if coverage := _distinct(text for record in records for text in partial_coverage(record.result).values()):
+        totals["incomplete metrics"] = coverage
     return totals
 
 

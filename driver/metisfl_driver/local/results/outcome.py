@@ -79,8 +79,8 @@ class Outcome:
     result_metrics: Mapping[str, MetricValue] = field(default_factory=dict, kw_only=True)
     """The metrics of the run's result, by their shown names."""
 
-    held_out_examples: int = field(default=0, kw_only=True)
-    """The number of held-out examples at the learners that have contributed."""
+    partial_coverage: Mapping[str, str] = field(default_factory=dict, kw_only=True)
+    """How many held-out examples each of those metrics covers, in words, unless it covers all."""
 
     baseline: TrivialBaseline | None = None
     has_personal_tensors: bool = False
@@ -245,9 +245,8 @@ def _metric_lines(outcome: Outcome) -> list[str]:
     texts = {}
     for name, metric in outcome.result_metrics.items():
         texts[name] = _metric_text(metric.value, metric.error, metric.version, metric.pooled)
-        # The metric of a version that an absent site has not evaluated can be much better than that of all sites.
-        if name in outcome.metrics and metric.error is None and 0 < metric.examples < outcome.held_out_examples:
-            texts[name] += f", on {metric.examples:,} of {outcome.held_out_examples:,} held-out examples"
+        if name in outcome.partial_coverage:
+            texts[name] += f", {outcome.partial_coverage[name]}"
     for name, value in _last_metrics(outcome).items():
         version = outcome.metric_versions.get(name)
         if not outcome.has_earlier_result:

@@ -83,6 +83,17 @@ def test_runs_that_differ_only_in_their_seeds_have_a_mean_and_a_spread(tmp_path,
     assert curve == [(number, pytest.approx(0.3), deviation) for number in range(4)]
 
 
+def test_a_result_that_a_site_has_not_evaluated_is_marked(tmp_path, compare):
+    def leave_out_a_site(summary):
+        for metric in summary["document"]["metrics"]:
+            metric["examples"] = 270
+
+    whole, partial = seeded_run(tmp_path / "a", 1), seeded_run(tmp_path / "b", 1, edit=leave_out_a_site)
+    rows = [re.split(r"\s{2,}", line.strip()) for line in compare(whole, partial).output.splitlines()]
+    assert ["incomplete metrics", "–", "on 270 of 360 held-out examples"] in rows
+    assert "incomplete" not in compare(whole).output
+
+
 @pytest.mark.parametrize(
     ("seed", "edit"),
     [
