@@ -57,16 +57,10 @@ class Training:
         return f"At {_label(cases[0])}, the start and the first round take {words.listed(times)}."
 
     def run_against_flower(self) -> str:
-        """A sentence that compares `metisfl run` with Flower's simulation. It is empty without results of both."""
-        labels = defaultdict(list)
-        for case in self._cases("run"):
-            ratio = self._ratio(case, "flower", "run")
-            if ratio is not None:
-                labels[_standing(ratio)].append(_label(case))
-        if not labels:
-            return ""
-        clauses = [f"{standing} at {words.listed(cases)}" for standing, cases in labels.items()]
-        return f"Compared with Flower's *simulation*, `metisfl run` is {words.listed(clauses)}."
+        return self._against("run", "flower", "Flower's *simulation*")
+
+    def simulate_against_pfl(self) -> str:
+        return self._against("simulate", "pfl", "pfl-research, which only simulates")
 
     def machine(self) -> str:
         machine = self.runs[0].machine
@@ -93,6 +87,18 @@ class Training:
         if not all(each.is_rounding for each in differences):
             return "**The systems ended with different models, so their times are not comparable.**"
         return "The systems compute the same model, except for rounding."
+
+    def _against(self, own: str, other: str, title: str) -> str:
+        """A sentence that compares a command of this project with another system; empty without results of both."""
+        labels = defaultdict(list)
+        for case in self._cases(own):
+            ratio = self._ratio(case, other, own)
+            if ratio is not None:
+                labels[_standing(ratio)].append(_label(case))
+        if not labels:
+            return ""
+        clauses = [f"{standing} at {words.listed(cases)}" for standing, cases in labels.items()]
+        return f"Compared with {title}, `metisfl {own}` is {words.listed(clauses)}."
 
     def _cases(self, *systems: str) -> list[Case]:
         """The cases that any of these systems has run, by the number of learners and in the order of the models."""

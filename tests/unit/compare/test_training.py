@@ -147,6 +147,13 @@ def test_the_readme_says_where_the_deployment_is_no_faster_than_flowers_simulati
     assert "10 × 1M" not in readme
 
 
+def test_the_readme_says_where_another_simulator_is_faster(tmp_path):
+    records.append(tmp_path, run("simulate", 1.0, model="10M"))
+    records.append(tmp_path, run("pfl", 0.7, model="10M"))
+
+    assert "`metisfl simulate` is slower at 10 × 10M." in page.with_figures(page.BEGIN + page.END, tmp_path)
+
+
 @pytest.mark.parametrize(
     ("output", "verdict"), [(3.9992, "compute the same model"), (3.0, "ended with different models")]
 )
