@@ -16,6 +16,8 @@ import yaml
 
 from tests.support.prometheus import require
 
+pytestmark = pytest.mark.extended
+
 Render = Callable[..., list[dict[str, Any]]]
 Rules = dict[str, dict[str, Any]]
 

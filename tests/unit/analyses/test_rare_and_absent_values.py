@@ -14,6 +14,8 @@ from metisfl_driver.display.analyses import analyses_lines
 from tests.support.analyses_in_memory import analysis_of, patients, reasons, rows_of, run
 from tests.unit.analyses.regressions import COX, LINEAR, LOGISTIC, MODELS, pooled
 
+pytestmark = pytest.mark.extended
+
 
 def with_kind(values, rare=6):
     """The first rows have the rare value, and are all at one site."""

@@ -13,6 +13,8 @@ from metisfl_driver.display.analyses import analyses_lines
 from tests.support.analyses_in_memory import analysis_of, patients, reasons, rows_of, run
 from tests.unit.analyses.boosted_trees import TREES, examples, loaded, matrix
 
+pytestmark = pytest.mark.extended
+
 FAMILIES = pytest.mark.parametrize("family", ["Binomial", "Gaussian"])
 
 

@@ -25,6 +25,8 @@ from metisfl_learner.process.settings import Settings
 from metisfl_site.environment import SiteEnvironment, SiteError, environment
 from tests.unit.cli.bundles import TLS, bundle
 
+pytestmark = pytest.mark.extended
+
 
 def site(folder: Path, **changes: Any) -> SiteEnvironment:
     values = {

@@ -21,6 +21,8 @@ from metisfl_operator.resources.groups import for_earlier_controller, group_fede
 from metisfl_operator.resources.metadata import Owner
 from tests.support.deployed import config_map_data, deployed, read_by_controller
 
+pytestmark = pytest.mark.extended
+
 TABLE = {"columns": [{"name": "x"}]}
 OWN = "each learner has its own"
 

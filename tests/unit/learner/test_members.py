@@ -19,6 +19,8 @@ from metisfl_learner.user_code.checks import describe
 from tests.support.in_process import controller, federation, learn
 from tests.support.torch_samples import INPUTS, LABELS, network
 
+pytestmark = pytest.mark.extended
+
 FIRST = {
     "Learner": "context evaluate framework initial_weights not_trainable supports test_examples train train_examples",
     "NumpyLearner": "gradient measure",

@@ -41,6 +41,8 @@ from metisfl_site.offers.settings import read_cards
 from metisfl_site.offers.studies import Received, State
 from tests.support.consortium import LEARNER, Consortium
 
+pytestmark = pytest.mark.extended
+
 
 def prepare(group, study, **spec):
     """The folder of a run as it is when its controller has started."""

@@ -14,6 +14,8 @@ from metisfl_site.offers import confining
 from metisfl_site.offers.serving import data_watch, problems, service
 from tests.unit.offers.staged import SITE
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.fixture
 def stage(staged, monkeypatch):

@@ -27,6 +27,8 @@ from metisfl_controller.rounds.training.asynchronous.training import BufferTrain
 from metisfl_controller.rounds.values.evaluation import EvaluationReport
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 
+pytestmark = pytest.mark.extended
+
 BALANCED = Buffering(1, 1.0, polynomial(0), None, balanced=True, holds_learners=True)
 LEARNERS = ("a-0", "a-1", "a-2", "b-0")
 EVALUATORS = ("e-0", "e-1")
