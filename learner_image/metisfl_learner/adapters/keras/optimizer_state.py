@@ -102,7 +102,8 @@ class NewAverage(keras.callbacks.Callback):
         if not self._has_begun:
             self._has_begun = True
             for average, weight in _moving_averages(inner_optimizer(self.model)):
-                average.assign(weight.value)
+                # JAX refuses a step in which two variables share a buffer.
+                average.assign(array_of(weight))
 
 
 def has_moving_average(model: keras.Model) -> bool:
