@@ -2815,13 +2815,18 @@ spec:
                           minLength: 1
                           type: string
                         value:
-                          description: Value of the metric over all held-out examples, as a decimal string.
+                          description: Value of the metric, as a decimal string.
                           maxLength: 32
                           type: string
                         error:
                           maxLength: 32
                           type: string
                           description: 'With private metrics: the standard error that the noise causes, as a decimal string.'
+                        coverage:
+                          maxLength: 1000
+                          type: string
+                          description: How many of the learners' held-out examples the metric covers. It is only set if some
+                            are missing.
                       required: &id007
                       - name
                       - value
@@ -2848,13 +2853,18 @@ spec:
                       minLength: 1
                       type: string
                     value:
-                      description: Value of the metric over all held-out examples, as a decimal string.
+                      description: Value of the metric, as a decimal string.
                       maxLength: 32
                       type: string
                     error:
                       maxLength: 32
                       type: string
                       description: 'With private metrics: the standard error that the noise causes, as a decimal string.'
+                    coverage:
+                      maxLength: 1000
+                      type: string
+                      description: How many of the learners' held-out examples the metric covers. It is only set if some are
+                        missing.
                   required: *id007
                   type: object
                 maxItems: 64
@@ -2887,13 +2897,18 @@ spec:
                           minLength: 1
                           type: string
                         value:
-                          description: Value of the metric over all held-out examples, as a decimal string.
+                          description: Value of the metric, as a decimal string.
                           maxLength: 32
                           type: string
                         error:
                           maxLength: 32
                           type: string
                           description: 'With private metrics: the standard error that the noise causes, as a decimal string.'
+                        coverage:
+                          maxLength: 1000
+                          type: string
+                          description: How many of the learners' held-out examples the metric covers. It is only set if some
+                            are missing.
                       required: *id007
                       type: object
                     maxItems: 64
@@ -2912,13 +2927,18 @@ spec:
                           minLength: 1
                           type: string
                         value:
-                          description: Value of the metric over all held-out examples, as a decimal string.
+                          description: Value of the metric, as a decimal string.
                           maxLength: 32
                           type: string
                         error:
                           maxLength: 32
                           type: string
                           description: 'With private metrics: the standard error that the noise causes, as a decimal string.'
+                        coverage:
+                          maxLength: 1000
+                          type: string
+                          description: How many of the learners' held-out examples the metric covers. It is only set if some
+                            are missing.
                       required: *id007
                       type: object
                     maxItems: 64

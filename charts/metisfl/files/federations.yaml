@@ -3524,13 +3524,18 @@ spec:
                           minLength: 1
                           type: string
                         value:
-                          description: Value of the metric over all held-out examples, as a decimal string.
+                          description: Value of the metric, as a decimal string.
                           maxLength: 32
                           type: string
                         error:
                           maxLength: 32
                           type: string
                           description: 'With private metrics: the standard error that the noise causes, as a decimal string.'
+                        coverage:
+                          maxLength: 1000
+                          type: string
+                          description: How many of the learners' held-out examples the metric covers. It is only set if some
+                            are missing.
                       required: &id007
                       - name
                       - value
@@ -3557,13 +3562,18 @@ spec:
                       minLength: 1
                       type: string
                     value:
-                      description: Value of the metric over all held-out examples, as a decimal string.
+                      description: Value of the metric, as a decimal string.
                       maxLength: 32
                       type: string
                     error:
                       maxLength: 32
                       type: string
                       description: 'With private metrics: the standard error that the noise causes, as a decimal string.'
+                    coverage:
+                      maxLength: 1000
+                      type: string
+                      description: How many of the learners' held-out examples the metric covers. It is only set if some are
+                        missing.
                   required: *id007
                   type: object
                 maxItems: 64
@@ -3596,13 +3606,18 @@ spec:
                           minLength: 1
                           type: string
                         value:
-                          description: Value of the metric over all held-out examples, as a decimal string.
+                          description: Value of the metric, as a decimal string.
                           maxLength: 32
                           type: string
                         error:
                           maxLength: 32
                           type: string
                           description: 'With private metrics: the standard error that the noise causes, as a decimal string.'
+                        coverage:
+                          maxLength: 1000
+                          type: string
+                          description: How many of the learners' held-out examples the metric covers. It is only set if some
+                            are missing.
                       required: *id007
                       type: object
                     maxItems: 64
@@ -3621,13 +3636,18 @@ spec:
                           minLength: 1
                           type: string
                         value:
-                          description: Value of the metric over all held-out examples, as a decimal string.
+                          description: Value of the metric, as a decimal string.
                           maxLength: 32
                           type: string
                         error:
                           maxLength: 32
                           type: string
                           description: 'With private metrics: the standard error that the noise causes, as a decimal string.'
+                        coverage:
+                          maxLength: 1000
+                          type: string
+                          description: How many of the learners' held-out examples the metric covers. It is only set if some
+                            are missing.
                       required: *id007
                       type: object
                     maxItems: 64

@@ -15,7 +15,7 @@ from metisfl.api import EvaluationDocument, FederationDocument, FederationState
 from metisfl.api.changes import evaluated_version
 from metisfl.api.rounds import RoundLog
 from metisfl.display.formatting import number
-from metisfl.display.rows import rows_facts, rows_status
+from metisfl.display.rows import partial_coverage, rows_facts, rows_status
 from metisfl.display.warnings import warning_lines
 from metisfl_cli.run_folders.local_run import LocalRun
 from metisfl_cli.run_folders.logs import last_error
@@ -23,7 +23,7 @@ from metisfl_driver.cluster.sites import site_states
 from metisfl_driver.display.choice import display_for
 from metisfl_driver.display.columns import in_columns
 from metisfl_driver.display.interface import Snapshot
-from metisfl_driver.local.results.metrics import by_shown_name, partial_coverage
+from metisfl_driver.local.results.metrics import by_shown_name
 from metisfl_driver.local.results.record import SummaryError, read_record
 
 _INTERRUPTED = "Interrupted"

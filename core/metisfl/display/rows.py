@@ -1,4 +1,4 @@
-"""Summarises how many rows the learners of a federation hold, and how many of them they use. Pure."""
+"""Summarises how many rows the learners of a federation hold, and how many training and metrics use. Pure."""
 
 from __future__ import annotations
 
@@ -50,6 +50,19 @@ def rows_facts(rows: RowsStatus | None) -> list[tuple[str, str]]:
     if rows.omitted:
         lines.append(f"and {rows.omitted:,} more")
     return list(zip_longest(["rows"], lines, fillvalue=""))
+
+
+def partial_coverage(document: FederationDocument) -> dict[str, str]:
+    """Describe the metrics that lack held-out examples of the learners that have contributed, by name.
+
+    The metric of a version that an absent site has not evaluated can be much better than that of all sites.
+    """
+    held_out = sum(learner.test_examples for learner in document.learners if learner.contributions)
+    return {
+        metric.name: f"on {metric.examples:,} of {held_out:,} held-out examples"
+        for metric in document.metrics
+        if 0 < metric.examples < held_out
+    }
 
 
 def _is_in_result(learner: LearnerDocument) -> bool:

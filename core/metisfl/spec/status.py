@@ -125,10 +125,13 @@ class MetricStatus(_ListItem):
     """Name of the metric, as reported by the learners' `evaluate`."""
 
     value: Annotated[str, StringConstraints(max_length=MAX_DECIMAL_LENGTH)]
-    """Value of the metric over all held-out examples, as a decimal string."""
+    """Value of the metric, as a decimal string."""
 
     error: Annotated[str, StringConstraints(max_length=MAX_DECIMAL_LENGTH)] | None = None
     """With private metrics: the standard error that the noise causes, as a decimal string."""
+
+    coverage: Annotated[str, StringConstraints(max_length=MAX_TEXT_LENGTH)] | None = None
+    """How many of the learners' held-out examples the metric covers. It is only set if some are missing."""
 
 
 _Metrics = Annotated[

@@ -198,7 +198,8 @@ def _result_facts(federation: Json) -> dict[str, str]:
             facts["result"] += " so far"
     elif lacks_best_version(federation):
         facts["result"] = "see `metisfl report`; the metrics below are of the last version, which may not be the best"
-    facts |= {entry["name"]: _value_with_error(entry) for entry in result.get("metrics", [])}
+    for entry in result.get("metrics", []):
+        facts[entry["name"]] = ", ".join(filter(None, [_value_with_error(entry), entry.get("coverage")]))
     facts |= {evaluators_name(entry["name"]): _value_with_error(entry) for entry in result.get("evaluatorMetrics", [])}
     if trained_on := result.get("trainedOn"):
         facts["data"] = trained_on

@@ -12,7 +12,7 @@ from typing import Any
 
 from metisfl.api import FederationDocument, FederationState, MetricValue
 from metisfl.display.formatting import training_time
-from metisfl.display.rows import rows_status
+from metisfl.display.rows import partial_coverage, rows_status
 from metisfl.exits import LearnerExit
 from metisfl.host.files import write_text
 from metisfl.spec import Federation
@@ -24,7 +24,7 @@ from metisfl_driver.local.processes.group import Launch, ProcessGroup
 from metisfl_driver.local.processes.interrupts import Interrupted, Interrupts
 from metisfl_driver.local.processes.supervisor import ProcessFailedError, Supervisor
 from metisfl_driver.local.results.baseline import trivial_baseline
-from metisfl_driver.local.results.metrics import by_shown_name, partial_coverage
+from metisfl_driver.local.results.metrics import by_shown_name
 from metisfl_driver.local.results.outcome import SCRIPT_UNFINISHED, FailedProcess, Outcome
 from metisfl_driver.local.results.publication import publication_of_run, write_publication
 from metisfl_driver.local.results.record import RunRecord, installed_versions

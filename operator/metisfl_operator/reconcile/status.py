@@ -7,7 +7,7 @@ from decimal import Decimal
 from typing import Any
 
 from metisfl.api import FederationDocument, MetricValue
-from metisfl.display.rows import rows_status
+from metisfl.display.rows import partial_coverage, rows_status
 from metisfl.spec import API_GROUP, API_VERSION, KIND
 from metisfl.spec.status import (
     MAX_DECIMAL_LENGTH,
@@ -121,7 +121,7 @@ def _figures(document: FederationDocument, target: str | None) -> dict[str, Any]
         )
     return {
         "current_round": document.current_round,
-        "metrics": _metrics(document.metrics, target),
+        "metrics": _learner_metrics(document, target),
         "result": _result(document, target),
         "rows": rows_status(document),
         "global_model": model,
@@ -152,7 +152,7 @@ def _result(document: FederationDocument, target: str | None) -> ResultStatus | 
     return ResultStatus(
         version=version,
         sha256=result.sha256 if result else None,
-        metrics=_metrics(measured.metrics, target),
+        metrics=_learner_metrics(measured, target),
         evaluator_metrics=_metrics([each for each in measured.evaluator_metrics if each.version == version], target),
         trained_on=str(trained_on)[:MAX_TEXT_LENGTH] if trained_on else None,
     )
@@ -165,6 +165,13 @@ def _previous_result(situation: Situation) -> ResultStatus | None:
     if previous.result is None and final is not None and situation.federation.spec.best is None:
         return ResultStatus(version=final.version, sha256=final.sha256, metrics=previous.metrics)
     return previous.result
+
+
+def _learner_metrics(document: FederationDocument, target: str | None) -> list[MetricStatus]:
+    """Return the metrics on the learners' held-out examples. Those that lack some of the examples say so."""
+    coverage = partial_coverage(document)
+    metrics = _metrics(document.metrics, target)
+    return [metric.model_copy(update={"coverage": coverage.get(metric.name)}) for metric in metrics]
 
 
 def _metrics(values: Iterable[MetricValue], target: str | None) -> list[MetricStatus]:

@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from metisfl.api import FederationState, ResultDocument, TrainedOn
+from metisfl.api import FederationState, MetricValue, ResultDocument, TrainedOn
 from metisfl.spec.status import FederationStatus
 from metisfl_driver.cluster import formatting
 from metisfl_operator.reconcile.lifecycle import Lifecycle
@@ -62,6 +62,17 @@ def test_the_result_is_the_best_version_and_released_fields_describe_the_last_on
         "  data      900 examples at 3 of 4 sites; none from silo-b-1",
     ]
     assert "0.555" not in "\n".join(formatting.details(shown))
+
+
+@pytest.mark.parametrize(("examples", "remark"), [(360, ""), (270, ", on 270 of 360 held-out examples")])
+@pytest.mark.parametrize(("error", "value"), [(None, "0.9"), (0.02, "0.9 ± 0.02")])
+def test_a_metric_says_if_a_site_has_not_evaluated_the_result(status, examples, remark, error, value):
+    accuracy = MetricValue(name="accuracy", value=0.9, version=2, examples=examples, error=error)
+    written = status(record(2).document.model_copy(update={"metrics": [accuracy]}))
+    assert written.metrics == written.result.metrics
+
+    shown = resource() | {"status": written.model_dump(mode="json", by_alias=True, exclude_none=True)}
+    assert formatting.result_lines(shown)[0] == f"  accuracy  {value}{remark}"
 
 
 def test_until_there_is_a_result_the_newest_evaluated_version_stands_in(status):

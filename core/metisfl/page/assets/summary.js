@@ -99,7 +99,7 @@ function showFigures(state) {
     ({ label, value: `${number(value)}${error ? ` ± ${number(error, 2)}` : ""}`, remark: `version ${version}, ${pooled ? "pooled" : "mean over sites"}${coverage}` });
   // The metric of a result that an absent site has not evaluated can be much better than that of all sites.
   const heldOut = [...learners.values()].reduce((sum, { contributions, testExamples }) => sum + (contributions ? testExamples : 0), 0);
-  const coverage = ({ examples, error }) => (result && !error && examples > 0 && examples < heldOut ? `, on ${examples} of ${heldOut} held-out examples` : "");
+  const coverage = ({ examples }) => (result && examples > 0 && examples < heldOut ? `, on ${examples} of ${heldOut} held-out examples` : "");
   const figures = [
     ...metrics.slice(0, MAX_LEARNER_METRICS).map((each) => metric(each.name, each, coverage(each))),
     ...evaluatorMetrics.slice(0, MAX_EVALUATOR_METRICS + (hasRounds ? 0 : MAX_LEARNER_METRICS))

@@ -35,19 +35,6 @@ def by_shown_name(document: FederationDocument | ModelDocument) -> dict[str, Met
     return learner_metrics | {evaluators_name(metric.name): metric for metric in document.evaluator_metrics}
 
 
-def partial_coverage(document: FederationDocument) -> dict[str, str]:
-    """Describe the metrics that lack held-out examples of the learners that have contributed, by name.
-
-    The metric of a version that an absent site has not evaluated can be much better than that of all sites.
-    """
-    held_out = sum(learner.test_examples for learner in document.learners if learner.contributions)
-    return {
-        metric.name: f"on {metric.examples:,} of {held_out:,} held-out examples"
-        for metric in document.metrics
-        if metric.error is None and 0 < metric.examples < held_out
-    }
-
-
 def _name_version_value(lists: Iterable[Iterable[MetricValue]]) -> Iterator[tuple[str, int, float]]:
     """Flatten lists of metrics to one tuple of name, model version and value for each metric."""
     return ((metric.name, metric.version, metric.value) for metric in chain.from_iterable(lists))
