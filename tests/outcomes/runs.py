@@ -68,9 +68,13 @@ def at_equal_time(document, folder):
     problem = Problem(**json.loads(spec["learner"]["parameters"]["problem"]))
     batch_seconds = [1] * (problem.sites - 1) + [4]
     batches = [batches_in_epoch(len(problem.examples_of(site)[1])) for site in range(problem.sites)]
-    round_seconds = max(map(mul, batches, batch_seconds))
+    task_seconds = list(map(mul, batches, batch_seconds))
     # Without the extra second, the limit would coincide with the last update of the site that takes longest.
-    spec["termination"] = {"maxRounds": 100_000, "maxDurationSeconds": problem.rounds * round_seconds + 1}
+    limit = problem.rounds * max(task_seconds) + 1
+    if "bufferSize" in spec["protocol"].get("asynchronous", {}):
+        # That update only counts once the fastest sites, which have waited for it, have filled its buffer.
+        limit += min(task_seconds)
+    spec["termination"] = {"maxRounds": 100_000, "maxDurationSeconds": limit}
     rows = [f"{seconds},1e12" for seconds in batch_seconds]
     (folder / "speeds.csv").write_text("\n".join(["batchSeconds,bytesPerSecond", *rows]))
     (folder / "population.yaml").write_text(json.dumps({"groups": [{"name": "site", "trace": "speeds.csv"}]}))
