@@ -66,6 +66,11 @@ def test_another_round_is_not_advised_for_a_site_that_has_left():
     assert "a-2 (1 of 2 rounds, last in version 1); further rounds cannot include" in departed.examples_left_out()
 
 
+def test_another_round_is_not_advised_if_training_costs_privacy():
+    found = account([[0, 1, 2], [0, 1]], replace(ROUNDS, learners_spend_privacy=True))
+    assert found.examples_left_out().endswith("; check whether these learners are away or slow")
+
+
 def test_a_learner_that_was_removed_is_not_left_out():
     found = account([[0, 1, 2], [0, 1]], replace(ROUNDS, group_sizes={"a": 2}))
     assert (sorted(found.entries), found.members, found.examples_left_out()) == (["a-0", "a-1", "a-2"], 3, "")

@@ -80,6 +80,9 @@ class Account:
     unseen_groups: tuple[str, ...] = ()
     """The groups of which no learner has ever joined."""
 
+    spends_privacy: bool = False
+    """Whether training costs a privacy budget, so that a finished run cannot be extended."""
+
     def without_contribution(self) -> list[str]:
         """Return the learners and groups that have no part in the version, or nothing if learners are only a sample."""
         if self.examples is None:
@@ -110,7 +113,7 @@ class Account:
             advice = "further rounds cannot include a site that has left, unless it joins again"
         elif not is_final:
             advice = "compare it with the final version"
-        elif self.keeps_earlier_updates:
+        elif self.keeps_earlier_updates or self.spends_privacy:
             advice = "check whether these learners are away or slow"
         else:
             advice = "to include them, continue the run for another round"
@@ -189,6 +192,7 @@ def account_of(
         unseen_groups=tuple(
             name for name, size in (plan.group_sizes or {}).items() if size and name not in seen_groups
         ),
+        spends_privacy=plan.learners_spend_privacy,
     )
 
 
