@@ -270,7 +270,7 @@ class Conductor:
             self.background.start(self.committed.save_code())
         if self.committed.members.have_changed:
             self.background.start(self.committed.save_members())
-        if self.committed.data_sizes.changed:
+        if self.committed.data_sizes.have_changed:
             self.background.start(self.committed.save_data_sizes())
         if self.active_time.is_due:
             self.background.start(self.active_time.save())

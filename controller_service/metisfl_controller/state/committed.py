@@ -461,11 +461,9 @@ class CommittedState:
             await self.in_store(lambda: self.store.record_members(changed))
 
     async def save_data_sizes(self) -> None:
-        """Store the sizes of the learners' data, if they have changed."""
-        if self.data_sizes.changed:
-            sizes = dict(self.data_sizes.known)
-            self.data_sizes.changed = False
-            await self.in_store(lambda: self.store.record_data_sizes(sizes))
+        """Store the sizes of the learners' data that have changed."""
+        if changed := self.data_sizes.unsaved():
+            await self.in_store(lambda: self.store.record_data_sizes(changed))
 
     async def record_outcome(self, outcome: Outcome) -> None:
         await self.save_members()

@@ -22,11 +22,11 @@ class ReportedSize(NamedTuple):
 
     @classmethod
     def of(cls, ready: pb.Ready) -> ReportedSize | None:
-        """Return None if the learner has reported only its examples, or counts that cannot be true."""
+        """Return None if the numbers of examples cannot be true. A number of rows that cannot be true is left out."""
         examples = ready.train_examples + ready.test_examples
-        usable_rows = ready.usable_rows if examples <= ready.usable_rows <= _MAX_ROWS else 0
-        if examples > _MAX_ROWS or not (usable_rows or ready.partitions):
+        if examples > _MAX_ROWS:
             return None
+        usable_rows = ready.usable_rows if examples <= ready.usable_rows <= _MAX_ROWS else 0
         return cls(ready.train_examples, ready.test_examples, usable_rows or None, ready.partitions or None)
 
 
@@ -35,17 +35,22 @@ class DataSizes:
 
     def __init__(self, stored: Mapping[str, ReportedSize] | None = None) -> None:
         self.known: dict[str, ReportedSize] = dict(stored or {})
-        self.changed = False
-        """Whether there are changes to store."""
+        self._changed: set[str] = set()
 
-    def put(self, learner: str, size: ReportedSize | None) -> None:
-        if size == self.known.get(learner):
-            return
-        if size is None:
-            del self.known[learner]
-        else:
+    @property
+    def have_changed(self) -> bool:
+        return bool(self._changed)
+
+    def put(self, learner: str, size: ReportedSize) -> None:
+        if size != self.known.get(learner):
             self.known[learner] = size
-        self.changed = True
+            self._changed.add(learner)
+
+    def unsaved(self) -> dict[str, ReportedSize]:
+        """Return the sizes that have changed since the last call. The caller has to store them."""
+        changed = {name: self.known[name] for name in self._changed}
+        self._changed.clear()
+        return changed
 
     def fields(self, learner: str) -> dict[str, Any]:
         """Return the learner's counts as fields of its document; empty if it has reported no size."""
@@ -59,10 +64,9 @@ def read_data_sizes(database: sqlite3.Connection) -> dict[str, ReportedSize]:
 
 
 def write_data_sizes(database: sqlite3.Connection, sizes: Mapping[str, ReportedSize]) -> None:
-    """Replace the stored sizes, in the caller's transaction."""
-    database.execute("DELETE FROM data_sizes")
+    """Store the sizes of these learners, in the caller's transaction."""
     database.executemany(
-        "INSERT INTO data_sizes (learner, train_examples, test_examples, usable_rows, partitions) "
+        "INSERT OR REPLACE INTO data_sizes (learner, train_examples, test_examples, usable_rows, partitions) "
         "VALUES (?, ?, ?, ?, ?)",
         [(learner, *size) for learner, size in sizes.items()],
     )

@@ -141,7 +141,9 @@ def interrupted(latest: FederationDocument | None, message: str, seconds: float)
     outcome = Outcome(
         complete=False, final=False, reason="Interrupted", message=message, rounds=0, seconds=seconds, interrupted=True
     )
-    return outcome if latest is None else _with_status(outcome, latest, datetime.now(UTC))
+    if latest is None:
+        return outcome
+    return _with_status(replace(outcome, partial_coverage=partial_coverage(latest)), latest, datetime.now(UTC))
 
 
 def _drive(session: Session, supervisor: Supervisor) -> Failure | None:

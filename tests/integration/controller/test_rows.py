@@ -82,7 +82,6 @@ async def test_the_status_has_the_usable_rows_of_each_learner_also_after_a_resta
 
     async with controller(tmp_path, document) as addresses:
         restarted = counts((await get(addresses, "/v1/federation")).json())
-    del found["strict-0"], restarted["strict-0"]
     assert restarted == found
 
     # Earlier releases have stored no sizes.

@@ -105,4 +105,5 @@ def test_an_aggregator_counts_each_source_once(counts, expected):
 
 @pytest.mark.parametrize("usable_rows", [0, 9, 2**64 - 1])
 def test_the_controller_ignores_a_count_that_cannot_be_true(usable_rows):
-    assert ReportedSize.of(pb.Ready(train_examples=8, test_examples=2, usable_rows=usable_rows)) is None
+    assert ReportedSize.of(pb.Ready(train_examples=8, test_examples=2, usable_rows=usable_rows)).usable_rows is None
+    assert ReportedSize.of(pb.Ready(train_examples=2**63, test_examples=2, usable_rows=usable_rows)) is None

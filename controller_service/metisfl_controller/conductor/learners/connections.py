@@ -210,7 +210,8 @@ class Connections:
         if self.committed.outcome is not None:
             stream.outbox.put_nowait(self.stop() if self.stop else stop_message(self.committed.outcome))
         else:
-            self.committed.data_sizes.put(learner.id, ReportedSize.of(ready))
+            if size := ReportedSize.of(ready):
+                self.committed.data_sizes.put(learner.id, size)
             self.handle(_ready_event(learner, ready.running_task, ready.held_tasks))
         return stream
 

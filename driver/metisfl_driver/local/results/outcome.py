@@ -80,7 +80,7 @@ class Outcome:
     """The metrics of the run's result, by their shown names."""
 
     partial_coverage: Mapping[str, str] = field(default_factory=dict, kw_only=True)
-    """How many held-out examples each of those metrics covers, in words, unless it covers all."""
+    """How many held-out examples each shown metric covers, in words, unless it covers all."""
 
     baseline: TrivialBaseline | None = None
     has_personal_tensors: bool = False
@@ -245,14 +245,14 @@ def _metric_lines(outcome: Outcome) -> list[str]:
     texts = {}
     for name, metric in outcome.result_metrics.items():
         texts[name] = _metric_text(metric.value, metric.error, metric.version, metric.pooled)
-        if name in outcome.partial_coverage:
-            texts[name] += f", {outcome.partial_coverage[name]}"
     for name, value in _last_metrics(outcome).items():
         version = outcome.metric_versions.get(name)
         if not outcome.has_earlier_result:
             texts.setdefault(name, _metric_text(value, outcome.errors.get(name), version, outcome.pooled.get(name)))
         else:
             texts.setdefault(name, f"not measured for version {outcome.result_version}")
+    for name, coverage in outcome.partial_coverage.items():
+        texts[name] += f", {coverage}"
 
     rows = list(texts.items())
     if baseline := outcome.baseline:

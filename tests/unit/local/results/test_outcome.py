@@ -79,6 +79,13 @@ def test_an_interrupted_run_shows_the_errors_of_private_metrics_and_what_was_spe
     assert "ε 2 of 3 for each person" in text
 
 
+def test_an_interrupted_run_says_if_a_site_has_not_evaluated_its_metric(tmp_path: Path) -> None:
+    auc = MetricValue(name="auc", value=0.79, version=2, examples=270, pooled=True, error=0.021)
+    latest = federation_document(rounds(2)).model_copy(update={"metrics": [auc]})
+    lines = result_lines(interrupted(latest, "stopped", 1.0), RunFolder(tmp_path), "resume")
+    assert lines[1] == "  auc      0.79 ± 0.021 (version 2), pooled, on 270 of 360 held-out examples"
+
+
 def test_the_text_of_a_warning_is_printed_once(tmp_path: Path) -> None:
     first, second = (WarningDocument(reason="RowsDropped", learner=name, message="no label") for name in ("a", "b"))
     late = WarningDocument(reason="ModelDiverged", message="loss has risen")
