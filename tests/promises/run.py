@@ -17,11 +17,11 @@ from metisfl_learner.process.settings import Settings
 from metisfl_learner.user_code.worker import Worker
 from metisfl_site.confinement.gaps import Gap
 from metisfl_site.confinement.supervisor import Confinement
-from tests.combinations.commands import metisfl
 from tests.promises import data
 from tests.promises.controller import controller
 from tests.promises.draws import LISTED, UNLISTED
 from tests.promises.transcript import Transcript
+from tests.support import commands
 
 LIMIT_SECONDS = 90
 """For one start, on a busy machine."""
@@ -97,11 +97,11 @@ async def _join(start, folder, address):
     options += [f"-p{name}={value}" for name, value in (_OWN_PARAMETERS | start.parameters).items()]
     options += _as_aggregator(start) if start.members else _confined(start, folder)
     environment = {"METISFL_BUDGET_DIR": str(folder / "records")}
-    process = metisfl(folder, "join", "join", "bundle.yaml", *options, environment=environment)
+    process = commands.start(["join", "bundle.yaml", *options], folder, folder / "join.log", environment=environment)
     try:
-        while process.exit_status is None:  # noqa: ASYNC110 - it has nothing to await
+        while process.poll() is None:  # noqa: ASYNC110 - it has nothing to await
             await asyncio.sleep(0.02)
-        return process.exit_status
+        return process.returncode
     finally:
         process.kill()
 
