@@ -216,6 +216,8 @@ def _accepted_is_kept(record: Record, counted: dict[str, int]) -> None:
             if asynchronous:
                 oldest = entry.base + asynchronous.get("maxStaleness", record.scenario.versions)
                 excused = not later or max(counted[each.task] for each in later) > oldest
+                # A learner sends its updates to a restarted controller in any order, so the last acceptance decides.
+                excused |= any(each.accepted and each.task == entry.task for each in journal[at + 1 :])
             elif "privacy" in record.scenario.spec:
                 # A sum that could not be opened is worthless, and the learner's next task has the update.
                 # That task's sum can be opened before the learner hears that its upload was accepted.
