@@ -40,12 +40,16 @@ def coordinator() -> None:
     """
 
 
+def _require_linux() -> None:
+    if sys.platform != "linux":
+        raise click.ClickException("`metisfl coordinator` needs Linux; use `metisfl run` and `metisfl offer`")
+
+
 def _open_folder(root: Path) -> CoordinatorFolder:
     from metisfl.host.extras import LOCAL
     from metisfl_cli.extras import require
 
-    if not sys.platform.startswith("linux"):
-        raise click.ClickException("`metisfl coordinator` needs Linux; use `metisfl run` and `metisfl offer`")
+    _require_linux()
     require("local", *LOCAL)
     require("cluster", "packaging", "pathspec")
     from metisfl_site.coordinator.folder import CoordinatorFolder

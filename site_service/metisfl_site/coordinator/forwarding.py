@@ -116,9 +116,10 @@ class _Direction:
 
 def _splice(source: int, target: int, most: int) -> int | None:
     """Move bytes, and return their number. It is 0 at the end of `source`, and None if the call would have to wait."""
-    if sys.platform != "linux":
+    if sys.platform == "linux":
+        try:
+            return os.splice(source, target, most, flags=os.SPLICE_F_NONBLOCK)
+        except BlockingIOError:
+            return None
+    else:
         raise OSError("splice needs Linux")
-    try:
-        return os.splice(source, target, most, flags=os.SPLICE_F_NONBLOCK)
-    except BlockingIOError:
-        return None
