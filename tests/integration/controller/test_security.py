@@ -24,7 +24,7 @@ from metisfl_controller.security.credentials import CredentialsError
 from metisfl_driver.local.folder.certificates import CertificateFolder
 from metisfl_learner.connection.certificates import CertificateStore
 from metisfl_learner.connection.client import GrpcClient
-from tests.integration.controller.conftest import MODEL, Player
+from tests.integration.controller.conftest import MODEL, WAIT_SECONDS, Player
 from tests.integration.controller.edits import edit
 from tests.integration.controller.secured import (
     DENIED,
@@ -57,9 +57,12 @@ async def test_a_bootstrap_certificate_opens_enroll_alone(secured: Callable[...,
         thief.lease = learner.lease
         async with refused(DENIED, "only allows the Enroll call"):
             await thief.join()
-        for call in (thief.leave(), thief.download(0), _opened(thief), _uploaded(thief, pb.Task(task_id="x"))):
+        async with refused(DENIED, "only allows the Enroll call"):
+            await thief.leave()
+        # A stream is refused before its first message. If a write failed, gRPC would replace the status with INTERNAL.
+        for method in (rpc.DOWNLOAD, rpc.TASKS, rpc.UPLOAD):
             async with refused(DENIED, "only allows the Enroll call"):
-                await call
+                await method.stub(thief.channel)(timeout=WAIT_SECONDS).read()
 
 
 async def test_a_learner_cannot_speak_for_another(secured: Callable[..., Any]) -> None:  # noqa: F811
