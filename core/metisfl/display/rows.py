@@ -1,4 +1,4 @@
-"""Summarises how many rows the learners of a federation hold, and how many training and metrics use. Pure."""
+"""Summarises how many rows the learners hold, how many they use, and how many a metric covers. Pure."""
 
 from __future__ import annotations
 
