@@ -1430,20 +1430,26 @@ class Heartbeat(_message.Message):
     ACTIVITY_FIELD_NUMBER: _builtins.int
     TASK_ID_FIELD_NUMBER: _builtins.int
     PROGRESS_FIELD_NUMBER: _builtins.int
+    ADVANCED_FIELD_NUMBER: _builtins.int
     activity: Global___Activity.ValueType
     task_id: _builtins.str
     progress: _builtins.float
     """Progress of the current activity, 0 … 1."""
+    advanced: _builtins.bool
+    """The activity has advanced since the previous heartbeat. A learner sets this if `progress` may not show that, because
+    it does not know the total or must not reveal it.
+    """
     def __init__(
         self,
         *,
         activity: Global___Activity.ValueType = ...,
         task_id: _builtins.str = ...,
         progress: _builtins.float = ...,
+        advanced: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["activity", b"activity", "progress", b"progress", "task_id", b"task_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["activity", b"activity", "advanced", b"advanced", "progress", b"progress", "task_id", b"task_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

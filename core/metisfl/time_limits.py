@@ -1,0 +1,13 @@
+"""The default time limits for users' code and data, which all processes share.
+
+Our own code gets a deadline. Users' code and data get as long as they keep advancing, unless the user has set a limit.
+"""
+
+STALLED_SECONDS = 30 * 60.0
+"""The least time without progress after which work is reported."""
+
+HANG_SECONDS = 24 * 3600.0
+"""The time without progress after which nothing waits for work any more."""
+
+RECONNECT_SECONDS = 15 * 60.0
+"""How long the controller waits for a learner that falls silent during a long task."""
