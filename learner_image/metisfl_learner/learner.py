@@ -391,6 +391,7 @@ class Progress:
 
     def __init__(self) -> None:
         self._cancelled = threading.Event()
+        self._has_advanced = False
         self.fraction = 0.0
         self.deadline: float | None = None
 
@@ -400,6 +401,17 @@ class Progress:
 
     def cancel(self) -> None:
         self._cancelled.set()
+
+    def advance(self) -> None:
+        """Record that the work has advanced, even if `fraction` stays the same. The next heartbeat reports this."""
+        self._has_advanced = True
+
+    def take_advance(self) -> bool:
+        """Return whether the work has advanced since the last call of this method."""
+        if not self._has_advanced:
+            return False
+        self._has_advanced = False
+        return True
 
 
 @dataclass(frozen=True)

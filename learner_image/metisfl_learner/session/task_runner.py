@@ -175,7 +175,10 @@ class TaskRunner:
             beat = pb.Heartbeat(activity=pb.ACTIVITY_UNRESPONSIVE, task_id=waiting_task_id)
         elif self._running is not None:
             beat = pb.Heartbeat(
-                activity=self._running.activity, task_id=self._running.task.task_id, progress=self._running.fraction()
+                activity=self._running.activity,
+                task_id=self._running.task.task_id,
+                progress=self._running.fraction(),
+                advanced=self._running.steps.progress.take_advance(),
             )
         elif self._uploads:
             beat = pb.Heartbeat(activity=pb.ACTIVITY_UPLOADING, task_id=min(self._uploads))
