@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from metisfl.api.configuration import configuration_digest
-from metisfl.extensions.loading import ExtensionError, load_all
+from metisfl.extensions.loading import ExtensionError
 from metisfl.federation.configuration import SOURCES_FILE, without_operator_fields
 from metisfl.federation.earlier_defaults import with_earlier_defaults
 from metisfl.federation.partitions import PartitionPlan
@@ -21,6 +21,7 @@ from metisfl.settings import SettingsError
 from metisfl.spec import Federation, FederationFile, FederationSpec, SpecError
 from metisfl.spec.constraints import immutable_changes
 from metisfl.variables import ControllerVariable
+from metisfl_controller.custom_classes import load_all
 from metisfl_controller.libraries import allow_scipy
 from metisfl_controller.settings import text_in
 

@@ -12,8 +12,8 @@ from typing import Any
 
 from metisfl import __version__
 from metisfl.api import BestVersion
-from metisfl.extensions.loading import load_all
 from metisfl.spec import FederationSpec
+from metisfl_controller.custom_classes import load_all
 from metisfl_controller.rounds.values.evaluation import Mean
 from metisfl_controller.rounds.values.training_report import TrainingReport
 from metisfl_controller.state.learner_code import LearnerCode

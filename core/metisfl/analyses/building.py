@@ -9,13 +9,13 @@ from typing import Any
 import numpy as np
 
 from metisfl.analyses.built_in import named
-from metisfl.analyses.interface import Analysis, AnalysisError, Result
 from metisfl.analyses.propensity import Weighted
 from metisfl.analyses.regression.pooled_curve import CoxWithPooledCurve, covering_curves
 from metisfl.analyses.regression.validation import Validation
 from metisfl.analyses.types import IMPLEMENTATIONS
 from metisfl.api.analyses import AnalysisResult, CustomResult
 from metisfl.entrypoints import ClassKind
+from metisfl.extensions.analysis import Analysis, AnalysisError, Result
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.studies import propensity_model, validation_problems, weights_problems
 from metisfl.spec.table import TableSpec

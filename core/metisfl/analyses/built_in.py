@@ -12,10 +12,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl import text
-from metisfl.analyses.interface import Analysis, AnalysisError, Arrays, Question, Rows
 from metisfl.api.analyses import AnalysisResult, ColumnLabel, Problem, ProblemReason
 from metisfl.disclosure import sites
 from metisfl.disclosure.counts import is_small, rounded_count
+from metisfl.extensions.analysis import Analysis, AnalysisError, Arrays, Question, Rows
 from metisfl.spec.analyses import Errors
 from metisfl.spec.table import ColumnSpec
 

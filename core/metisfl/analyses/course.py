@@ -1,4 +1,7 @@
-"""The controller's side of one analysis, without connections: from each total to the next question."""
+"""The controller's side of one analysis, without connections: from each total to the next question.
+
+The controller imports no module of a particular analysis. This module exports what it needs from them.
+"""
 
 from __future__ import annotations
 
@@ -7,15 +10,19 @@ from contextlib import contextmanager
 
 from metisfl.analyses.building import build_analysis, document_of
 from metisfl.analyses.built_in import MIN_SITES, BuiltIn, without
-from metisfl.analyses.interface import AnalysisError, Question, Rows
-from metisfl.analyses.regression.pooled_curve import CURVE, CoxWithPooledCurve
+from metisfl.analyses.differences import small_differences
+from metisfl.analyses.regression.pooled_curve import CURVE, CoxWithPooledCurve, covering_curves
+from metisfl.analyses.regression.site_estimates import with_site_names
 from metisfl.analyses.sums import Step
 from metisfl.api.analyses import AnalysisResult, Problem, ProblemReason
 from metisfl.disclosure import sites
 from metisfl.entrypoints import CodeError, explain
+from metisfl.extensions.analysis import AnalysisError, Question, Rows
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.table import TableSpec
 from metisfl.wire.sums import Summands
+
+__all__ = ["MIN_SITES", "Course", "covering_curves", "small_differences", "with_site_names"]
 
 
 class Course:

@@ -19,7 +19,6 @@ from numpy.typing import ArrayLike, NDArray
 
 from metisfl.analyses.built_in import MIN_SITES, BuiltIn, Counts, Floats, listed, named, none_for_nan
 from metisfl.analyses.descriptive.weighted_table import WeightedTable
-from metisfl.analyses.interface import AnalysisError, Arrays, Question, Result, Rows, refuse_small
 from metisfl.analyses.regression.analysis import Regression
 from metisfl.analyses.regression.design import Design
 from metisfl.analyses.regression.site_effects import logistic_intercept, outcomes_differ, pooling_sums
@@ -34,6 +33,7 @@ from metisfl.api.analyses import (
     TableResult,
 )
 from metisfl.disclosure import sites
+from metisfl.extensions.analysis import AnalysisError, Arrays, Question, Result, Rows, refuse_small
 from metisfl.spec.analyses import AnalysisSpec, AnalysisType, Estimand, Sites
 from metisfl.spec.table import ColumnSpec, ColumnType
 

@@ -20,16 +20,16 @@ import numpy as np
 from numpy.typing import ArrayLike, NDArray
 from pydantic import BaseModel, ConfigDict, Field, TypeAdapter
 
-from metisfl.analyses import flow
 from metisfl.analyses.built_in import MIN_SITES
 from metisfl.analyses.coverage import Coverage
-from metisfl.analyses.interface import AnalysisError, Arrays, Question
 from metisfl.api.flow import Exclusion
 from metisfl.disclosure.sites import KEYS, OWN_PREFIX, PREFIX, own_slot
+from metisfl.extensions.analysis import AnalysisError, Arrays, Question
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.derived import recipe_of
 from metisfl.spec.fields import ObjectName
 from metisfl.spec.table import ColumnSpec, TableSpec
+from metisfl.tables import flow
 from metisfl.wire.limits import MAX_MESSAGE_BYTES
 from metisfl.wire.sums import MAX_COUNT, Shape, SumError, Summands
 
@@ -83,7 +83,7 @@ class Census(_Model):
     Its counts are flags: for each analysis, whether the site has rows for it; for each column that an analysis reads,
     whether the site has values, and with masks the value if the site has only one. A number is 0 or something else.
     The flags of columns are repeated for the rows of each `where` of an analysis. For each pair of these, a flag says
-    whether the site's rows differ. The last counts are those of excluded rows (`metisfl.analyses.flow`).
+    whether the site's rows differ. The last counts are those of excluded rows (`metisfl.tables.flow`).
     """
 
     kind: Literal["Census"] = "Census"

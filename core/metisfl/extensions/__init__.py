@@ -1,7 +1,7 @@
 """This module has the base classes for your own aggregation rules, selection policies and analyses: see
 docs/training/aggregation.md."""
 
-from metisfl.analyses.interface import Analysis, AnalysisError, Question, Rows
+from metisfl.extensions.analysis import Analysis, AnalysisError, Question, Rows
 from metisfl.extensions.interfaces import Aggregation, Candidate, Selection, Update, Weights
 
 __all__ = [

@@ -2,18 +2,13 @@
 
 from __future__ import annotations
 
-import hashlib
 import inspect
 from collections.abc import Callable
-from functools import cache
 from pathlib import Path
 from typing import TypeVar
 
-from metisfl.analyses.building import build_analysis
-from metisfl.analyses.interface import AnalysisError
 from metisfl.entrypoints import ClassKind, CodeError, explain
 from metisfl.extensions.interfaces import Aggregation, Extension, Selection
-from metisfl.spec import FederationSpec
 from metisfl.spec.custom import CustomSpec
 
 E = TypeVar("E", bound=Extension)
@@ -41,27 +36,6 @@ def load(kind: ClassKind[E], spec: CustomSpec) -> type[E]:
     return user_class
 
 
-def load_all(spec: FederationSpec) -> dict[str, str]:
-    """Import the user's classes that the controller runs, and return the SHA-256 of their files by entrypoint.
-
-    Raises ExtensionError.
-    """
-    digests = {}
-    if rule := spec.aggregation.custom:
-        digests[rule.entrypoint] = _file_digest(load(AGGREGATION, rule))
-    if selection := spec.selection.custom:
-        digests[selection.entrypoint] = _file_digest(load(SELECTION, selection))
-    for entry in spec.analyses or ():
-        if entry.entrypoint in spec.controller_entrypoints:
-            assert spec.derived_table is not None
-            try:
-                analysis = build_analysis(entry, spec.derived_table, masked=False)
-                digests[entry.entrypoint] = _file_digest(type(analysis))
-            except (AnalysisError, CodeError) as error:
-                raise ExtensionError(str(error)) from error
-    return digests
-
-
 def call(instance: Extension, method: str, run: Callable[[], T]) -> T:
     """Call `run`, which runs a method of the user's instance, and return its result.
 
@@ -85,12 +59,3 @@ def described(instance: Extension, method: str) -> str:
     code = getattr(inspect.unwrap(getattr(instance, method)), "__code__", None)
     where = f" ({Path(code.co_filename).name}, line {code.co_firstlineno})" if code else ""
     return f"{type(instance).__name__}.{method}(){where}"
-
-
-@cache
-def _file_digest(found: type) -> str:
-    """The SHA-256 of a class's file; empty if it has none. It is cached, because the file may change after import."""
-    try:
-        return hashlib.sha256(Path(inspect.getfile(found)).read_bytes()).hexdigest()
-    except (OSError, TypeError):
-        return ""

@@ -6,7 +6,8 @@ from metisfl.analyses.presenting import Rows
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.page import publication_page
 from metisfl.publication import Publication
-from metisfl.result_files.tables import csv_text, files_of, marked_as_rounded
+from metisfl.result_files.tables import files_of, marked_as_rounded
+from metisfl.tables.csv_writing import csv_text
 
 PAGE = "index.html"
 

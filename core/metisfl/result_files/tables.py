@@ -5,15 +5,10 @@ Columns have the names of the fields in results.json. A value that is null there
 
 from __future__ import annotations
 
-import csv
-import io
 import json
 import re
-import string
-import unicodedata
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any
 
 from metisfl.analyses.presenting import Rows, fields_of
 from metisfl.analyses.regression.validation import validating_entry
@@ -26,15 +21,11 @@ from metisfl.api.analyses import (
 )
 from metisfl.host.files import write_text
 from metisfl.spec.reading.documents import yaml_text
+from metisfl.tables.csv_writing import csv_text
 
 ROUNDED_MARK = "roundedForPublication"
 
 _FILE_NAME = re.compile(r"[a-z0-9][-.a-z0-9]*")
-BYTE_ORDER_MARK = "\ufeff"
-"""Without it, Excel does not read UTF-8. Files that have only ASCII do not get it."""
-
-_HARMLESS_STARTS = frozenset(string.ascii_letters + string.digits)
-_NEGATIVE_NUMBER = re.compile(r"-[0-9]+(\.[0-9]+)?")
 
 
 def tables_of(results: Mapping[str, AnalysisResult]) -> dict[str, Rows]:
@@ -112,32 +103,3 @@ def write_texts(files: Mapping[str, str], folder: Path) -> list[Path]:
     for name, text in files.items():
         write_text(folder / name, text)
     return [folder / name for name in files]
-
-
-def csv_text(rows: Rows) -> str:
-    """Return the rows as CSV."""
-    content = csv_lines([rows[0].keys(), *(row.values() for row in rows)])
-    return content if content.isascii() else f"{BYTE_ORDER_MARK}{content}"
-
-
-def csv_lines(rows: Iterable[Iterable[Any]]) -> str:
-    """Return lines of CSV with these cells.
-
-    Text is always quoted, so that a semicolon in it does not split the cell in spreadsheets that separate cells with
-    semicolons.
-    """
-    text = io.StringIO()
-    writer = csv.writer(text, quoting=csv.QUOTE_NONNUMERIC, lineterminator="\n")
-    writer.writerows(map(_csv_value, row) for row in rows)
-    return text.getvalue()
-
-
-def _csv_value(value: Any) -> Any:
-    """Return a value for a CSV file. Text that a spreadsheet would run as a formula gets an apostrophe."""
-    if isinstance(value, list | dict):
-        value = json.dumps(value, ensure_ascii=False)
-    if not isinstance(value, str) or value[:1] in _HARMLESS_STARTS or _NEGATIVE_NUMBER.fullmatch(value):
-        return value
-    visible = "".join(char for char in unicodedata.normalize("NFKC", value) if char.isprintable()).lstrip()
-    is_formula = visible.startswith(("=", "+", "-", "@")) or value.startswith(("\t", "\r", "\n"))
-    return f"'{value}" if is_formula else value

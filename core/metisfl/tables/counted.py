@@ -27,7 +27,7 @@ class Counted:
     rows: NDArray[np.intp]
     persons: NDArray[Any] | None = None
     excluded: Sequence[int] = ()
-    """The rows and persons that each criterion has excluded, as `metisfl.analyses.flow.counts` returns them."""
+    """The rows and persons that each criterion has excluded, as `metisfl.tables.flow.counts` returns them."""
     _values: dict[str, NDArray[Any]] = field(default_factory=dict, init=False, repr=False)
     _sorted: dict[str, NDArray[Any]] = field(default_factory=dict, init=False, repr=False)
 

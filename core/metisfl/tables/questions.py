@@ -14,11 +14,11 @@ import numpy as np
 from numpy.typing import NDArray
 from pydantic import BaseModel, Field, FiniteFloat, TypeAdapter
 
-from metisfl.analyses import flow
 from metisfl.api.flow import Exclusion
 from metisfl.disclosure import persons, sites
 from metisfl.spec.derived import recipe_of
 from metisfl.spec.table import ColumnSpec, TableSpec
+from metisfl.tables import flow
 from metisfl.tables.counted import Counted
 from metisfl.tables.private_statistics import PrivateDeviations, PrivateMeans, PrivateSize
 from metisfl.tables.threads import in_threads

@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 
 from metisfl.display.formatting import printable
 from metisfl.host.files import replacing
-from metisfl.result_files.tables import BYTE_ORDER_MARK, csv_lines
+from metisfl.tables.csv_writing import BYTE_ORDER_MARK, csv_lines
 from metisfl_driver.prediction import PredictionError
 from metisfl_driver.prediction.models import Batch, prediction_headings
 

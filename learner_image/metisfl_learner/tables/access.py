@@ -226,9 +226,9 @@ class TableAccess:
         """Return this learner's share of the rows that meet `spec.where`, and how many of its rows each criterion has
         excluded (`flow.counts`).
         """
-        from metisfl.analyses import flow
         from metisfl.sites.row_sets import TABLE, UsedRows
         from metisfl.spec.derived import recipe_of
+        from metisfl.tables import flow
         from metisfl_learner.tables.derivation import Derivation
 
         recipe = recipe_of(spec)

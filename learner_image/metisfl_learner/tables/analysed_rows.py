@@ -11,17 +11,17 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from metisfl.analyses import flow
 from metisfl.analyses.building import build_analysis
-from metisfl.analyses.interface import Analysis, AnalysisError, Rows
 from metisfl.analyses.sums import Census, CensusOf, Sizes, Step, read_asked
 from metisfl.entrypoints import explain
+from metisfl.extensions.analysis import Analysis, AnalysisError, Rows
 from metisfl.host.files import write_text
 from metisfl.sites.row_sets import RowSet, UsedRows
 from metisfl.spec.analyses import AnalysisSpec, AnalysisType
 from metisfl.spec.derived import recipe_of
 from metisfl.spec.studies import read_analyses
 from metisfl.spec.table import TableSpec
+from metisfl.tables import flow
 from metisfl.tables.preparation import is_missing
 from metisfl.wire.sums import Summands
 from metisfl_learner.exits import ConfidentialError

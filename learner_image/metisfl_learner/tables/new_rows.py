@@ -11,7 +11,7 @@ import numpy as np
 
 from metisfl import logs
 from metisfl.host.files import write_text
-from metisfl.result_files.tables import csv_text
+from metisfl.tables.csv_writing import csv_text
 from metisfl.tables.preparation import Preparation
 from metisfl_learner.tables.cells import Cells
 from metisfl_learner.tables.reading import TableRows

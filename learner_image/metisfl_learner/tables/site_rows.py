@@ -38,7 +38,7 @@ class SiteRows:
     """Whether persons are the unit of private statistics."""
 
     excluded: Sequence[int] = ()
-    """The numbers of rows that each criterion has excluded: see `metisfl.analyses.flow.counts`."""
+    """The numbers of rows that each criterion has excluded: see `metisfl.tables.flow.counts`."""
 
     @property
     def rows(self) -> int:

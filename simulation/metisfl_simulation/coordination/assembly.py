@@ -15,7 +15,7 @@ from multiprocessing.connection import Connection
 from metisfl.archive.manifest import FROZEN_FILE, HISTORY
 from metisfl.display.formatting import compiling
 from metisfl.display.warnings import NewWarnings
-from metisfl.extensions.loading import ExtensionError, load_all
+from metisfl.extensions.loading import ExtensionError
 from metisfl.federation.earlier_defaults import began_with_earlier_defaults, with_earlier_defaults
 from metisfl.federation.sources import Sources
 from metisfl.federation.terms import is_plain_mean, transport_of
@@ -29,6 +29,7 @@ from metisfl_controller.conductor.view import ConductorView
 from metisfl_controller.configuration import Configuration
 from metisfl_controller.cpus import available_cpus
 from metisfl_controller.creation import create_conductor
+from metisfl_controller.custom_classes import load_all
 from metisfl_controller.libraries import allow_scipy
 from metisfl_controller.rounds.phases import Phase
 from metisfl_controller.rounds.plan import Plan

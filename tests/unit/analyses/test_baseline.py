@@ -4,7 +4,7 @@ import numpy as np
 import pandas as pd
 import pytest
 
-from metisfl.analyses.interface import AnalysisError
+from metisfl.extensions.analysis import AnalysisError
 from tests.support.analyses_in_memory import patients, reasons, run
 
 TABLE = {"type": "Table", "by": "arm"}

@@ -4,11 +4,11 @@ import numpy as np
 import pandas as pd
 import pytest
 
-from metisfl.analyses.interface import AnalysisError, Question
 from metisfl.analyses.sums import CensusOf, Sizes, Step
 from metisfl.api import ConfusionMatrix
 from metisfl.disclosure import sites
 from metisfl.disclosure.counts import hidden_cells
+from metisfl.extensions.analysis import AnalysisError, Question
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.table import TableSpec
 from metisfl.wire.sums import Summands

@@ -7,7 +7,7 @@ import pytest
 from lifelines import CoxPHFitter, KaplanMeierFitter
 from statsmodels.stats.meta_analysis import combine_effects
 
-from metisfl.analyses.interface import AnalysisError
+from metisfl.extensions.analysis import AnalysisError
 from metisfl.result_files.tables import tables_of
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.studies import problems

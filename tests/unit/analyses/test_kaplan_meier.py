@@ -8,7 +8,7 @@ from lifelines.datasets import load_lung
 from lifelines.statistics import multivariate_logrank_test
 from statsmodels.duration.survfunc import SurvfuncRight, survdiff
 
-from metisfl.analyses.interface import AnalysisError
+from metisfl.extensions.analysis import AnalysisError
 from tests.support.analyses_in_memory import patients, reasons, run
 
 CURVES = {"type": "KaplanMeier", "time": "time", "event": "died", "by": "stage"}

@@ -12,8 +12,8 @@ from scipy import stats
 from sklearn.metrics import roc_auc_score
 
 from metisfl.analyses.distributions import f_test_p
-from metisfl.analyses.interface import AnalysisError
 from metisfl.api.analyses import AnalysesDocument
+from metisfl.extensions.analysis import AnalysisError
 from metisfl.publication import publication_of
 from metisfl.result_files.tables import files_of, tables_of
 from metisfl.spec import studies

@@ -6,8 +6,8 @@ import pytest
 from scipy import stats
 
 from metisfl.analyses import distributions
-from metisfl.analyses.interface import AnalysisError, Question, Rows
 from metisfl.analyses.regression import newton
+from metisfl.extensions.analysis import AnalysisError, Question, Rows
 from metisfl_driver.display.analyses import analyses_lines
 from tests.support.analyses_in_memory import analysis_of, patients, reasons, rows_of, run
 from tests.unit.analyses.regressions import COX, LINEAR, LOGISTIC, MODELS, POISSON, TERMS, pooled

@@ -5,8 +5,8 @@ from fractions import Fraction
 import numpy as np
 import pytest
 
-from metisfl.analyses.interface import AnalysisError, Question
 from metisfl.analyses.sums import CensusOf, Sizes, Step, read_asked
+from metisfl.extensions.analysis import AnalysisError, Question
 from metisfl.spec import SpecError, parse_federation
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.constraints import immutable_changes

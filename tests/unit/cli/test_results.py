@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 from metisfl.api.analyses import AnalysesDocument
-from metisfl.result_files.tables import csv_text
+from metisfl.tables.csv_writing import csv_text
 from metisfl_cli.main import main
 from metisfl_driver.local.results.result import analysis_frames
 from tests.support.analysis_results import FORMULA, LONG, MARKUP, results, term

@@ -7,9 +7,9 @@ import re
 import numpy as np
 import pytest
 
-from metisfl.analyses import flow
 from metisfl.spec import SpecError, parse_federation
 from metisfl.spec.derived import Recipe, read_table
+from metisfl.tables import flow
 from metisfl.tables.evaluation import DerivedColumns
 
 NAN = math.nan

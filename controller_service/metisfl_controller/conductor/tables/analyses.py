@@ -8,12 +8,7 @@ from collections.abc import Set
 from functools import partial
 from time import monotonic
 
-from metisfl.analyses import differences
-from metisfl.analyses.built_in import MIN_SITES
-from metisfl.analyses.course import Course
-from metisfl.analyses.interface import AnalysisError
-from metisfl.analyses.regression.pooled_curve import covering_curves
-from metisfl.analyses.regression.site_estimates import with_site_names
+from metisfl.analyses.course import MIN_SITES, Course, covering_curves, small_differences, with_site_names
 from metisfl.analyses.sums import Asked, Census, CensusOf, Sizes, Step
 from metisfl.api.analyses import (
     AnalysesDocument,
@@ -25,6 +20,7 @@ from metisfl.api.analyses import (
 )
 from metisfl.api.reasons import RunReason
 from metisfl.api.warnings import WarningReason
+from metisfl.extensions.analysis import AnalysisError
 from metisfl.federation.terms import table_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
@@ -330,7 +326,7 @@ class Analyses(SumsHost[Asked]):
             if reasons:
                 distinct_reasons = dict.fromkeys(reasons)
                 summaries.append(f"{name}: {', '.join(distinct_reasons)}")
-        for difference in differences.small_differences(self.document.root):
+        for difference in small_differences(self.document.root):
             names = f"{', '.join(difference.others)} and {difference.analysis}"
             summaries.append(f"{names}: {ProblemReason.SMALL_DIFFERENCE}")
 

@@ -22,9 +22,9 @@ from metisfl.analyses.built_in import (
 from metisfl.analyses.descriptive import quartiles
 from metisfl.analyses.descriptive.fit import CellMoments, Mask, TableSums, parts_of
 from metisfl.analyses.descriptive.stages import Ranking, ReviewingCells
-from metisfl.analyses.interface import Arrays, Question, Rows, refuse_small
 from metisfl.disclosure import values as rules
 from metisfl.disclosure.sites import varies
+from metisfl.extensions.analysis import Arrays, Question, Rows, refuse_small
 
 _HISTOGRAMS = 1200
 """The number of histograms that fit into an answer."""

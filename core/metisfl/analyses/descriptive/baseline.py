@@ -19,8 +19,8 @@ from metisfl.analyses.descriptive.admit import DescriptiveAdmission
 from metisfl.analyses.descriptive.fit import TableSums
 from metisfl.analyses.descriptive.result import DescriptiveResultBuilder
 from metisfl.analyses.descriptive.stages import Counting, Ranking, ReviewingCells, Summing, stage_of
-from metisfl.analyses.interface import Arrays, Question, Rows
 from metisfl.api.analyses import TableResult
+from metisfl.extensions.analysis import Arrays, Question, Rows
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.table import TableSpec
 

@@ -17,7 +17,7 @@ from metisfl.analyses.built_in import (
     level_count,
 )
 from metisfl.analyses.descriptive.stages import Summing
-from metisfl.analyses.interface import Arrays, Question, Rows
+from metisfl.extensions.analysis import Arrays, Question, Rows
 from metisfl.spec.table import ColumnSpec
 
 Mask: TypeAlias = NDArray[np.bool_]

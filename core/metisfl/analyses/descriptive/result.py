@@ -24,9 +24,9 @@ from metisfl.analyses.descriptive.across_groups import standardised_difference, 
 from metisfl.analyses.descriptive.admit import FEW_ROWS, FEW_SITES, SHOWN
 from metisfl.analyses.descriptive.fit import CellMoments, Mask, TableSums, parts_of
 from metisfl.analyses.descriptive.ranges import with_ranges
-from metisfl.analyses.interface import Arrays, Question
 from metisfl.api.analyses import Cell, Characteristic, Group, Problem, ProblemReason, TableResult
 from metisfl.disclosure.counts import hidden_parts, rounded_count
+from metisfl.extensions.analysis import Arrays, Question
 from metisfl.spec.table import ColumnSpec
 
 

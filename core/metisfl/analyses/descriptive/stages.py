@@ -11,7 +11,7 @@ from metisfl.analyses.built_in import (
     MIN_SITES,
     Floats,
 )
-from metisfl.analyses.interface import Question
+from metisfl.extensions.analysis import Question
 
 # The bounds within which a site accepts the numbers of a question.
 _LARGEST_VALUE = 1e21

@@ -11,10 +11,10 @@ from numpy.typing import ArrayLike, NDArray
 from metisfl.analyses.built_in import Floats, effective_rows, listed, power_sums
 from metisfl.analyses.descriptive.across_groups import standardised_difference
 from metisfl.analyses.descriptive.baseline import Table
-from metisfl.analyses.interface import Arrays, Question, Rows, refuse_small
 from metisfl.api.analyses import Cell, Characteristic, Group, Problem, ProblemReason, TableResult
 from metisfl.disclosure import values as rules
 from metisfl.disclosure.counts import hidden_parts
+from metisfl.extensions.analysis import Arrays, Question, Rows, refuse_small
 from metisfl.spec.analyses import Errors, Estimand
 
 

@@ -27,7 +27,6 @@ from metisfl.analyses.built_in import (
     triangle,
     without,
 )
-from metisfl.analyses.interface import AnalysisError, Arrays, Question, Rows, refuse_small
 from metisfl.analyses.regression import design_review, newton
 from metisfl.analyses.regression.coding import ABSENT, COMMON, RARE, Coding
 from metisfl.analyses.regression.description import Description
@@ -42,6 +41,7 @@ from metisfl.analyses.regression.stages import (
 from metisfl.api.analyses import Problem, ProblemReason
 from metisfl.disclosure.counts import is_small
 from metisfl.disclosure.sites import varies
+from metisfl.extensions.analysis import AnalysisError, Arrays, Question, Rows, refuse_small
 from metisfl.spec.analyses import Errors
 
 ROWS_PER_TERM = 3

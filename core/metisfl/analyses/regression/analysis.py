@@ -17,7 +17,6 @@ from numpy.typing import ArrayLike
 from metisfl.analyses.built_in import (
     BuiltIn,
 )
-from metisfl.analyses.interface import Arrays, Question, Rows
 from metisfl.analyses.regression import diagnostics, heterogeneity
 from metisfl.analyses.regression.admit import PiecewiseAdmission, RegressionAdmission
 from metisfl.analyses.regression.cox import Cox
@@ -34,6 +33,7 @@ from metisfl.analyses.regression.stages import (
 )
 from metisfl.api.analyses import Problem, RegressionResult
 from metisfl.disclosure import sites
+from metisfl.extensions.analysis import Arrays, Question, Rows
 from metisfl.spec.analyses import AnalysisSpec, AnalysisType
 from metisfl.spec.table import TableSpec
 

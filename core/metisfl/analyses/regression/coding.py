@@ -14,9 +14,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.analyses.built_in import CODES, Floats
-from metisfl.analyses.interface import Question
 from metisfl.analyses.regression.design import Design
 from metisfl.api.analyses import Term
+from metisfl.extensions.analysis import Question
 from metisfl.spec.table import ColumnSpec
 
 COMMON, ABSENT, RARE = range(3)

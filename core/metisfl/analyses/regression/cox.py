@@ -19,13 +19,13 @@ from metisfl.analyses.built_in import (
     triangle,
 )
 from metisfl.analyses.distributions import chi_square_p
-from metisfl.analyses.interface import Arrays, Rows
 from metisfl.analyses.regression import newton
 from metisfl.analyses.regression.model import Estimates, RegressionModel, meat_of
 from metisfl.analyses.regression.stages import (
     Fitting,
 )
 from metisfl.api.analyses import HazardsTest, Problem, TimeScale
+from metisfl.extensions.analysis import Arrays, Rows
 
 
 class _Stratum:

@@ -19,8 +19,8 @@ from metisfl.analyses.built_in import (
     power_sums,
     rough_scale,
 )
-from metisfl.analyses.interface import Arrays, Rows
 from metisfl.analyses.regression.model import RegressionModel
+from metisfl.extensions.analysis import Arrays, Rows
 from metisfl.spec.analyses import Errors
 from metisfl.spec.table import ColumnSpec
 

@@ -10,8 +10,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.analyses.built_in import CODES, LARGEST_VALUE, Floats
-from metisfl.analyses.interface import AnalysisError
 from metisfl.api.analyses import Term
+from metisfl.extensions.analysis import AnalysisError
 from metisfl.spec.model_terms import Factor, factors_of, is_plain
 from metisfl.spec.table import ColumnSpec
 

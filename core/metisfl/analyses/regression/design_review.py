@@ -15,8 +15,8 @@ import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
 from metisfl.analyses.built_in import Floats, symmetric, triangle
-from metisfl.analyses.interface import Arrays, Question
 from metisfl.disclosure import sites, span
+from metisfl.extensions.analysis import Arrays, Question
 
 _GRAM, _LEVERAGES, _PROBES = range(3)
 _SITES = _PROBES + span.MAX_STEPS

@@ -13,7 +13,6 @@ from metisfl.analyses.built_in import (
     listed,
     power_sums,
 )
-from metisfl.analyses.interface import Arrays, Rows
 from metisfl.analyses.regression import newton, site_effects
 from metisfl.analyses.regression.coding import Coding
 from metisfl.analyses.regression.model import MOST_DIAGNOSED, Estimates, RegressionModel
@@ -22,6 +21,7 @@ from metisfl.analyses.regression.stages import (
 )
 from metisfl.api.analyses import Problem, ProblemReason
 from metisfl.disclosure.counts import is_small
+from metisfl.extensions.analysis import Arrays, Rows
 from metisfl.spec.analyses import Errors
 
 _EVENTS_PER_TERM = 10

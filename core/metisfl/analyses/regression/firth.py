@@ -12,8 +12,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.analyses.built_in import Floats, symmetric
-from metisfl.analyses.interface import Arrays
 from metisfl.analyses.regression import newton
+from metisfl.extensions.analysis import Arrays
 
 _DIFFERENCE = 1e-6
 

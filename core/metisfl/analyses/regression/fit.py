@@ -13,7 +13,6 @@ import numpy as np
 from numpy.typing import ArrayLike
 
 from metisfl.analyses.built_in import Floats
-from metisfl.analyses.interface import Arrays, Question, Rows
 from metisfl.analyses.regression import diagnostics, firth, newton
 from metisfl.analyses.regression.coding import ABSENT, RARE, Coding
 from metisfl.analyses.regression.description import Description
@@ -22,6 +21,7 @@ from metisfl.analyses.regression.stages import (
     Fitting,
     TermScaling,
 )
+from metisfl.extensions.analysis import Arrays, Question, Rows
 
 _LARGEST_SUM = 1e60
 

@@ -16,7 +16,6 @@ from metisfl.analyses.built_in import (
     symmetric,
     triangle,
 )
-from metisfl.analyses.interface import AnalysisError, Arrays, Rows
 from metisfl.analyses.regression import diagnostics, newton, site_effects
 from metisfl.analyses.regression.fit import parameters
 from metisfl.analyses.regression.model import Estimates, RegressionModel, meat_of
@@ -25,6 +24,7 @@ from metisfl.analyses.regression.stages import (
     TermScaling,
 )
 from metisfl.api.analyses import Problem, ProblemReason
+from metisfl.extensions.analysis import AnalysisError, Arrays, Rows
 from metisfl.spec.analyses import Errors, Family, Sites
 
 _BLOCK_ROWS = 4096

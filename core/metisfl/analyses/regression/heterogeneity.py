@@ -19,12 +19,12 @@ from numpy.typing import ArrayLike, NDArray
 
 from metisfl.analyses.built_in import MIN_SITES, counts_sites, listed, presence
 from metisfl.analyses.distributions import wald_p
-from metisfl.analyses.interface import Arrays, Question
 from metisfl.analyses.regression import site_estimates
 from metisfl.analyses.regression.fit import OwnFit
 from metisfl.analyses.regression.intervals import interval_fields
 from metisfl.api.analyses import Heterogeneity, Problem, ProblemReason, RegressionResult, Term
 from metisfl.disclosure import sites
+from metisfl.extensions.analysis import Arrays, Question
 from metisfl.spec.analyses import Errors, Family
 
 _SITES, _MOMENTS, _RANDOM, _RESIDUALS = range(4)

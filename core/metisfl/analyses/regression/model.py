@@ -14,7 +14,6 @@ from metisfl.analyses.built_in import (
     Floats,
     RowReader,
 )
-from metisfl.analyses.interface import Arrays, Question, Rows
 from metisfl.analyses.regression import newton
 from metisfl.analyses.regression.coding import Coding
 from metisfl.analyses.regression.design import Design
@@ -26,6 +25,7 @@ from metisfl.analyses.regression.stages import (
     stage_of,
 )
 from metisfl.api.analyses import HazardsTest, Problem, Term
+from metisfl.extensions.analysis import Arrays, Question, Rows
 from metisfl.spec.analyses import Errors
 
 MOST_DIAGNOSED = 80

@@ -9,7 +9,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.analyses.built_in import Floats, symmetric
-from metisfl.analyses.interface import Arrays, Question
+from metisfl.extensions.analysis import Arrays, Question
 
 MAX_ITERATIONS = 50
 

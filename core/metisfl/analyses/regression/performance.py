@@ -6,10 +6,10 @@ import numpy as np
 from numpy.typing import ArrayLike
 
 from metisfl.analyses.built_in import BuiltIn, Floats
-from metisfl.analyses.interface import Arrays
 from metisfl.analyses.regression.intervals import interval_fields
 from metisfl.api.analyses import Interval, Performance, Problem, ProblemReason, RiskBin
 from metisfl.disclosure.counts import is_small
+from metisfl.extensions.analysis import Arrays
 from metisfl.metrics import calibration, roc
 
 _FEW_RISKS = 2 * calibration.BINS

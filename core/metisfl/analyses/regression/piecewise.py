@@ -22,7 +22,6 @@ from metisfl.analyses.built_in import (
     named,
     triangle,
 )
-from metisfl.analyses.interface import Arrays, Rows
 from metisfl.analyses.regression import diagnostics, newton
 from metisfl.analyses.regression.cox import Hazards
 from metisfl.analyses.regression.description import Description
@@ -32,6 +31,7 @@ from metisfl.analyses.regression.stages import (
     TermScaling,
 )
 from metisfl.api.analyses import Problem, ProblemReason
+from metisfl.extensions.analysis import Arrays, Rows
 
 AT_RISK = "at risk by "
 

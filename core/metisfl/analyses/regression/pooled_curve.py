@@ -23,12 +23,12 @@ import numpy as np
 from numpy.typing import ArrayLike
 
 from metisfl.analyses.built_in import Floats, without
-from metisfl.analyses.interface import AnalysisError, Arrays, Question, Rows
 from metisfl.analyses.regression.analysis import Regression
 from metisfl.analyses.regression.stages import Describing, Fitting, ReviewingDesign
 from metisfl.analyses.survival.kaplan_meier import KaplanMeier
 from metisfl.analyses.survival.pooled import interval_ends
 from metisfl.api.analyses import AnalysisResult, RegressionResult, SurvivalResult
+from metisfl.extensions.analysis import AnalysisError, Arrays, Question, Rows
 from metisfl.spec.analyses import AnalysisSpec, AnalysisType, Errors
 from metisfl.spec.derived import recipe_of
 from metisfl.spec.table import TableSpec

@@ -18,7 +18,6 @@ from metisfl.analyses.built_in import (
     power_sums,
     presence,
 )
-from metisfl.analyses.interface import Arrays, Question, Rows
 from metisfl.analyses.regression import diagnostics, newton, performance, subgroups
 from metisfl.analyses.regression.coding import Coding
 from metisfl.analyses.regression.cox import Hazards
@@ -33,6 +32,7 @@ from metisfl.analyses.regression.stages import (
 from metisfl.analyses.regression.value_counts import ColumnCounts, ValueCounts
 from metisfl.api.analyses import HazardsTest, Problem, ProblemReason, RegressionResult, Term
 from metisfl.disclosure import values as rules
+from metisfl.extensions.analysis import Arrays, Question, Rows
 from metisfl.spec.analyses import Errors
 from metisfl.spec.table import ColumnSpec
 

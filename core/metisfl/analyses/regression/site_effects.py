@@ -12,8 +12,8 @@ from numpy.typing import ArrayLike, NDArray
 
 from metisfl.analyses.built_in import Floats, symmetric, triangle
 from metisfl.analyses.distributions import chi_square_p
-from metisfl.analyses.interface import Arrays
 from metisfl.analyses.regression import newton
+from metisfl.extensions.analysis import Arrays
 
 _SIGNIFICANT = 0.01
 _SHIFT = 0.5

@@ -13,10 +13,10 @@ import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
 from metisfl.analyses.built_in import Floats, listed
-from metisfl.analyses.interface import Arrays, Question
 from metisfl.analyses.regression.intervals import effect_fields
 from metisfl.api.analyses import Heterogeneity, Problem, ProblemReason, RegressionResult, SiteEffect, Term
 from metisfl.disclosure.sites import KEYS, OWN_PREFIX, key_of
+from metisfl.extensions.analysis import Arrays, Question
 
 _CONSENTS = f"{OWN_PREFIX}consents"
 _OFFERED = f"{OWN_PREFIX}offered"

@@ -11,9 +11,9 @@ from metisfl.analyses.built_in import (
     MIN_SITES,
     Floats,
 )
-from metisfl.analyses.interface import Question
 from metisfl.analyses.regression.coding import Coding
 from metisfl.analyses.regression.design import Design
+from metisfl.extensions.analysis import Question
 
 ONLY_POOLED = "only_pooled"
 """The key that marks a model for which sums within the sites must not be sent, because they would reveal a few

@@ -14,12 +14,12 @@ import numpy as np
 from numpy.typing import ArrayLike
 
 from metisfl.analyses.built_in import MIN_SITES, Floats, listed, triangle
-from metisfl.analyses.interface import AnalysisError, Arrays, Question, Rows
 from metisfl.analyses.regression import newton, performance
 from metisfl.analyses.regression.analysis import Regression
 from metisfl.analyses.regression.intervals import interval_fields
 from metisfl.analyses.regression.stages import Fitting
 from metisfl.api.analyses import AnalysisResult, Interval, RegressionResult
+from metisfl.extensions.analysis import AnalysisError, Arrays, Question, Rows
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.table import TableSpec
 

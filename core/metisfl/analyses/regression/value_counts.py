@@ -16,8 +16,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.analyses.built_in import Counts, Floats
-from metisfl.analyses.interface import Arrays
 from metisfl.disclosure.counts import is_small, rounded_count
+from metisfl.extensions.analysis import Arrays
 from metisfl.spec.table import ColumnSpec
 
 _EQUATIONS_PER_TERM = 2

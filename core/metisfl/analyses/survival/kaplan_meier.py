@@ -14,11 +14,11 @@ import numpy as np
 from numpy.typing import ArrayLike
 
 from metisfl.analyses.built_in import BuiltIn, Counts, Floats, listed, named, presence, round_step, symmetric, triangle
-from metisfl.analyses.interface import AnalysisError, Arrays, Question, Rows, refuse_small
 from metisfl.analyses.survival.curves import GroupEstimate, withheld_median
 from metisfl.analyses.survival.fit import log_rank_sums, log_rank_test
 from metisfl.analyses.survival.pooled import pooled_survival
 from metisfl.api.analyses import Curve, Problem, ProblemReason, SurvivalResult
+from metisfl.extensions.analysis import AnalysisError, Arrays, Question, Rows, refuse_small
 from metisfl.spec.analyses import time_cells
 
 _ROUND_TIMES = 200

@@ -14,12 +14,12 @@ import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
 from metisfl.analyses.built_in import Counts, Floats, effective_rows, named, significant, triangle
-from metisfl.analyses.interface import Arrays, Question, Rows
 from metisfl.analyses.survival.curves import GroupEstimate
 from metisfl.analyses.survival.fit import at_risk
 from metisfl.analyses.survival.kaplan_meier import KaplanMeier
 from metisfl.analyses.survival.rounded import RoundedEstimate, estimate_of_rounded
 from metisfl.api.analyses import SurvivalAt
+from metisfl.extensions.analysis import Arrays, Question, Rows
 
 
 class WeightedKaplanMeier(KaplanMeier):

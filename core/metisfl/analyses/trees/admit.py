@@ -20,7 +20,6 @@ from metisfl.analyses.built_in import (
     variation,
     without,
 )
-from metisfl.analyses.interface import Arrays, Question, Rows, refuse_small
 from metisfl.analyses.trees import bins, grid_search
 from metisfl.analyses.trees.fit import Booster
 from metisfl.analyses.trees.forest import Forest, SplitRule
@@ -29,6 +28,7 @@ from metisfl.analyses.trees.stages import Binning
 from metisfl.api.analyses import Problem, ProblemReason
 from metisfl.disclosure import values as rules
 from metisfl.disclosure.sites import varies
+from metisfl.extensions.analysis import Arrays, Question, Rows, refuse_small
 from metisfl.spec.analyses import Family
 
 

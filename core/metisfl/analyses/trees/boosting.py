@@ -10,12 +10,12 @@ from numpy.typing import ArrayLike
 from metisfl.analyses.built_in import (
     BuiltIn,
 )
-from metisfl.analyses.interface import Arrays, Question, Rows
 from metisfl.analyses.trees.admit import TreesAdmission
 from metisfl.analyses.trees.fit import Booster
 from metisfl.analyses.trees.result import TreesResultBuilder
 from metisfl.analyses.trees.stages import Binning, CheckingCuts, DescribingFeatures, Evaluating, Growing, stage_of
 from metisfl.api.analyses import Problem, TreesResult
+from metisfl.extensions.analysis import Arrays, Question, Rows
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.table import TableSpec
 

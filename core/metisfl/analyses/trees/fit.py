@@ -19,12 +19,12 @@ from metisfl.analyses.built_in import (
     presence,
     without,
 )
-from metisfl.analyses.interface import AnalysisError, Arrays, Question, Rows
 from metisfl.analyses.trees import bins
 from metisfl.analyses.trees.forest import Forest, SplitRule
 from metisfl.analyses.trees.histograms import FINEST_UNIT, Descent, TreeLoss
 from metisfl.analyses.trees.stages import HALVES, Evaluating, Growing
 from metisfl.disclosure import values as rules
+from metisfl.extensions.analysis import AnalysisError, Arrays, Question, Rows
 from metisfl.metrics import roc
 from metisfl.spec.analyses import Family, tree_bins
 

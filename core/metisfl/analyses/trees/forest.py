@@ -11,7 +11,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.analyses.built_in import Floats
-from metisfl.analyses.interface import Question
+from metisfl.extensions.analysis import Question
 
 _PENALTY = 1.0
 _MIN_HESSIAN = 1.0

@@ -12,8 +12,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.analyses.built_in import Counts, without
-from metisfl.analyses.interface import Question
 from metisfl.analyses.trees import bins
+from metisfl.extensions.analysis import Question
 
 MAX_STEPS = 8
 """The most steps of the search. Each narrows a grid up to 256 times, or 32,768 times around 0."""

@@ -12,13 +12,13 @@ from metisfl.analyses.built_in import (
     DisclosureRules,
     listed,
 )
-from metisfl.analyses.interface import Arrays, Question
 from metisfl.analyses.trees import bins
 from metisfl.analyses.trees.admit import are_dominated
 from metisfl.analyses.trees.export import xgboost_model
 from metisfl.analyses.trees.fit import Booster, metrics_of
 from metisfl.analyses.trees.forest import Forest
 from metisfl.api.analyses import Problem, ProblemReason, TreesResult
+from metisfl.extensions.analysis import Arrays, Question
 from metisfl.spec.analyses import Family
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from metisfl.analyses.built_in import (
     MIN_SITES,
 )
-from metisfl.analyses.interface import Question
+from metisfl.extensions.analysis import Question
 
 HALVES = "halves"
 """The key of a question that asks for the histograms of only one of each two siblings.
