@@ -29,7 +29,7 @@ MAIN_ADAPTER_TESTS := $(ADAPTER_TESTS) $(patsubst %,--ignore-glob '*/test_%*.py'
 OLDEST := $(abspath $(VENV))/oldest
 # Without cached bytecode, each of the tests' many processes would compile the project again.
 unexport PYTHONDONTWRITEBYTECODE
-CODE   := core operator controller_service learner_image driver site_service simulation cli benchmarks tests examples hack/_cluster hack/cluster hack/images hack/release hack/docs_links.py hack/requirements hack/torch-index hack/check-python hack/_generate hack/manifests hack/dashboards hack/chart-readme hack/api-docs hack/settings-docs hack/site-docs hack/metrics-docs hack/image-packages hack/python-docs hack/compatibility-docs hack/screenshots
+CODE   := core analytics operator controller_service learner_image driver site_service simulation cli benchmarks tests examples hack/_cluster hack/cluster hack/images hack/release hack/docs_links.py hack/requirements hack/torch-index hack/check-python hack/_generate hack/manifests hack/dashboards hack/chart-readme hack/api-docs hack/settings-docs hack/site-docs hack/metrics-docs hack/image-packages hack/python-docs hack/compatibility-docs hack/screenshots
 
 .DEFAULT_GOAL := help
 .PHONY: help venv run apiserver kernels test test-full lint lint-macos format unit adapters main-adapters jax-adapter keras-adapter flower-adapter tracking frameworks examples ray extended processes outcomes slow-outcomes slow slow-share earlier-xgboost oldest-kubernetes newest-python lowest-versions integration charts browser e2e kind images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean

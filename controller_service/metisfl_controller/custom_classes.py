@@ -7,11 +7,11 @@ import inspect
 from functools import cache
 from pathlib import Path
 
-from metisfl.analyses.building import build_analysis
 from metisfl.entrypoints import CodeError
 from metisfl.extensions.analysis import AnalysisError
 from metisfl.extensions.loading import AGGREGATION, SELECTION, ExtensionError, load
 from metisfl.spec import FederationSpec
+from metisfl_analyses.building import build_analysis
 
 
 def load_all(spec: FederationSpec) -> dict[str, str]:

@@ -25,7 +25,15 @@ _LIBRARIES = (str(Path(os.__file__).parent), "<frozen")
 INTERMEDIARIES = (str(Path(importlib.__file__).parent), "<frozen importlib", contextlib.__file__)
 """The code that errors only pass through: the import system, and context managers that convert them."""
 
-_PACKAGES = ("metisfl", "metisfl_cli", "metisfl_controller", "metisfl_driver", "metisfl_learner", "metisfl_simulation")
+_PACKAGES = (
+    "metisfl",
+    "metisfl_analyses",
+    "metisfl_cli",
+    "metisfl_controller",
+    "metisfl_driver",
+    "metisfl_learner",
+    "metisfl_simulation",
+)
 """The packages that call users' code."""
 
 KERAS_BACKEND = (

@@ -9,9 +9,9 @@ import yaml
 
 from metisfl.api import CalibrationCurve
 from metisfl.api.analyses import AnalysesDocument, ColumnLabel
-from metisfl.publication import publication_of
 from metisfl_driver.local.results.publication import write_publication
 from metisfl_driver.local.results.report import write_report
+from metisfl_reports.publication import publication_of
 from tests.support.analyses_in_memory import patients, run
 from tests.support.analysis_results import FORMULA, LONG, MARKUP, results, term
 from tests.support.local_samples import record

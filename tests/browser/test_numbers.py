@@ -12,8 +12,8 @@ import pytest
 from metisfl.api import MetricValue, RoundDocument
 from metisfl.api.changes import ChangesDocument, head, summaries
 from metisfl.display.formatting import duration, size
-from metisfl.page import joined
 from metisfl_driver.local.results.record import RunRecord
+from metisfl_reports.page import joined
 from tests.browser.conftest import Browser
 from tests.support.local_samples import record, round_document, rounds
 

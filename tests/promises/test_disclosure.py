@@ -5,14 +5,14 @@ from functools import partial
 import numpy as np
 import pytest
 
-from metisfl.analyses.descriptive import result as baseline
-from metisfl.analyses.regression import heterogeneity, performance, value_counts
-from metisfl.analyses.regression.admit import RegressionAdmission
-from metisfl.analyses.regression.result import RegressionResultBuilder
-from metisfl.analyses.survival import curves
-from metisfl.analyses.trees.forest import Forest
 from metisfl.disclosure import sites, span, values
 from metisfl.tables import statistics as shown
+from metisfl_analyses.descriptive import result as baseline
+from metisfl_analyses.regression import heterogeneity, performance, value_counts
+from metisfl_analyses.regression.admit import RegressionAdmission
+from metisfl_analyses.regression.result import RegressionResultBuilder
+from metisfl_analyses.survival import curves
+from metisfl_analyses.trees.forest import Forest
 from tests.promises import studies
 from tests.support.table_statistics import NUMBER, statistics
 

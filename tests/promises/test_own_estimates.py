@@ -5,9 +5,9 @@ from unittest.mock import Mock
 import numpy as np
 import pytest
 
-from metisfl.analyses.sums import Census, CensusOf, Sizes, Step
 from metisfl.disclosure.sites import KEYS, OWN_PREFIX, key_of
 from metisfl.sites.policy import PolicySpec
+from metisfl_analyses.sums import Census, CensusOf, Sizes, Step
 from metisfl_learner.privacy.analyses import AnalysesGate
 from tests.support.analyses_in_memory import analysis_of, patients, rows_of, run
 

@@ -16,7 +16,7 @@ from scipy.special import expit
 
 from metisfl.api.analyses import AnalysesDocument
 from metisfl.api.flow import Exclusion
-from metisfl.publication import publication_of
+from metisfl_reports.publication import publication_of
 from tests.support.analyses_in_memory import patients, run
 from tests.support.true_numbers import is_rounding
 

@@ -3,14 +3,14 @@
 import numpy as np
 import pandas as pd
 
-from metisfl.analyses.building import build_analysis
-from metisfl.analyses.built_in import MIN_SITES
-from metisfl.analyses.regression.site_estimates import with_site_names
 from metisfl.disclosure.sites import KEYS, OWN_PREFIX, PREFIX, key_of, own_slot
 from metisfl.disclosure.sites import consenting as with_consent
 from metisfl.extensions.analysis import Question, Rows
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.table import TableSpec
+from metisfl_analyses.building import build_analysis
+from metisfl_analyses.built_in import MIN_SITES
+from metisfl_analyses.regression.site_estimates import with_site_names
 
 
 def table_of(frame, min_count=11):

@@ -73,7 +73,16 @@ def reasons_of_warnings(source):
 
 
 def test_the_table_has_exactly_the_reasons_that_are_warned_with() -> None:
-    packages = ("core", "controller_service", "learner_image", "driver", "site_service", "simulation", "cli")
+    packages = (
+        "core",
+        "analytics",
+        "controller_service",
+        "learner_image",
+        "driver",
+        "site_service",
+        "simulation",
+        "cli",
+    )
     sources = [path.read_text() for package in packages for path in (ROOT / package).rglob("*.py")]
     used = set().union(*map(reasons_of_warnings, sources))
     assert used == set(WarningReason), "each reason needs a row in metisfl/api/warnings.py, and each row a use"

@@ -105,6 +105,7 @@ def test_nothing_advises_installing_the_project_from_pypi() -> None:
     by_name = re.compile(r"""(pipx?|uv tool) install\s+(-\S+\s+)*['"]?metisfl(?!\S* @ )""")
     folders = (
         "core",
+        "analytics",
         "operator",
         "controller_service",
         "learner_image",

@@ -8,13 +8,13 @@ from click.testing import CliRunner
 from metisfl.api import FederationState
 from metisfl.api.reasons import RunReason
 from metisfl.federation.continuation import continues, how_to_continue
-from metisfl.page.content import settings_document
 from metisfl.spec.kinds import Kind
 from metisfl.spec.termination import TerminationSpec
 from metisfl_cli.main import main
 from metisfl_driver.cluster import formatting
 from metisfl_driver.local.folder.ending import RunEnding
 from metisfl_operator.reconcile import conditions, status
+from metisfl_reports.page.content import settings_document
 from tests.support.grouped_federations import federation
 
 LEARNERS = {"name": "a", "replicas": 3}

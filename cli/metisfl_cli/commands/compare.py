@@ -33,10 +33,10 @@ def compare(runs: tuple[Path, ...], output: Path, as_json: bool) -> None:
       metisfl compare metisfl-runs/* -o all.html
     """
     from metisfl.host.files import write_text
-    from metisfl.page import comparison_page
     from metisfl_driver.local.folder.run_folder import RunFolder
     from metisfl_driver.local.results import comparison
     from metisfl_driver.local.results.record import SummaryError, read_record
+    from metisfl_reports.page import comparison_page
 
     folders = [_folder_of(run) for run in runs]
     try:

@@ -58,8 +58,8 @@ def results(
       metisfl results trial -n hospital --json
     """
     from metisfl.display.formatting import printable
-    from metisfl.result_files.tables import write_files
     from metisfl_driver.display.analyses import FOR_THE_TEAM
+    from metisfl_reports.result_files.tables import write_files
 
     path = Path(name)
     publication_folder = Path("publication")
@@ -104,8 +104,8 @@ def _show(document: AnalysesDocument, *, as_json: bool) -> None:
 def _publish(found: _Results, folder: Path, *, as_json: bool) -> None:
     """Round the results for publication, write them to `folder`, and print them."""
     from metisfl.display.formatting import printable
-    from metisfl.publication import publication_of
     from metisfl_driver.local.results.publication import check_folder, publication_of_run, write_publication
+    from metisfl_reports.publication import publication_of
 
     if found.record is None:
         publication = publication_of(found.document, found.statistics, found.expected)

@@ -7,13 +7,13 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 
-from metisfl.analyses.course import Course
-from metisfl.analyses.sums import Census, Step
 from metisfl.api.analyses import AnalysisResult
 from metisfl.display.formatting import size
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import Federation
 from metisfl.text import plural
+from metisfl_analyses.course import Course
+from metisfl_analyses.sums import Census, Step
 from metisfl_cli.trial import learner as trial
 from metisfl_learner.tables.contribution import Contribution, StatisticsNeeded
 from metisfl_learner.terms import Terms

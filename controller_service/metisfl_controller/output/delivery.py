@@ -19,8 +19,6 @@ from dataclasses import dataclass
 from metisfl.api import BestVersion, OutputDocument
 from metisfl.backoff import Backoff
 from metisfl.logs import ContextLogger
-from metisfl.publication import publication_of
-from metisfl.result_files.publication import publication_files
 from metisfl.spec import Federation
 from metisfl.spec.output import OutputSpec, OutputVersions
 from metisfl_controller.metrics import ControllerMetrics
@@ -28,6 +26,8 @@ from metisfl_controller.output.destination import Destination, DestinationError,
 from metisfl_controller.output.lineage import LINEAGE_FILE, delivered_by, lineage
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.records import Outcome, StoredVersion
+from metisfl_reports.publication import publication_of
+from metisfl_reports.result_files.publication import publication_files
 
 FINAL_SECONDS = 600.0
 """How long the end of a run waits until its model has been copied. After that, it is retried as long as the controller

@@ -25,10 +25,10 @@ from metisfl.api.changes import (
 from metisfl.api.rounds import PAGE, RECENT
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.display.estimate import time_left
-from metisfl.page.content import settings_document
-from metisfl.publication.corrections import for_web_page
-from metisfl.publication.views import views_of
 from metisfl_controller.conductor.view import ConductorView
+from metisfl_reports.page.content import settings_document
+from metisfl_reports.publication.corrections import for_web_page
+from metisfl_reports.publication.views import views_of
 
 MAX_VIEWERS = 16
 _PAUSE_SECONDS = 0.5

@@ -25,12 +25,12 @@ from metisfl.api import (
 from metisfl.api.changes import EVENT_HEADERS
 from metisfl.api.documents import MAX_ACTIVITIES
 from metisfl.host.downloads import SHA256_HEADER, VERSION_HEADER
-from metisfl.page import headers as page_headers
-from metisfl.page import live_page
 from metisfl_controller.conductor.view import ConductorView
 from metisfl_controller.server.events import MAX_VIEWERS, Events, Position
 from metisfl_controller.state.history import HistoryReader
 from metisfl_controller.state.records import Outcome, StateError, StoredVersion
+from metisfl_reports.page import headers as page_headers
+from metisfl_reports.page import live_page
 
 _BINARY = "application/octet-stream"
 _PIECE_BYTES = 1 << 20

@@ -6,11 +6,11 @@ from http import HTTPStatus
 
 from fastapi import APIRouter, HTTPException, Request, Response
 
-from metisfl.analyses.sums import read_asked
 from metisfl.api.analyses import AnalysesDocument
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.tables.questions import Question
 from metisfl.wire.sums import Summands
+from metisfl_analyses.sums import read_asked
 from metisfl_controller.conductor.tables.table_work import TableWork
 from metisfl_controller.conductor.view import ConductorView
 

@@ -143,7 +143,7 @@ class ControllerClient(Generic[R]):
         return self._send(HttpRequest("POST", "/v1/sums", headers=_JSON, body=question.encode()))
 
     def sum_of_analysis(self, question: str) -> bytes:
-        """The group's sum for a question of `metisfl.analyses.sums`; empty while it is being collected."""
+        """The group's sum for a question of `metisfl_analyses.sums`; empty while it is being collected."""
         return self._send(HttpRequest("POST", "/v1/analyses/sums", headers=_JSON, body=question.encode()))
 
     def replace_statistics(self, statistics: str) -> None:

@@ -514,7 +514,7 @@ def _group_count(entry: AnalysisSpec, columns: Mapping[str, ColumnSpec]) -> int:
 class TypeFacts:
     """What the spec, the controller and a site's steward must know about a type of analysis.
 
-    `metisfl.analyses.types` names its code.
+    `metisfl_analyses.types` names its code.
     """
 
     required: tuple[str, ...]

@@ -8,13 +8,13 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 
 from metisfl.api.changes import SILENCE_SECONDS, Action, ChangesDocument
-from metisfl.page.content import settings_document
 from metisfl.spec import SpecError, parse_federation
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json
 from metisfl_driver.cluster.controller import event_lines
 from metisfl_driver.cluster.federations import federation, suspend
 from metisfl_driver.cluster.formatting import holds, main_condition
 from metisfl_driver.cluster.waking import request_controller
+from metisfl_reports.page.content import settings_document
 
 POLL_SECONDS = 2.0
 

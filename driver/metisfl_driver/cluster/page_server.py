@@ -14,10 +14,10 @@ from urllib.parse import urlsplit
 from metisfl.api.access import TOKEN_HEADER, page_address, why_foreign
 from metisfl.api.changes import EVENT_HEADERS
 from metisfl.host.downloads import SHA256_HEADER
-from metisfl.page import headers, live_page
 from metisfl_driver.cluster.access import Cluster, ClusterError
 from metisfl_driver.cluster.controller import open_model
 from metisfl_driver.cluster.live_view import LiveView
+from metisfl_reports.page import headers, live_page
 
 _MODEL = re.compile(r"/v1/models/([0-9]{1,15})")
 _ACTIONS = {"/v1/pause": True, "/v1/resume": False}

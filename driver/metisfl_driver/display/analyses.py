@@ -7,8 +7,8 @@ from collections.abc import Iterator, Mapping
 from metisfl.api.analyses import AnalysisResult
 from metisfl.api.views import Block, Note, TextTable
 from metisfl.display.formatting import printable
-from metisfl.publication.views import views_of
 from metisfl_driver.display.columns import in_columns
+from metisfl_reports.publication.views import views_of
 
 FOR_THE_TEAM = "these results are for the study's team; `metisfl results --publication` makes rounded ones to pass on"
 

@@ -6,10 +6,10 @@ from collections.abc import Iterator, Sequence
 
 import numpy as np
 
-from metisfl.analyses.presenting import excluded_lines
 from metisfl.api.statistics import Bin, CategoryCount, ColumnStatistics, StatisticsDocument
 from metisfl.display.formatting import number, printable
 from metisfl.text import plural
+from metisfl_analyses.presenting import excluded_lines
 from metisfl_driver.display.columns import in_columns
 
 _BARS = " ▁▂▃▄▅▆▇█"

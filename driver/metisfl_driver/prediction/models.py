@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 from numpy.typing import NDArray
 
-from metisfl.analyses.trees import prediction as trees
 from metisfl.api.analyses import TreesResult
 from metisfl.entrypoints import explain
 from metisfl.host.extras import TABLES, lacking
@@ -24,6 +23,7 @@ from metisfl.spec.derived import Recipe, read_table, recipe_of
 from metisfl.tables.preparation import Preparation, is_missing
 from metisfl.text import listed, plural
 from metisfl.wire.model_files import is_of_mock_run, read_model, read_preparation
+from metisfl_analyses.trees import prediction as trees
 from metisfl_driver.prediction import Notify, PredictionError
 from metisfl_driver.prediction.code import current_code, kept_code
 from metisfl_driver.prediction.stored import StoredResult

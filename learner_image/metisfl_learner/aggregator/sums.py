@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TypeVar
 
-from metisfl.analyses.sums import Census, CensusOf, Sizes, read_asked
 from metisfl.disclosure import sites
 from metisfl.spec.derived import read_table
 from metisfl.spec.studies import read_analyses
@@ -13,6 +12,7 @@ from metisfl.spec.table import TableSpec
 from metisfl.tables.private_statistics import PrivateSize
 from metisfl.tables.questions import Moments, Presence, Question, ValuePresence, read_question
 from metisfl.wire.sums import Shape, Summands
+from metisfl_analyses.sums import Census, CensusOf, Sizes, read_asked
 from metisfl_learner.aggregator.group import Group, GroupError
 from metisfl_learner.aggregator.warnings import forward_warnings
 from metisfl_learner.tables.contribution import StatisticsNeeded

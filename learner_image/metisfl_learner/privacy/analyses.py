@@ -1,4 +1,4 @@
-"""A site's rules for `spec.analyses` and for their questions (`metisfl.analyses.sums`)."""
+"""A site's rules for `spec.analyses` and for their questions (`metisfl_analyses.sums`)."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from decimal import Decimal
 
-from metisfl.analyses.sums import Census, Sizes, Step, read_asked
 from metisfl.disclosure.sites import consenting
 from metisfl.metrics.pooled import AUC, CALIBRATION
 from metisfl.sites.policy import PolicySpec
@@ -15,6 +14,7 @@ from metisfl.spec.analyses import AnalysisSpec, AnalysisType
 from metisfl.spec.derived import Recipe, recipe_of
 from metisfl.spec.studies import read_analyses, unequal_times
 from metisfl.wire.sums import Summands
+from metisfl_analyses.sums import Census, Sizes, Step, read_asked
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.privacy.record import SiteRecord

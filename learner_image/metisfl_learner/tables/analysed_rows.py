@@ -11,8 +11,6 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from metisfl.analyses.building import build_analysis
-from metisfl.analyses.sums import Census, CensusOf, Sizes, Step, read_asked
 from metisfl.entrypoints import explain
 from metisfl.extensions.analysis import Analysis, AnalysisError, Rows
 from metisfl.host.files import write_text
@@ -24,6 +22,8 @@ from metisfl.spec.table import TableSpec
 from metisfl.tables import flow
 from metisfl.tables.preparation import is_missing
 from metisfl.wire.sums import Summands
+from metisfl_analyses.building import build_analysis
+from metisfl_analyses.sums import Census, CensusOf, Sizes, Step, read_asked
 from metisfl_learner.exits import ConfidentialError
 from metisfl_learner.tables.derivation import Derivation
 from metisfl_learner.tables.digests import Digests

@@ -25,7 +25,7 @@ class Contribution(Protocol):
 
     def answer(self, question: str) -> Summands:
         """Return this learner's summands for a question, which is JSON of `metisfl.tables.questions` or
-        `metisfl.analyses.sums`. Raises ValueError."""
+        `metisfl_analyses.sums`. Raises ValueError."""
 
     def federation_ended(self, reason: str, statistics: str) -> None:
         """Handle the end of a federation that has not trained. `statistics` is JSON, or empty if there are none."""

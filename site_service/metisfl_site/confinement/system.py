@@ -20,7 +20,16 @@ _SETTINGS = (
 """The readable files in /etc. Its other files can contain passwords."""
 
 _DEVICES = "null zero full nvidia* dri kfd dxg accel*"
-_PACKAGES = ("metisfl", "metisfl_cli", "metisfl_driver", "metisfl_learner", "metisfl_site", "metisfl_start")
+_PACKAGES = (
+    "metisfl",
+    "metisfl_analyses",
+    "metisfl_cli",
+    "metisfl_driver",
+    "metisfl_learner",
+    "metisfl_reports",
+    "metisfl_site",
+    "metisfl_start",
+)
 _VARIABLES = (
     "PATH LD_LIBRARY_PATH PYTHONPATH PYTHONHOME PYTHONUNBUFFERED PYTHONDONTWRITEBYTECODE PYTHONHASHSEED LANG TZ USER "
     "LOGNAME KERAS_BACKEND JAX_PLATFORMS XLA_FLAGS XLA_PYTHON_CLIENT_PREALLOCATE "

@@ -27,6 +27,7 @@ METISFL = (sys.executable, "-m", "metisfl")
 ROOT = Path(__file__).parents[3]
 _PACKAGES = (
     "core",
+    "analytics",
     "controller_service",
     "learner_image",
     "operator",

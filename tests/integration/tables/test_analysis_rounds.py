@@ -16,13 +16,13 @@ import pandas as pd
 import pytest
 from click.testing import CliRunner
 
-from metisfl.analyses.sums import CensusOf
 from metisfl.archive import unpack
 from metisfl.federation.sources import Sources
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.policy import PolicySpec
 from metisfl.spec import parse_federation
 from metisfl.spec.studies import ENTRYPOINT
+from metisfl_analyses.sums import CensusOf
 from metisfl_cli.main import main
 from metisfl_controller.conductor.tables.sums.attempt import MaskedAttempt
 from metisfl_controller.conductor.tables.sums.streams import SumStreams

@@ -3,14 +3,14 @@
 import numpy as np
 import pytest
 
-from metisfl.analyses.building import build_analysis, document_of
-from metisfl.analyses.types import IMPLEMENTATIONS
 from metisfl.api.analyses import AnalysesDocument
 from metisfl.extensions import Analysis, AnalysisError, Question
 from metisfl.spec.analyses import TYPES, AnalysisSpec, AnalysisType
 from metisfl.spec.derived import read_table
 from metisfl.spec.table import TableSpec
 from metisfl.wire.capabilities import KNOWN
+from metisfl_analyses.building import build_analysis, document_of
+from metisfl_analyses.types import IMPLEMENTATIONS
 from tests.support.analyses_in_memory import patients, run
 
 TABLE = TableSpec(

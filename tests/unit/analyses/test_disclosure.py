@@ -4,7 +4,6 @@ import numpy as np
 import pandas as pd
 import pytest
 
-from metisfl.analyses.sums import CensusOf, Sizes, Step
 from metisfl.api import ConfusionMatrix
 from metisfl.disclosure import sites
 from metisfl.disclosure.counts import hidden_cells
@@ -12,6 +11,7 @@ from metisfl.extensions.analysis import AnalysisError, Question
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.table import TableSpec
 from metisfl.wire.sums import Summands
+from metisfl_analyses.sums import CensusOf, Sizes, Step
 from metisfl_controller.conductor.pooled_figures import _without_small_cells
 from tests.support.analyses_in_memory import patients, reasons, run
 from tests.unit.analyses.totals import total_of

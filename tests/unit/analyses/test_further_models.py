@@ -8,10 +8,10 @@ from lifelines import CoxPHFitter, KaplanMeierFitter
 from statsmodels.stats.meta_analysis import combine_effects
 
 from metisfl.extensions.analysis import AnalysisError
-from metisfl.result_files.tables import tables_of
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.studies import problems
 from metisfl_driver.display.analyses import analyses_lines
+from metisfl_reports.result_files.tables import tables_of
 from tests.support.analyses_in_memory import analysis_of, patients, reasons, run, table_of
 from tests.unit.analyses.cohorts import GLM, PROPENSITY, assert_terms, cohort, glm, weights_of
 

@@ -11,14 +11,14 @@ from lifelines import CoxPHFitter
 from scipy import stats
 from sklearn.metrics import roc_auc_score
 
-from metisfl.analyses.distributions import f_test_p
 from metisfl.api.analyses import AnalysesDocument
 from metisfl.extensions.analysis import AnalysisError
-from metisfl.publication import publication_of
-from metisfl.result_files.tables import files_of, tables_of
 from metisfl.spec import studies
 from metisfl.spec.analyses import AnalysisSpec
+from metisfl_analyses.distributions import f_test_p
 from metisfl_driver.display.analyses import analyses_lines
+from metisfl_reports.publication import publication_of
+from metisfl_reports.result_files.tables import files_of, tables_of
 from tests.support.analyses_in_memory import patients, reasons, run, table_of
 from tests.support.true_numbers import is_rounding
 from tests.unit.analyses.regressions import COX, LINEAR, LOGISTIC

@@ -5,10 +5,10 @@ import pytest
 from lifelines import KaplanMeierFitter
 from scipy import stats
 
-from metisfl.analyses.built_in import without
-from metisfl.analyses.regression.pooled_curve import CURVE, covering_curves
 from metisfl.extensions.analysis import AnalysisError
 from metisfl.spec.analyses import AnalysisSpec
+from metisfl_analyses.built_in import without
+from metisfl_analyses.regression.pooled_curve import CURVE, covering_curves
 from metisfl_driver.display.analyses import analyses_lines
 from tests.support.analyses_in_memory import analysis_of, patients, rows_of, run, table_of
 

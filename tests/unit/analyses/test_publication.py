@@ -9,15 +9,15 @@ import pytest
 from lifelines import KaplanMeierFitter
 from pydantic import BaseModel
 
-from metisfl.analyses.digits import Digits, EarlierPublishedDigits, PublishedDigits
 from metisfl.api.analyses import AnalysesDocument, Problem, Term
 from metisfl.api.statistics import StatisticsDocument
-from metisfl.publication import digits, publication_of
-from metisfl.publication.fields import kind_of, with_rounded_numbers
-from metisfl.result_files.publication import publication_files
 from metisfl.spec.table import TableSpec
+from metisfl_analyses.digits import Digits, EarlierPublishedDigits, PublishedDigits
 from metisfl_driver.display.analyses import analyses_lines
 from metisfl_driver.local.results.report import render
+from metisfl_reports.publication import digits, publication_of
+from metisfl_reports.publication.fields import kind_of, with_rounded_numbers
+from metisfl_reports.result_files.publication import publication_files
 from tests.support import analyses_in_memory
 from tests.support.analyses_in_memory import patients, run
 from tests.support.analysis_results import results, term

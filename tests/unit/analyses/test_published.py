@@ -2,8 +2,8 @@
 
 import pytest
 
-from metisfl.analyses.course import Course
-from metisfl.analyses.sums import Census, CensusOf, Step
+from metisfl_analyses.course import Course
+from metisfl_analyses.sums import Census, CensusOf, Step
 from tests.support import published
 from tests.support.derived_tables import federation, site_of, total
 from tests.support.published import EXPECTED, assert_values_of_r

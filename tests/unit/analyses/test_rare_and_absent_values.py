@@ -8,8 +8,8 @@ from scipy.optimize import minimize
 from statsmodels.duration.hazard_regression import PHReg
 from statsmodels.stats.meta_analysis import combine_effects
 
-from metisfl.analyses.regression.coding import Coding
-from metisfl.analyses.regression.fit import Fitter
+from metisfl_analyses.regression.coding import Coding
+from metisfl_analyses.regression.fit import Fitter
 from metisfl_driver.display.analyses import analyses_lines
 from tests.support.analyses_in_memory import analysis_of, patients, reasons, rows_of, run
 from tests.unit.analyses.regressions import COX, LINEAR, LOGISTIC, MODELS, pooled

@@ -5,9 +5,9 @@ import pandas as pd
 import pytest
 from scipy import stats
 
-from metisfl.analyses import distributions
-from metisfl.analyses.regression import newton
 from metisfl.extensions.analysis import AnalysisError, Question, Rows
+from metisfl_analyses import distributions
+from metisfl_analyses.regression import newton
 from metisfl_driver.display.analyses import analyses_lines
 from tests.support.analyses_in_memory import analysis_of, patients, reasons, rows_of, run
 from tests.unit.analyses.regressions import COX, LINEAR, LOGISTIC, MODELS, POISSON, TERMS, pooled

@@ -5,13 +5,13 @@ from fractions import Fraction
 import numpy as np
 import pytest
 
-from metisfl.analyses.sums import CensusOf, Sizes, Step, read_asked
 from metisfl.extensions.analysis import AnalysisError, Question
 from metisfl.spec import SpecError, parse_federation
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.constraints import immutable_changes
 from metisfl.spec.table import TableSpec
 from metisfl.wire.sums import SumError, Summands, signed_words
+from metisfl_analyses.sums import CensusOf, Sizes, Step, read_asked
 from metisfl_simulation.support import refusals
 
 SIZES = Sizes(5, 4)

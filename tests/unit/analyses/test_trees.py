@@ -6,9 +6,9 @@ import pytest
 import xgboost
 from sklearn import metrics
 
-from metisfl.analyses.trees import histograms
 from metisfl.api.analyses import TreesResult
 from metisfl.extensions.analysis import AnalysisError
+from metisfl_analyses.trees import histograms
 from metisfl_driver.display.analyses import analyses_lines
 from tests.support.analyses_in_memory import analysis_of, patients, reasons, rows_of, run
 from tests.unit.analyses.boosted_trees import TREES, examples, loaded, matrix

@@ -7,8 +7,8 @@ import xgboost
 from scipy.linalg import null_space
 from sklearn.metrics import roc_auc_score
 
-from metisfl.analyses.sums import CensusOf
 from metisfl.spec.analyses import AnalysisSpec
+from metisfl_analyses.sums import CensusOf
 from tests.support.analyses_in_memory import patients, reasons, rows_of, run, table_of
 from tests.unit.analyses.regressions import COX, LINEAR, LOGISTIC, POISSON, TERMS, design, pooled
 from tests.unit.analyses.totals import total_of

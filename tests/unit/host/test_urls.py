@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from metisfl.host.urls import redacted
-from metisfl.page.content import settings_document
 from metisfl.spec import FederationFile, SpecError
+from metisfl_reports.page.content import settings_document
 
 
 @pytest.mark.parametrize(

@@ -8,8 +8,6 @@ from collections.abc import Set
 from functools import partial
 from time import monotonic
 
-from metisfl.analyses.course import MIN_SITES, Course, covering_curves, small_differences, with_site_names
-from metisfl.analyses.sums import Asked, Census, CensusOf, Sizes, Step
 from metisfl.api.analyses import (
     AnalysesDocument,
     AnalysisResult,
@@ -28,6 +26,8 @@ from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.studies import analyses_json
 from metisfl.text import listed, plural, shortened
 from metisfl.wire.sums import SumError, Summands
+from metisfl_analyses.course import MIN_SITES, Course, covering_curves, small_differences, with_site_names
+from metisfl_analyses.sums import Asked, Census, CensusOf, Sizes, Step
 from metisfl_controller.conductor.learners.task_messages import stop_message
 from metisfl_controller.conductor.tables.sums.host import Services, SumsHost
 from metisfl_controller.conductor.tables.sums.rounds import Quorum

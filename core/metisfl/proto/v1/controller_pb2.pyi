@@ -64,14 +64,14 @@ class _CapabilityEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Capability
     CAPABILITY_ROWS_OF_PERSONS: _Capability.ValueType  # 54
     """The question RowsOfPersons (metisfl.tables.questions)."""
     CAPABILITY_ANALYSES: _Capability.ValueType  # 56
-    """JoinResponse.analyses, and their questions (metisfl.analyses.sums)."""
+    """JoinResponse.analyses, and their questions (metisfl_analyses.sums)."""
     CAPABILITY_FURTHER_MODELS: _Capability.ValueType  # 168
     """Interactions, splines, `sites`, `heterogeneity`, `weights`, `baseline` and further `errors` in JoinResponse.analyses."""
     CAPABILITY_POOLED_CURVES: _Capability.ValueType  # 169
-    """The pooled survival curve in the questions of a Cox model (metisfl.analyses.regression.pooled_curve)."""
+    """The pooled survival curve in the questions of a Cox model (metisfl_analyses.regression.pooled_curve)."""
     CAPABILITY_MODEL_REPORTS: _Capability.ValueType  # 170
     """`subgroups`, `performance` and `validation` in JoinResponse.analyses, the sites' keys in the questions of
-    `heterogeneity` (metisfl.disclosure.sites), and the census of objecting sites (metisfl.analyses.sums).
+    `heterogeneity` (metisfl.disclosure.sites), and the census of objecting sites (metisfl_analyses.sums).
     """
     CAPABILITY_ANALYSED_ROWS: _Capability.ValueType  # 57
     """`analysedRows` in JoinResponse.table."""
@@ -133,14 +133,14 @@ CAPABILITY_COLUMN_SUMS: Capability.ValueType  # 53
 CAPABILITY_ROWS_OF_PERSONS: Capability.ValueType  # 54
 """The question RowsOfPersons (metisfl.tables.questions)."""
 CAPABILITY_ANALYSES: Capability.ValueType  # 56
-"""JoinResponse.analyses, and their questions (metisfl.analyses.sums)."""
+"""JoinResponse.analyses, and their questions (metisfl_analyses.sums)."""
 CAPABILITY_FURTHER_MODELS: Capability.ValueType  # 168
 """Interactions, splines, `sites`, `heterogeneity`, `weights`, `baseline` and further `errors` in JoinResponse.analyses."""
 CAPABILITY_POOLED_CURVES: Capability.ValueType  # 169
-"""The pooled survival curve in the questions of a Cox model (metisfl.analyses.regression.pooled_curve)."""
+"""The pooled survival curve in the questions of a Cox model (metisfl_analyses.regression.pooled_curve)."""
 CAPABILITY_MODEL_REPORTS: Capability.ValueType  # 170
 """`subgroups`, `performance` and `validation` in JoinResponse.analyses, the sites' keys in the questions of
-`heterogeneity` (metisfl.disclosure.sites), and the census of objecting sites (metisfl.analyses.sums).
+`heterogeneity` (metisfl.disclosure.sites), and the census of objecting sites (metisfl_analyses.sums).
 """
 CAPABILITY_ANALYSED_ROWS: Capability.ValueType  # 57
 """`analysedRows` in JoinResponse.table."""
@@ -2205,7 +2205,7 @@ class SumTask(_message.Message):
     SHARES_FIELD_NUMBER: _builtins.int
     task_id: _builtins.str
     question: _builtins.str
-    """What to add up, as JSON (metisfl.tables.questions, or with analyses metisfl.analyses.sums). The reply has the
+    """What to add up, as JSON (metisfl.tables.questions, or with analyses metisfl_analyses.sums). The reply has the
     values or, with masks, the keys.
     """
     wait: _builtins.str

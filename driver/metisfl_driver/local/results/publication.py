@@ -5,10 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 from metisfl.api.warnings import WarningReason
-from metisfl.publication import Publication, publication_of
-from metisfl.result_files.publication import PAGE, publication_files
-from metisfl.result_files.tables import ROUNDED_MARK, write_texts
 from metisfl_driver.local.results.record import RunRecord
+from metisfl_reports.publication import Publication, publication_of
+from metisfl_reports.result_files.publication import PAGE, publication_files
+from metisfl_reports.result_files.tables import ROUNDED_MARK, write_texts
 
 
 def publication_of_run(record: RunRecord) -> Publication:

@@ -7,12 +7,12 @@ from pathlib import Path
 from metisfl.api.changes import ChangesDocument, RunDocument, head, summaries
 from metisfl.display.formatting import shape
 from metisfl.host.files import write_text
-from metisfl.page import report_page
-from metisfl.page.content import settings_document, shown_yaml
-from metisfl.publication.corrections import for_web_page
-from metisfl.publication.views import views_of
 from metisfl_driver.local.results.baseline import trivial_baseline
 from metisfl_driver.local.results.record import RunRecord
+from metisfl_reports.page import report_page
+from metisfl_reports.page.content import settings_document, shown_yaml
+from metisfl_reports.publication.corrections import for_web_page
+from metisfl_reports.publication.views import views_of
 
 
 def write_report(record: RunRecord, target: Path) -> None:

@@ -19,10 +19,10 @@ from rich.table import Table
 from metisfl.api import WarningDocument
 from metisfl.api.analyses import AnalysesDocument, AnalysisResult
 from metisfl.display.formatting import number
-from metisfl.result_files.tables import tables_of
 from metisfl.wire.model_files import Model, read_model
 from metisfl_driver.local.results.metrics import metrics_by_round
 from metisfl_driver.local.results.record import RunRecord
+from metisfl_reports.result_files.tables import tables_of
 
 
 class MetricsTable(dict[str, NDArray[Any]]):

@@ -12,12 +12,12 @@ from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from metisfl.analyses.sums import Census
 from metisfl.logs import logger
 from metisfl.sites.policy import PolicyFile
 from metisfl.sites.record import Record
 from metisfl.sites.row_sets import UsedRows
 from metisfl.variables import LearnerVariable
+from metisfl_analyses.sums import Census
 from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.privacy.similar_rows import SimilarRows
 from metisfl_learner.tables.access import TableAccess

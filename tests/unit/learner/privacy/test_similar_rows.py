@@ -11,8 +11,6 @@ import pandas as pd
 import pytest
 from click.testing import CliRunner
 
-from metisfl.analyses.course import Course
-from metisfl.analyses.sums import Census
 from metisfl.extensions import Analysis, Question
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
@@ -21,6 +19,8 @@ from metisfl.sites.policy import PolicySpec
 from metisfl.sites.record import Record
 from metisfl.sites.row_sets import RowSetComparison, Snapshot, UsedRows
 from metisfl.spec.studies import read_analyses
+from metisfl_analyses.course import Course
+from metisfl_analyses.sums import Census
 from metisfl_cli.main import main
 from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy.gate import Gate

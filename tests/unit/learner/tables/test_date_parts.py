@@ -9,8 +9,6 @@ import pandas as pd
 import pytest
 from packaging.version import Version
 
-from metisfl.analyses.course import Course
-from metisfl.analyses.sums import Census
 from metisfl.federation.terms import required_capabilities, table_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
@@ -23,6 +21,8 @@ from metisfl.tables.preparation import Preparation
 from metisfl.tables.questions import Moments
 from metisfl.wire.capabilities import DATE_PARTS, announced, refusal
 from metisfl.wire.model_files import PREPARATION_FILE
+from metisfl_analyses.course import Course
+from metisfl_analyses.sums import Census
 from metisfl_cli.trial.releases import obstacles
 from metisfl_driver.local.inputs import mock
 from metisfl_learner.privacy.gate import Gate

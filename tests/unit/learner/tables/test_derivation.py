@@ -10,8 +10,6 @@ import pandas as pd
 import pytest
 import yaml
 
-from metisfl.analyses.course import Course
-from metisfl.analyses.sums import Census, CensusOf, Step
 from metisfl.federation.fixed_fields import FixedFieldsError, check_adopted, check_resumed, fixed_values
 from metisfl.federation.inheritance import inherited_settings
 from metisfl.federation.terms import required_capabilities, table_of
@@ -27,6 +25,8 @@ from metisfl.tables.questions import Excluded
 from metisfl.wire.capabilities import EXPRESSIONS, announced, refusal
 from metisfl.wire.model_files import PREPARATION_FILE
 from metisfl.wire.sums import SumError
+from metisfl_analyses.course import Course
+from metisfl_analyses.sums import Census, CensusOf, Step
 from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy.approval import Approval
 from metisfl_learner.privacy.gate import Gate

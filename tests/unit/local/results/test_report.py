@@ -9,9 +9,9 @@ from html.parser import HTMLParser
 from pathlib import Path
 
 from metisfl.api import FederationState
-from metisfl.page import headers, live_page
 from metisfl_driver.local.results.record import RunRecord, installed_versions
 from metisfl_driver.local.results.report import render, write_report
+from metisfl_reports.page import headers, live_page
 from tests.support.local_samples import record
 
 

@@ -7,13 +7,13 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Set
 from typing import Any, ClassVar, Generic, NamedTuple, TypeVar
 
-from metisfl.analyses.sums import Asked
 from metisfl.api.warnings import WarningReason
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.tables.questions import Question
 from metisfl.text import listed, plural
 from metisfl.wire.sums import SumError, Summands
+from metisfl_analyses.sums import Asked
 from metisfl_controller.conductor.background import Background
 from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.conductor.tables.sums.rounds import SumRounds

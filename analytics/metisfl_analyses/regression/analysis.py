@@ -1,0 +1,130 @@
+"""The course of a Glm or a Cox: `admit`, `fit` and `result` in turn.
+
+The first query asks for counts and moments. They decide whether the model may be fitted, and give each term a
+centre and a scale. Then `design_review` looks for a few rows or sites that a fit would show. Every further
+query asks for the likelihood, the score and the information at the question's coefficients. A `final` query at
+the estimate adds what robust errors and diagnostics need, and the queries of `heterogeneity` follow it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from itertools import compress
+
+import numpy as np
+from numpy.typing import ArrayLike
+
+from metisfl.api.analyses import Problem, RegressionResult
+from metisfl.disclosure import sites
+from metisfl.extensions.analysis import Arrays, Question, Rows
+from metisfl.spec.analyses import AnalysisSpec, AnalysisType
+from metisfl.spec.table import TableSpec
+from metisfl_analyses.built_in import (
+    BuiltIn,
+)
+from metisfl_analyses.regression import diagnostics, heterogeneity
+from metisfl_analyses.regression.admit import PiecewiseAdmission, RegressionAdmission
+from metisfl_analyses.regression.cox import Cox
+from metisfl_analyses.regression.description import Description
+from metisfl_analyses.regression.fit import Fitter
+from metisfl_analyses.regression.glm import Glm
+from metisfl_analyses.regression.model import RegressionModel
+from metisfl_analyses.regression.piecewise import PiecewiseCox
+from metisfl_analyses.regression.result import RegressionResultBuilder
+from metisfl_analyses.regression.stages import (
+    Describing,
+    Fitting,
+    ReviewingDesign,
+)
+
+
+class Regression(BuiltIn):
+    def __init__(self, spec: AnalysisSpec, table: TableSpec, masked: bool) -> None:
+        super().__init__(spec, table, masked)
+        self.model: RegressionModel
+        self._admission: RegressionAdmission
+        if spec.baseline:
+            self.model = PiecewiseCox(self)
+            self._admission = PiecewiseAdmission(self, self.model)
+        else:
+            self.model = Cox(self) if spec.type is AnalysisType.COX else Glm(self)
+            self._admission = RegressionAdmission(self, self.model)
+        self._description = Description(self.model)
+        self._fitter = Fitter(self.model)
+        self._results = RegressionResultBuilder(self, self.model)
+
+    @property
+    def required(self) -> list[str]:
+        return self.columns
+
+    def check(self, rows: Rows, min_count: int) -> None:
+        super().check(rows, min_count)
+        self._admission.check(rows, min_count)
+
+    def stage(self, question: Question) -> Describing | ReviewingDesign | Fitting:
+        return self.model.stage(question)
+
+    def contribute(self, rows: Rows, question: Question) -> Mapping[str, ArrayLike]:
+        match self.stage(question):
+            case Describing():
+                description_sums = self._description.counts(rows) | self._description.describe(rows)
+                return description_sums | self._admission.survey(rows, question)
+            case ReviewingDesign() as stage:
+                return self._description.counts(rows) | self._admission.review_sums(rows, stage)
+            case Fitting() as stage:
+                sums = self._fitter.contribute(rows, stage) | self._results.contribute(rows, stage)
+                if self.spec.heterogeneity and stage.compares_sites:
+                    sums |= self._heterogeneity_sums(rows, stage)
+                return sums
+
+    def step(self, question: Question, totals: Arrays) -> Question | RegressionResult:
+        match self.stage(question):
+            case Describing():
+                return self._admit(question, totals)
+            case ReviewingDesign() as stage:
+                question_or_problem = self._admission.review(stage, totals)
+                if isinstance(question_or_problem, Problem):
+                    return self._results.result(totals, [question_or_problem])
+                return question_or_problem
+            case Fitting() as stage:
+                return self._fit(stage, totals)
+
+    def _admit(self, question: Question, totals: Arrays) -> Question | RegressionResult:
+        """Return the first question of the review or the fit, or an empty result if no model may be fitted."""
+        coding = self._admission.coding(question, totals)
+        if problem := self._admission.obstacle(question, totals, coding):
+            return self._results.result(totals, [problem])
+        if problem := self._admission.outcomes_of_few_sites(question, totals):
+            return self._results.result(totals, [problem]).model_copy(update={"events": None})
+        return question.replace(
+            **self._fitter.start(totals), **coding.arrays, **self._admission.start_of_review(question)
+        )
+
+    def _fit(self, stage: Fitting, totals: Arrays) -> Question | RegressionResult:
+        """Advance the fit and then the test of heterogeneity, and return the next question or the result."""
+        question_or_fit = self._fitter.advance(stage, totals)
+        if isinstance(question_or_fit, Question):
+            return question_or_fit
+        result = self._results.of_fit(stage, totals, question_or_fit)
+        if self.spec.heterogeneity and result.terms:
+            question_or_result = heterogeneity.advance(stage.question, totals, result)
+            if isinstance(question_or_result, Question):
+                return question_or_result
+            result = question_or_result
+
+        # A term is needless if it was reused for a former reference value that has no rows.
+        is_needless = stage.coding.replaced & stage.coding.dropped
+        return result.model_copy(update={"terms": list(compress(result.terms, ~is_needless))})
+
+    def _heterogeneity_sums(self, rows: Rows, stage: Fitting) -> dict[str, ArrayLike]:
+        """Fit the model to a site's rows alone, and return the site's sums for the test of heterogeneity."""
+        if "own_fit" not in rows.cache:
+            own = self._fitter.alone(rows, stage.coding)
+            can_be_asked = sites.KEYS in stage.question and bool(np.isfinite(own.values).any())
+            rows.cache["own_fit"] = own, can_be_asked and self._admission.allows_own_estimates(rows)
+        own, may_be_shown = rows.cache["own_fit"]
+        sums = heterogeneity.contribute(own, stage.question, may_be_shown=may_be_shown)
+        sums["sites_with_rows"] = self.used(rows).any()
+        has_estimates = bool(np.any(sums["estimates"]))
+        sums["small_sites"] = has_estimates and diagnostics.is_too_small_for_sandwich(self.model, rows)
+        return sums

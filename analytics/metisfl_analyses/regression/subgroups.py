@@ -1,0 +1,119 @@
+"""The effect of a term within each subgroup, from the model that has their interaction. Pure.
+
+The rules for interactions apply. That model is also a model of one category whose values are the interaction's cells,
+so the rows and events of the subgroups are counted and withheld as those of such a category (`value_counts`).
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from typing import Any
+
+import numpy as np
+
+from metisfl.api.analyses import InteractionTest, SubgroupEffect, Term
+from metisfl.spec.analyses import SubgroupsSpec
+from metisfl.spec.table import ColumnSpec
+from metisfl_analyses.built_in import Floats, level_count
+from metisfl_analyses.distributions import wald_p
+from metisfl_analyses.regression import newton
+from metisfl_analyses.regression.coding import ABSENT, Coding
+from metisfl_analyses.regression.design import Design
+from metisfl_analyses.regression.intervals import effect_fields
+from metisfl_analyses.regression.model import Estimates, RegressionModel
+from metisfl_analyses.regression.stages import Fitting
+from metisfl_analyses.regression.value_counts import ColumnCounts
+
+
+def counted_columns(design: Design, spec: SubgroupsSpec) -> list[ColumnSpec]:
+    """Return the model's columns with a category of the cells in place of `by`, and of `of` if that is a category.
+
+    The cells' category has the name of `by`. There are no columns if the model has further interactions.
+    """
+    if len(design.interactions) > 1:
+        return []
+    of, by = design.columns[spec.of], design.columns[spec.by]
+    cell_count = len(by.values or ()) * level_count(of)
+    cells = by.model_copy(update={"values": list(map(str, range(cell_count)))})
+    return [cells, *(column for column in design.plain if column is not by and (column is not of or of.is_number))]
+
+
+def cells_of_rows(design: Design, spec: SubgroupsSpec, values: Callable[[str], Floats]) -> Floats:
+    """Return each row's value in the category of the cells. `values` returns a column by its name."""
+    of = design.columns[spec.of]
+    return values(spec.by) if of.is_number else values(spec.by) * level_count(of) + values(spec.of)
+
+
+def fields(
+    model: RegressionModel, stage: Fitting, estimates: Estimates, spec: SubgroupsSpec, cells: ColumnCounts | None
+) -> dict[str, Any]:
+    """Return the result's fields `subgroups` and `interaction`. Values that no row has are left out.
+
+    `cells` has the counts that may be shown for the category of the cells.
+    """
+    coding = stage.coding
+    fitted = {
+        index: parts for index, parts in enumerate(model.design.parts, model.has_intercept) if not coding.dropped[index]
+    }
+    subgroups = dict(enumerate(model.design.columns[spec.by].values or ()))
+    if spec.by in coding.states:
+        subgroups = {level: name for level, name in subgroups.items() if coding.states[spec.by][level] != ABSENT}
+
+    effects = []
+    for index, parts in fitted.items():
+        if parts.keys() != {spec.of}:
+            continue
+        term = coding.terms[index]
+        for level, name in subgroups.items():
+            # The effect is the term's coefficient plus that of its interaction, which the reference subgroup lacks.
+            contrast = np.zeros(len(coding.terms))
+            contrast[[other for other in fitted if fitted[other] in (parts, parts | {spec.by: level})]] = 1
+            values: dict[str, Any] = {}
+            if _is_estimable(contrast, model, stage, estimates):
+                error = math.sqrt(max(float(contrast @ estimates.covariance @ contrast), 0))
+                values = effect_fields(
+                    float(contrast @ estimates.beta), error, estimates.freedom, has_ratio=model.has_events
+                )
+            if cells is not None:
+                values |= _count_fields(cells, model.design.columns[spec.of], term, level, coding)
+            effects.append(
+                SubgroupEffect(term=term.name, by=spec.by, subgroup=name, reference=term.reference, **values)
+            )
+
+    interactions = [index for index, parts in fitted.items() if parts.keys() == {spec.of, spec.by}]
+    return {"subgroups": effects, "interaction": _joint_test(interactions, estimates)}
+
+
+def _count_fields(cells: ColumnCounts, of: ColumnSpec, term: Term, level: int, coding: Coding) -> dict[str, int | None]:
+    """Return the rows and events of the two values that a term compares within a subgroup, or those of the subgroup."""
+    if of.values is None:
+        return cells.fields(level, level) | {"reference_rows": None, "reference_events": None}
+    first = level * len(of.values)
+    return cells.fields(first + of.values.index(term.value or ""), first + coding.reference(of.name))
+
+
+def _is_estimable(contrast: Floats, model: RegressionModel, stage: Fitting, estimates: Estimates) -> bool:
+    """Return whether a sum of coefficients is finite, and does not depend on which collinear term was left out.
+
+    If a subgroup has only one treatment, the remaining coefficients describe other subgroups than their names say.
+    """
+    relations = newton.relations(estimates.fit, estimates.information)[~stage.coding.dropped]
+    scaled = contrast @ model.units(stage)
+    is_ambiguous = np.abs(relations @ scaled) > newton.NEGLIGIBLE * np.abs(scaled).max()
+    return not (is_ambiguous.any() or contrast[estimates.fit.unbounded].any())
+
+
+def _joint_test(tested: list[int], estimates: Estimates) -> InteractionTest | None:
+    """Return the test of whether the coefficients with these indices are all 0, or None if one has no estimate."""
+    fit = estimates.fit
+    if not tested or not (fit.kept & ~fit.unbounded)[tested].all():
+        return None
+    precision = newton.inverse(estimates.covariance[np.ix_(tested, tested)], np.ones(len(tested), np.bool_))
+    if precision is None:
+        return None
+    statistic = float(estimates.beta[tested] @ precision @ estimates.beta[tested])
+    p = wald_p(statistic, len(tested), estimates.freedom)
+    return InteractionTest(
+        chi_square=statistic, degrees_of_freedom=len(tested), p=p, residual_freedom=estimates.freedom
+    )

@@ -1,0 +1,1 @@
+"""What people read of a run: the web page, the report, CSV files, and results that are rounded for publication."""
