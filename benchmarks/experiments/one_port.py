@@ -34,10 +34,10 @@ from metisfl.api.rounds import read_rounds
 from metisfl.api.transport import HttpTransport, http_client
 from metisfl.sites.outcome import OUTCOME_FILE
 from metisfl_cli.main import main as metisfl_main
+from metisfl_coordinator.attendance import document_of
+from metisfl_coordinator.folder import CoordinatorFolder, StudyFolder
 from metisfl_driver.bundle import read_bundle, write_bundle
 from metisfl_driver.local.session import Limits
-from metisfl_site.coordinator.attendance import document_of
-from metisfl_site.coordinator.folder import CoordinatorFolder, StudyFolder
 
 _SITES = ["a", "b", "c", "d"]
 _WARM_UP = 2

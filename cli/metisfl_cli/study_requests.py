@@ -17,6 +17,7 @@ from typing import Self
 from metisfl.host import locks
 from metisfl.host.durability import make_directory
 from metisfl.host.files import PRIVATE, replacing, write_private
+from metisfl_coordinator.folder import FEDERATION, CoordinatorFolder, Progress, Request, StudyFolder
 from metisfl_driver.local.definition import Definition
 from metisfl_driver.local.folder.checks import resumable_run
 from metisfl_driver.local.folder.marker import RunIdentity
@@ -25,7 +26,6 @@ from metisfl_driver.local.folder.run_folder import CHOOSE_ANOTHER, RunFolderErro
 from metisfl_driver.local.inputs.model_key import key_file_of
 from metisfl_driver.submission.files import Reason
 from metisfl_driver.submission.project import Project
-from metisfl_site.coordinator.folder import FEDERATION, CoordinatorFolder, Progress, Request, StudyFolder
 from metisfl_site.offers import OfferError
 
 _ANSWER_SECONDS = 360

@@ -13,7 +13,7 @@ from pydantic import BaseModel
 from pydantic.fields import FieldInfo
 
 from metisfl.sites.policy import PolicySpec
-from metisfl_site.coordinator.settings import CoordinatorSpec
+from metisfl_coordinator.settings import CoordinatorSpec
 from metisfl_site.offers.settings import SiteSpec
 
 from . import ROOT

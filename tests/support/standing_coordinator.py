@@ -8,7 +8,7 @@ import sys
 
 import yaml
 
-from metisfl_site.coordinator.folder import CoordinatorFolder
+from metisfl_coordinator.folder import CoordinatorFolder
 from tests.support.consortium import Consortium
 
 

@@ -17,8 +17,8 @@ from metisfl_cli.options import overrides_option
 if TYPE_CHECKING:
     import httpx
 
+    from metisfl_coordinator.folder import CoordinatorFolder, Request, StudyFolder
     from metisfl_driver.local.definition import Definition
-    from metisfl_site.coordinator.folder import CoordinatorFolder, Request, StudyFolder
 
 _NOT_SERVED = "warning: no study runs, and sites cannot reach the inbox, until you start `metisfl coordinator serve`"
 _RESPONSE_SECONDS = 5
@@ -52,7 +52,7 @@ def _open_folder(root: Path) -> CoordinatorFolder:
     _require_linux()
     require("local", *LOCAL)
     require("cluster", "packaging", "pathspec")
-    from metisfl_site.coordinator.folder import CoordinatorFolder
+    from metisfl_coordinator.folder import CoordinatorFolder
 
     return CoordinatorFolder(root)
 
@@ -77,7 +77,7 @@ def init(folder: CoordinatorFolder, endpoint: str, listen: str | None, sign: Pat
     from metisfl.host.files import write_private, write_text
     from metisfl.spec.problems import problems_of
     from metisfl.spec.reading.documents import yaml_text
-    from metisfl_site.coordinator.settings import Coordinator
+    from metisfl_coordinator.settings import Coordinator
     from metisfl_site.offers import OfferError
     from metisfl_site.offers.format import keys
     from metisfl_site.offers.format.inbox_tls import trust_anchor
@@ -116,7 +116,7 @@ def unit(folder: CoordinatorFolder) -> None:
     from importlib.resources import files
 
     folder.settings()
-    template = files("metisfl_site.coordinator").joinpath("metisfl-coordinator.service").read_text(encoding="utf-8")
+    template = files("metisfl_coordinator").joinpath("metisfl-coordinator.service").read_text(encoding="utf-8")
     values = {"user": folder.settings_file.owner(), "folder": str(folder.root.resolve()), "python": sys.executable}
     # For systemd, a percent sign begins a placeholder.
     click.echo(template.format_map({name: value.replace("%", "%%") for name, value in values.items()}), nl=False)
@@ -129,8 +129,8 @@ def serve(folder: CoordinatorFolder) -> None:
 
     After a restart, the studies continue.
     """
-    from metisfl_site.coordinator.service import Service
-    from metisfl_site.offers.serving.process import serve_until_signal
+    from metisfl_coordinator.service import Service
+    from metisfl_site.offers.daemon.process import serve_until_signal
 
     serve_until_signal("coordinator", folder, lambda stop: Service(folder).run(stop))
 
@@ -238,8 +238,8 @@ def stop(folder: CoordinatorFolder, name: str) -> None:
 def _print_answer(folder: CoordinatorFolder, study: StudyFolder, request: Request) -> None:
     """Wait for the service, and print what it has done about a request. Raises OfferError if it has failed."""
     from metisfl_cli.study_requests import await_answer
+    from metisfl_coordinator.folder import State
     from metisfl_driver.local.results.outcome import shown_path
-    from metisfl_site.coordinator.folder import State
     from metisfl_site.offers import OfferError
 
     progress = await_answer(folder, study, request)
@@ -264,7 +264,7 @@ def list_studies(folder: CoordinatorFolder) -> None:
     from metisfl.api.transport import http_client
     from metisfl_driver.display.columns import in_columns
     from metisfl_site.offers import OfferError
-    from metisfl_site.offers.serving.problems import Problems
+    from metisfl_site.offers.daemon.problems import Problems
 
     if not folder.settings_file.exists():  # Invalid settings must not hide the studies.
         folder.settings()
@@ -289,8 +289,8 @@ def _status(study: StudyFolder, request: Request, connections: httpx.Client, *, 
     """Return the state of a study, and a remark on it. Raises OfferError and OSError."""
     from metisfl.api.documents import LearnerState
     from metisfl.text import listed
-    from metisfl_site.coordinator.attendance import attendance, document_of, members_of
-    from metisfl_site.coordinator.folder import Progress, State
+    from metisfl_coordinator.attendance import attendance, document_of, members_of
+    from metisfl_coordinator.folder import Progress, State
 
     progress = study.progress()
     if progress.revision != request.revision:

@@ -219,7 +219,7 @@ def serve(folder: SiteFolder) -> None:
 
     It only opens outgoing connections. After a restart, the studies continue.
     """
-    from metisfl_site.offers.serving.process import serve_until_signal
+    from metisfl_site.offers.daemon.process import serve_until_signal
     from metisfl_site.offers.serving.service import Service
 
     serve_until_signal("site", folder, lambda stop: Service(folder).run(stop))
@@ -231,7 +231,7 @@ def list_studies(folder: SiteFolder) -> None:
     """Fetch new offers, and list all studies."""
     from metisfl.host.urls import redacted
     from metisfl_driver.display.columns import in_columns
-    from metisfl_site.offers.serving.problems import Problems
+    from metisfl_site.offers.daemon.problems import Problems
     from metisfl_site.offers.studies import State, labels
 
     settings = _fetch_offers(folder)

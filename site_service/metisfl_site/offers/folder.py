@@ -36,7 +36,8 @@ from metisfl.sites import SITE_KEY
 from metisfl.sites.ledger import LedgerError, LedgerFile, read_ledger
 from metisfl.spec.fields import SpecModel
 from metisfl.spec.reading.documents import yaml_text
-from metisfl_site.offers import OfferError, journal, service_lock, settings
+from metisfl_site.offers import OfferError, journal, settings
+from metisfl_site.offers.daemon import service_lock
 from metisfl_site.offers.format import keys
 from metisfl_site.offers.format.inbox import Inbox, InboxError, checksum
 from metisfl_site.offers.format.offer import Offer, Wait, Withdrawal, unseal, unseal_waits

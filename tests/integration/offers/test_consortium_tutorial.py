@@ -11,7 +11,7 @@ import pandas as pd
 import pytest
 import yaml
 
-from metisfl_site.coordinator.folder import CoordinatorFolder
+from metisfl_coordinator.folder import CoordinatorFolder
 from tests.support import commands
 from tests.support.standing_coordinator import free_address
 from tests.support.waiting import eventually

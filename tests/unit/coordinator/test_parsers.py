@@ -5,8 +5,8 @@ from pathlib import PurePosixPath
 
 import pytest
 
-from metisfl_site.coordinator.hello import MAX_BYTES, Hello, HelloError
-from metisfl_site.coordinator.inbox_server import requested_file
+from metisfl_coordinator.hello import MAX_BYTES, Hello, HelloError
+from metisfl_coordinator.inbox_server import requested_file
 from tests.unit.coordinator.hellos import hello_for, in_records, name_read_by_openssl
 
 NAME = "relapse.fl.example.org"

@@ -16,10 +16,10 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from metisfl.host.callers import Callers
 from metisfl_controller.open_files import raise_limit
-from metisfl_site.coordinator.folder import CoordinatorFolder
-from metisfl_site.coordinator.inbox_server import InboxServer
-from metisfl_site.coordinator.router import Limits, Route, Router
-from metisfl_site.coordinator.settings import Certificate
+from metisfl_coordinator.folder import CoordinatorFolder
+from metisfl_coordinator.inbox_server import InboxServer
+from metisfl_coordinator.router import Limits, Route, Router
+from metisfl_coordinator.settings import Certificate
 from metisfl_site.offers import OfferError
 from metisfl_site.offers.format.inbox import Inbox, InboxError
 from metisfl_site.offers.format.inbox_tls import inbox_certificate

@@ -15,17 +15,17 @@ from metisfl.api import FederationDocument, FederationState, LearnerDocument
 from metisfl.backoff import Backoff
 from metisfl_cli.main import main
 from metisfl_controller.state.members import Member
+from metisfl_coordinator import command, events, service, supervision
+from metisfl_coordinator.attendance import attendance
+from metisfl_coordinator.folder import Attendance, Offered, Progress, Request, State, StudyFolder
 from metisfl_driver.local.definition import Definition
 from metisfl_driver.local.folder.address import SiteAddress
 from metisfl_driver.local.folder.bundles import write_bundles
 from metisfl_driver.local.folder.origin import Origin
 from metisfl_driver.local.folder.preparation import prepare_run
 from metisfl_driver.local.folder.run_folder import RunFolder
-from metisfl_site.coordinator import command, events, service, supervision
-from metisfl_site.coordinator.attendance import attendance
-from metisfl_site.coordinator.folder import Attendance, Offered, Progress, Request, State, StudyFolder
+from metisfl_site.offers.daemon import attempts, problems
 from metisfl_site.offers.folder import SiteFolder
-from metisfl_site.offers.serving import attempts, problems
 from tests.support.standing_coordinator import NEEDS_LINUX, ServedConsortium
 
 pytestmark = [pytest.mark.extended, pytest.mark.skipif(**NEEDS_LINUX)]

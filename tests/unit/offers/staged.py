@@ -10,7 +10,8 @@ from metisfl_driver.local.folder.bundles import write_bundles
 from metisfl_driver.local.folder.preparation import prepare_run
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_site.offers import folder, records, review
-from metisfl_site.offers.serving import attempts, service
+from metisfl_site.offers.daemon import attempts
+from metisfl_site.offers.serving import service
 from metisfl_site.offers.serving.learners import JoinEnding
 from metisfl_site.offers.studies import State
 from tests.support.consortium import Consortium

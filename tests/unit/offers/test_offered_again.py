@@ -7,8 +7,8 @@ import pytest
 
 from metisfl.sites.ledger import LedgerFile
 from metisfl_site.offers import journal
+from metisfl_site.offers.daemon import notifying
 from metisfl_site.offers.format.inbox import Inbox
-from metisfl_site.offers.serving import notices
 from metisfl_site.offers.studies import Decision, Progress, Received, State
 from tests.support.consortium import LEARNER
 from tests.unit.offers.staged import SITE
@@ -30,7 +30,7 @@ def expire(stage, study):
 @pytest.fixture
 def told(monkeypatch):
     events = []
-    monkeypatch.setattr(notices, "send", lambda _, event, __: events.append(event["event"]))
+    monkeypatch.setattr(notifying, "send", lambda _, event, __: events.append(event["event"]))
     return events
 
 

@@ -11,7 +11,8 @@ from metisfl.sites.budget_file import Account, total
 from metisfl.sites.ledger import LedgerFile
 from metisfl.sites.record import Record
 from metisfl_site.offers import confining
-from metisfl_site.offers.serving import data_watch, problems, service
+from metisfl_site.offers.daemon import problems
+from metisfl_site.offers.serving import data_watch, service
 from tests.unit.offers.staged import SITE
 
 pytestmark = pytest.mark.extended

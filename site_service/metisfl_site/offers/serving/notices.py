@@ -2,25 +2,21 @@
 
 from __future__ import annotations
 
-import json
-import subprocess
-import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime
-from pathlib import Path
 
 from metisfl.host.files import write_private
 from metisfl.sites.budget_file import RecordError
 from metisfl.sites.row_history import RowHistory
 from metisfl_site.offers import OfferError
+from metisfl_site.offers.daemon import notifying
 from metisfl_site.offers.folder import SiteFolder
 from metisfl_site.offers.format.offer import SHORT_DIGEST
 from metisfl_site.offers.journal import DECISIONS, Entry, Event
 from metisfl_site.offers.records import record_of
 from metisfl_site.offers.settings import Site
 
-_SECONDS = 30
 _ANSWERS = (*DECISIONS, Event.WAITING, Event.WITHDRAWN)
 _TEXTS = {
     Event.WAITING: "the study {} waits for a decision; read it with: metisfl site show {}",
@@ -100,31 +96,6 @@ def deliver(folder: SiteFolder, site: Site) -> None:
         # Written first, so that a full disk does not make the command run again and again.
         write_private(file, "\n".join(sorted(delivered_keys)).encode())
         if site.spec.notify and (event := notice(site.metadata.name, entry, entries[number + 1 :])):
-            send(site.spec.notify, event, folder.root)
+            notifying.send(site.spec.notify, event, folder.root)
         delivered_keys.add(entry.key)
         write_private(file, "\n".join(sorted(delivered_keys)).encode())
-
-
-def send(command: Sequence[str], event: dict[str, str], directory: Path) -> None:
-    """Give one event to the command, which runs in `directory`. Raises OfferError and OSError."""
-    # A file instead of a pipe, which a program that the command leaves behind would keep open.
-    with tempfile.TemporaryFile() as output:
-        try:
-            process = subprocess.run(
-                command,
-                input=f"{json.dumps(event)}\n".encode(),
-                stdout=output,
-                stderr=output,
-                cwd=directory,
-                timeout=_SECONDS,
-                check=False,
-            )
-        except subprocess.TimeoutExpired:
-            # The text of the exception has the command, which may contain a token.
-            raise OfferError(f"{command[0]} has not ended within {_SECONDS} s; it will be tried again") from None
-        if process.returncode:
-            output.seek(0)
-            first_output = " ".join(output.read(300).decode(errors="replace").split())
-            raise OfferError(
-                f"{command[0]} has ended with status {process.returncode} ({first_output}); it will be tried again"
-            )

@@ -13,12 +13,12 @@ from typing import NamedTuple
 from metisfl_site.confinement.gaps import NOT_CONFINED, Gap
 from metisfl_site.confinement.supervisor import NO_RANKS
 from metisfl_site.offers import OfferError, confining, journal, limits, records, review, row_sets, weakening
+from metisfl_site.offers.daemon.attempts import Attempts
+from metisfl_site.offers.daemon.problems import Problems
 from metisfl_site.offers.folder import SiteFolder
 from metisfl_site.offers.serving import changed_columns, notices
-from metisfl_site.offers.serving.attempts import Attempts
 from metisfl_site.offers.serving.data_watch import DataWatch
 from metisfl_site.offers.serving.learners import JoinEnding, JoinProcess, Plan
-from metisfl_site.offers.serving.problems import Problems
 from metisfl_site.offers.settings import ApprovalMode, Site
 from metisfl_site.offers.studies import REJECTED, Decider, Progress, State, Study, Work
 from metisfl_site.offers.text.summary import escaped

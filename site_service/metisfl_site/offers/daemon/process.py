@@ -9,8 +9,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Literal, Protocol
 
-from metisfl_site.offers import OfferError, service_lock
-from metisfl_site.offers.serving.problems import Problems
+from metisfl_site.offers import OfferError
+from metisfl_site.offers.daemon import service_lock
+from metisfl_site.offers.daemon.problems import Problems
 
 
 class Folder(Protocol):
@@ -28,7 +29,7 @@ def serve_until_signal(
     Raises OfferError and OSError.
     """
     logging.basicConfig(format="%(asctime)s %(message)s")
-    for name in ("metisfl_site.offers", "metisfl_site.coordinator"):
+    for name in ("metisfl_site.offers", "metisfl_coordinator"):
         logging.getLogger(name).setLevel(logging.INFO)
     stop = threading.Event()
     for number in (signal.SIGTERM, signal.SIGINT):

@@ -19,7 +19,7 @@ from pydantic import ValidationError
 from metisfl.host.files import write_private
 from metisfl.spec.fields import SpecModel
 from metisfl_site.offers import OfferError
-from metisfl_site.offers.serving import notices
+from metisfl_site.offers.daemon import notifying
 from metisfl_site.offers.text.summary import escaped
 
 FILE = "problems.json"
@@ -132,7 +132,7 @@ class Problems:
         now = datetime.now(UTC).isoformat(timespec="seconds")
         event = {"event": kind, **sender, "subject": subject, "time": now, "text": f"{name}: {text}"}
         if self._stored.notify:
-            notices.send(self._stored.notify, event, self._root)
+            notifying.send(self._stored.notify, event, self._root)
 
     def _store(self, **changes: object) -> None:
         """Change fields of the stored state, and write it if it differs. A failed write is ignored."""

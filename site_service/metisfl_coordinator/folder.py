@@ -25,9 +25,10 @@ from metisfl.host.files import write_private
 from metisfl.sites.policy import read_object
 from metisfl.spec import SpecError
 from metisfl.spec.fields import SpecModel
+from metisfl_coordinator.settings import Coordinator, CoordinatorSpec
 from metisfl_driver.local.folder.run_folder import RunFolder
-from metisfl_site.coordinator.settings import Coordinator, CoordinatorSpec
-from metisfl_site.offers import OfferError, service_lock
+from metisfl_site.offers import OfferError
+from metisfl_site.offers.daemon import service_lock
 
 FEDERATION = "federation.yaml"
 """The name of the Federation file in a revision."""

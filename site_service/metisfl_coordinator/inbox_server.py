@@ -20,9 +20,9 @@ from pathlib import Path
 
 from metisfl.host.files import regular_file
 from metisfl.tls.pem import PemError, read_certificates, renewal_time
+from metisfl_coordinator.folder import CoordinatorFolder
+from metisfl_coordinator.settings import Certificate
 from metisfl_driver.local.plan import LOOPBACK
-from metisfl_site.coordinator.folder import CoordinatorFolder
-from metisfl_site.coordinator.settings import Certificate
 from metisfl_site.offers import OfferError
 from metisfl_site.offers.format.inbox_tls import inbox_certificate
 from metisfl_site.offers.format.keys import read_signing_key

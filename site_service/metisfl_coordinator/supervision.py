@@ -13,24 +13,24 @@ from datetime import datetime, timedelta
 from metisfl.api import FederationState
 from metisfl.host.callers import Callers
 from metisfl.tls.pem import PemError
-from metisfl_driver.local.folder.marker import RunIdentity
-from metisfl_driver.local.folder.origin import Origin
-from metisfl_driver.local.folder.run_folder import RunFolderError
-from metisfl_driver.local.plan import LOOPBACK
-from metisfl_driver.local.results.record import SummaryError, read_record
-from metisfl_site.coordinator.command import Command
-from metisfl_site.coordinator.folder import (
+from metisfl_coordinator.command import Command
+from metisfl_coordinator.folder import (
     FEDERATION,
     CoordinatorFolder,
     Offered,
     Request,
     State,
 )
-from metisfl_site.coordinator.router import Route
-from metisfl_site.coordinator.settings import CoordinatorSpec
+from metisfl_coordinator.router import Route
+from metisfl_coordinator.settings import CoordinatorSpec
+from metisfl_driver.local.folder.marker import RunIdentity
+from metisfl_driver.local.folder.origin import Origin
+from metisfl_driver.local.folder.run_folder import RunFolderError
+from metisfl_driver.local.plan import LOOPBACK
+from metisfl_driver.local.results.record import SummaryError, read_record
 from metisfl_site.offers import OfferError
+from metisfl_site.offers.daemon.attempts import Attempts
 from metisfl_site.offers.format.inbox import Inbox
-from metisfl_site.offers.serving.attempts import Attempts
 
 _START_SECONDS = 300
 """How long a run may take until it listens, and an offer until it is in the inbox."""

@@ -15,8 +15,8 @@ from metisfl.api.client import ControllerClient, read_token
 from metisfl.api.documents import LearnerState
 from metisfl.api.transport import ControllerApiError, HttpTransport
 from metisfl_controller.state.members import Member, read_members
+from metisfl_coordinator.folder import Attendance, Request
 from metisfl_driver.local.folder.run_folder import RunFolder
-from metisfl_site.coordinator.folder import Attendance, Request
 
 
 def document_of(run: RunFolder, connections: httpx.Client) -> FederationDocument | None:

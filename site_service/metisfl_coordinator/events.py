@@ -10,9 +10,9 @@ from typing import NamedTuple
 
 from metisfl.host.files import write_private
 from metisfl.text import listed
-from metisfl_site.coordinator.folder import Attendance, Progress, Request, State
-from metisfl_site.coordinator.settings import CoordinatorSpec
-from metisfl_site.offers.serving import notices
+from metisfl_coordinator.folder import Attendance, Progress, Request, State
+from metisfl_coordinator.settings import CoordinatorSpec
+from metisfl_site.offers.daemon import notifying
 
 _OFFER_NOTICE = timedelta(days=7)
 _CERTIFICATE_NOTICE = timedelta(days=14)
@@ -86,7 +86,7 @@ def deliver(events: Iterable[Event], spec: CoordinatorSpec, root: Path) -> None:
         # Written first, so that a full disk does not make the command run again and again.
         write_private(file, "\n".join(sorted(delivered)).encode())
         if spec.notify:
-            notices.send(spec.notify, _document(event, spec.host), root)
+            notifying.send(spec.notify, _document(event, spec.host), root)
         delivered.add(event.key)
         write_private(file, "\n".join(sorted(delivered)).encode())
 

@@ -13,18 +13,18 @@ import httpx
 
 from metisfl.api.transport import http_client
 from metisfl_controller.open_files import raise_limit
+from metisfl_coordinator import events
+from metisfl_coordinator.attendance import attendance, document_of, members_of
+from metisfl_coordinator.folder import Attendance, CoordinatorFolder, Progress, Request, State, StudyFolder
+from metisfl_coordinator.inbox_server import InboxServer
+from metisfl_coordinator.router import Route, Router
+from metisfl_coordinator.supervision import SupervisedStudy
 from metisfl_driver.local.folder.marker import RunIdentity
-from metisfl_site.coordinator import events
-from metisfl_site.coordinator.attendance import attendance, document_of, members_of
-from metisfl_site.coordinator.folder import Attendance, CoordinatorFolder, Progress, Request, State, StudyFolder
-from metisfl_site.coordinator.inbox_server import InboxServer
-from metisfl_site.coordinator.router import Route, Router
-from metisfl_site.coordinator.supervision import SupervisedStudy
 from metisfl_site.offers import OfferError
+from metisfl_site.offers.daemon.problems import Problems
 from metisfl_site.offers.format.inbox import Inbox
 from metisfl_site.offers.format.keys import read_signing_key
 from metisfl_site.offers.format.offer import Wait, Waits, seal, study_id
-from metisfl_site.offers.serving.problems import Problems
 from metisfl_site.offers.settings import read_cards
 from metisfl_site.offers.text.summary import escaped
 

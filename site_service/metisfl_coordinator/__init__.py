@@ -1,7 +1,7 @@
 """The coordinator's service, which runs all studies behind one port (docs/operations/coordinator-service.md).
 
 It is a supervisor and a router. Each study is a `metisfl run` with its own controller, and is offered by `metisfl
-offer`. The parts that a site's service needs too are in `offers.serving`.
+offer`. The parts that a site's service needs too are in `metisfl_site.offers.daemon`.
 
     service       the loops that follow the folder, observe the studies and notify
     supervision   the processes of one study

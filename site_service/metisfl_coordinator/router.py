@@ -18,9 +18,9 @@ from ipaddress import IPv6Address, IPv6Network, ip_address
 
 from metisfl.host.callers import Callers
 from metisfl.host.listening import listen
+from metisfl_coordinator.forwarding import Forwarder
+from metisfl_coordinator.hello import Hello, HelloError
 from metisfl_driver.local.plan import LOOPBACK
-from metisfl_site.coordinator.forwarding import Forwarder
-from metisfl_site.coordinator.hello import Hello, HelloError
 
 _BACKLOG = 4096
 _PIECE_BYTES = 4096
