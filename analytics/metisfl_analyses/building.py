@@ -9,11 +9,11 @@ from typing import Any
 import numpy as np
 
 from metisfl.api.analyses import AnalysisResult, CustomResult
-from metisfl.entrypoints import ClassKind
 from metisfl.extensions.analysis import Analysis, AnalysisError, Result
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.studies import propensity_model, validation_problems, weights_problems
 from metisfl.spec.table import TableSpec
+from metisfl.user_code.entrypoints import ClassKind
 from metisfl_analyses.built_in import named
 from metisfl_analyses.propensity import Weighted
 from metisfl_analyses.regression.pooled_curve import CoxWithPooledCurve, covering_curves

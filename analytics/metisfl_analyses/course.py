@@ -10,10 +10,10 @@ from contextlib import contextmanager
 
 from metisfl.api.analyses import AnalysisResult, Problem, ProblemReason
 from metisfl.disclosure import sites
-from metisfl.entrypoints import CodeError, explain
 from metisfl.extensions.analysis import AnalysisError, Question, Rows
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.table import TableSpec
+from metisfl.user_code.entrypoints import CodeError, explain
 from metisfl.wire.sums import Summands
 from metisfl_analyses.building import build_analysis, document_of
 from metisfl_analyses.built_in import MIN_SITES, BuiltIn, without

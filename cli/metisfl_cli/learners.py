@@ -17,9 +17,9 @@ import click
 import metisfl_learner
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.host.search_path import put_standard_library_first
-from metisfl.script_command import Command
 from metisfl.spec import API_GROUP, API_VERSION, KIND, Federation, FederationFile, SpecError
 from metisfl.text import listed
+from metisfl.user_code.script_command import Command
 from metisfl_driver.local.definition import Definition, DefinitionError
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_learner.exits import ReportedError

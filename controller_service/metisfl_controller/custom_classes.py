@@ -7,10 +7,10 @@ import inspect
 from functools import cache
 from pathlib import Path
 
-from metisfl.entrypoints import CodeError
 from metisfl.extensions.analysis import AnalysisError
 from metisfl.extensions.loading import AGGREGATION, SELECTION, ExtensionError, load
 from metisfl.spec import FederationSpec
+from metisfl.user_code.entrypoints import CodeError
 from metisfl_analyses.building import build_analysis
 
 

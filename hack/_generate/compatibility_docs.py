@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-from metisfl.script_command import ENTRYPOINT
 from metisfl.spec import SpecError, parse_federation
+from metisfl.user_code.script_command import ENTRYPOINT
 
 from . import ROOT
 

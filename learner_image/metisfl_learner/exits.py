@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import traceback
 
-from metisfl.entrypoints import users_frames
 from metisfl.exits import UNUSABLE_DATA, LearnerExit
+from metisfl.user_code.entrypoints import users_frames
 
 ExitCode = LearnerExit
 

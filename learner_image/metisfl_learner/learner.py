@@ -25,8 +25,8 @@ from numpy.typing import NDArray
 from metisfl.differential_privacy.randomness import PrivateRng
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.script_command import CANCEL_SECONDS
 from metisfl.tables.threads import limit_threads
+from metisfl.user_code.script_command import CANCEL_SECONDS
 from metisfl_learner.context.devices import Placement, automatic_device
 from metisfl_learner.context.parameters import unobserved, with_prefix
 from metisfl_learner.context.persons import PersonIds

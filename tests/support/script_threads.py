@@ -12,7 +12,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from unittest import mock
 
-from metisfl.script_command import Command
+from metisfl.user_code.script_command import Command
 from metisfl_learner.script import job, loop
 from metisfl_learner.script.exchange import Exchange
 from metisfl_learner.script.learner import ScriptLearner

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from metisfl.code_digest import code_of
+from metisfl.user_code.code_digest import code_of
 
 FILES = {
     "learner.py": "import numpy\nfrom nets import small\n\ndef train():\n    import late\n    import_module('named')\n",

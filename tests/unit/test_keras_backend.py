@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from metisfl.entrypoints import explain
+from metisfl.user_code.entrypoints import explain
 from metisfl_learner.user_code.loading import EntrypointError, load_class
 
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import Any
 
 from metisfl.api.changes import PredictionDocument, SettingsDocument, TargetDocument
-from metisfl.credentials import is_secret_parameter
 from metisfl.display.formatting import goal, shape
 from metisfl.host.urls import redacted
 from metisfl.spec import Federation, FederationSpec
 from metisfl.spec.reading.documents import yaml_text
 from metisfl.spec.table import ColumnSpec
 from metisfl.spec.termination import TargetMetricSpec
+from metisfl.user_code.credentials import is_secret_parameter
 
 
 def settings_document(federation: Federation) -> SettingsDocument:

@@ -321,7 +321,7 @@ def _read_bundle(file: Path) -> Bundle:
 
 def _choose_entrypoint(options: _Options, bundle: Bundle) -> str:
     """Return the learner's class: the one that runs a script, the site's own, or else the federation's."""
-    from metisfl import script_command
+    from metisfl.user_code import script_command
 
     if options.command:
         if options.entrypoint is not None:
@@ -358,7 +358,7 @@ def _site_variables(bundle: Bundle, site: SiteEnvironment) -> dict[str, str]:
 
 def _option_variables(options: _Options) -> dict[str, str]:
     """Return the environment variables that pass the site's options on to its learner."""
-    from metisfl.script_command import Command
+    from metisfl.user_code.script_command import Command
     from metisfl.variables import LearnerVariable
 
     variables: dict[str, str] = {}

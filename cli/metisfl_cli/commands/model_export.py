@@ -18,9 +18,9 @@ from metisfl_cli.extras import require
 from metisfl_cli.parameters import parameters_option
 
 if TYPE_CHECKING:
-    from metisfl.kept_code import CodeCopy
     from metisfl.spec import Federation
     from metisfl.spec.table import TableSpec
+    from metisfl.user_code.kept_code import CodeCopy
     from metisfl_driver.prediction.stored import Provenance
     from metisfl_learner.terms import Terms
 
@@ -239,8 +239,8 @@ def _warn_of_other_parameters(
 
     A parameter such as LoRA's alpha changes a model's predictions, but not the names and shapes of its tensors.
     """
-    from metisfl.credentials import is_secret_parameter
-    from metisfl.kept_code import CodeCopy, CodeFiles
+    from metisfl.user_code.credentials import is_secret_parameter
+    from metisfl.user_code.kept_code import CodeCopy, CodeFiles
     from metisfl_cli.learners import learners_of
     from metisfl_learner.tables.options import PREFIX
 

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import click
 
-from metisfl.entrypoints import KERAS_BACKEND
 from metisfl.host.extras import how_to_install, lacking
+from metisfl.user_code.entrypoints import KERAS_BACKEND
 from metisfl_cli.parameters import parameters_option
 from metisfl_cli.projects.names import plain_name
 from metisfl_cli.projects.template import (

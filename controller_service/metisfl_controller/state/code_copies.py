@@ -1,4 +1,4 @@
-"""The table with copies of the learners' code and parameters: see `metisfl.kept_code`."""
+"""The table with copies of the learners' code and parameters: see `metisfl.user_code.kept_code`."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ import sqlite3
 from collections.abc import Sequence
 from pathlib import Path
 
-from metisfl.kept_code import CodeCopy, CodeFiles, read_script
 from metisfl.spec import FederationSpec
+from metisfl.user_code.kept_code import CodeCopy, CodeFiles, read_script
 from metisfl_controller.state.database import transaction
 
 

@@ -1,4 +1,4 @@
-"""The kinds of numbers in results. Each numeric field declares one, which tells `metisfl_reports.publication` what to do."""
+"""The kinds of numbers in results. Each numeric field declares one, which decides how it is published."""
 
 from __future__ import annotations
 

@@ -17,7 +17,7 @@ from metisfl.archive.manifest import (
     rule_state_file,
 )
 from metisfl.formats import UNSENT_TENSORS, state_format
-from metisfl.kept_code import CodeHistory
+from metisfl.user_code.kept_code import CodeHistory
 
 
 def check_history(path: Path, manifest: Manifest) -> None:

@@ -19,7 +19,7 @@ from metisfl.archive.history import check_history, stored_code, stored_results, 
 from metisfl.archive.manifest import HISTORY, MANIFEST, MAX_MANIFEST_BYTES, MODELS, ArchiveError, Manifest, Member
 from metisfl.archive.writing import PIECE_BYTES, padded
 from metisfl.host.durability import sync
-from metisfl.kept_code import CodeHistory
+from metisfl.user_code.kept_code import CodeHistory
 
 UNFINISHED = "restoring"
 """Subfolder of the state directory in which an archive is unpacked. No controller starts while it exists."""

@@ -7,9 +7,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 
-from metisfl.entrypoints import ClassKind, CodeError, explain
 from metisfl.extensions.interfaces import Aggregation, Extension, Selection
 from metisfl.spec.custom import CustomSpec
+from metisfl.user_code.entrypoints import ClassKind, CodeError, explain
 
 E = TypeVar("E", bound=Extension)
 T = TypeVar("T")

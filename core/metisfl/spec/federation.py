@@ -12,7 +12,6 @@ from typing import Annotated, Literal, Self
 from pydantic import BaseModel, ConfigDict, Field, StringConstraints, model_validator
 
 from metisfl.schemes import Scheme
-from metisfl.script_command import ENTRYPOINT as SCRIPT
 from metisfl.spec import studies
 from metisfl.spec.aggregation import AggregationSpec
 from metisfl.spec.aggregation_rules import WithoutRounds
@@ -41,6 +40,7 @@ from metisfl.spec.topology import TopologySpec, TopologyType
 from metisfl.spec.tracking import TrackingSpec
 from metisfl.spec.training import EvaluationSpec, TrainingSpec
 from metisfl.spec.transport import TransportSpec
+from metisfl.user_code.script_command import ENTRYPOINT as SCRIPT
 
 API_GROUP = "metisfl.dev"
 API_VERSION = "v1alpha1"

@@ -6,12 +6,12 @@ from typing import Annotated
 
 from pydantic import Field, StringConstraints
 
-from metisfl.script_command import ENTRYPOINT as SCRIPT
 from metisfl.spec.conditions import above, equals, has
 from metisfl.spec.constraint import Constraint, Setting, require
 from metisfl.spec.fields import Entrypoint, ObjectName, Parameters, SpecModel
 from metisfl.spec.privacy import NOISE_AT_LEARNERS
 from metisfl.spec.training import LOCAL_BASELINE
+from metisfl.user_code.script_command import ENTRYPOINT as SCRIPT
 
 
 class SourceRef(SpecModel):

@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from metisfl.entrypoints import suggest_entrypoint
 from metisfl.spec.constraints import cluster_problems
 from metisfl.spec.federation import KIND, Federation, FederationSpec
 from metisfl.spec.overrides import apply_override
@@ -15,6 +14,7 @@ from metisfl.spec.problems import SpecError, closest, shown
 from metisfl.spec.reading.documents import misread_keys, parse_documents, read_yaml
 from metisfl.spec.reading.validation import validate
 from metisfl.spec.reading.yaml_types import KubectlLoader, Loader
+from metisfl.user_code.entrypoints import suggest_entrypoint
 
 __all__ = ["FederationFile", "SpecError", "federation_file", "load_federation", "load_source", "parse_federation"]
 

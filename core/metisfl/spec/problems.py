@@ -11,13 +11,13 @@ from typing import Any
 from pydantic import ValidationError
 from pydantic_core import ErrorDetails
 
-from metisfl.entrypoints import suggest_entrypoint
 from metisfl.host.urls import redacted
 from metisfl.spec import fields, pods
 from metisfl.spec.constraint import BrokenConstraintsError
 from metisfl.spec.paths import keys_of, model_at
 from metisfl.spec.reading.scalars import kubectl_value
 from metisfl.spec.reading.typed import typed_at
+from metisfl.user_code.entrypoints import suggest_entrypoint
 
 _MAX_SHOWN = 80
 

@@ -8,7 +8,6 @@ from typing import Annotated
 
 from pydantic import Field, TypeAdapter
 
-from metisfl.script_command import ENTRYPOINT as SCRIPT
 from metisfl.spec.analyses import MAX_ANALYSES, AnalysisSpec, AnalysisType, Family, Sites
 from metisfl.spec.conditions import equals, has, one_of
 from metisfl.spec.constraint import Constraint, Setting, require
@@ -16,6 +15,7 @@ from metisfl.spec.groups import HAS_EVALUATORS
 from metisfl.spec.privacy import CKKS, DIFFERENTIAL_PRIVACY
 from metisfl.spec.table import TableSpec
 from metisfl.spec.topology import SWARM
+from metisfl.user_code.script_command import ENTRYPOINT as SCRIPT
 
 ENTRYPOINT = "metisfl_learner.adapters.statistics:StatisticsLearner"
 """The entrypoint of learners in a federation with analyses.

@@ -22,7 +22,7 @@ from metisfl.federation.names import controller_name, token_secret
 from metisfl.host.downloads import SHA256_HEADER, VERSION_HEADER, save
 from metisfl.host.durability import sync
 from metisfl.host.files import renaming, unfinished_path
-from metisfl.kept_code import CodeHistory
+from metisfl.user_code.kept_code import CodeHistory
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError, Stream
 from metisfl_driver.cluster.federations import federation
 from metisfl_driver.cluster.formatting import holds, main_condition

@@ -9,12 +9,12 @@ from datetime import datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from metisfl.entrypoints import suggest_entrypoint
 from metisfl.host.disks import disk_errors
 from metisfl.host.gpus import visible_gpus
 from metisfl.host.platforms import usable_processors
 from metisfl.spec import Federation, FederationFile, SpecError
 from metisfl.spec.loading import federation_file
+from metisfl.user_code.entrypoints import suggest_entrypoint
 from metisfl.variables import LearnerVariable
 from metisfl_driver.display.interface import Display
 from metisfl_driver.local.browser import open_page

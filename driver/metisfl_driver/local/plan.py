@@ -10,12 +10,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from metisfl.code_digest import code_of
 from metisfl.federation.groups import ENTRYPOINT as AGGREGATOR_ENTRYPOINT
 from metisfl.host.gpus import SHARING_VARIABLES, VISIBLE_GPUS
 from metisfl.host.search_path import python_path
-from metisfl.script_command import Command
 from metisfl.spec import Federation, LearnerGroup
+from metisfl.user_code.code_digest import code_of
+from metisfl.user_code.script_command import Command
 from metisfl.variables import ControllerVariable, LearnerVariable, inherited
 from metisfl_driver.local.folder.address import from_this_machine
 from metisfl_driver.local.folder.run_folder import RunFolder

@@ -34,9 +34,9 @@ from metisfl.encryption.keys import ModelKey, ModelKeyError
 from metisfl.exits import LearnerExit
 from metisfl.host.disks import disk_errors
 from metisfl.host.downloads import DownloadError
-from metisfl.script_command import ending_seconds
 from metisfl.spec import Federation
 from metisfl.text import plural
+from metisfl.user_code.script_command import ending_seconds
 from metisfl.variables import LearnerVariable
 from metisfl_driver.display.interface import Display, Snapshot
 from metisfl_driver.local.folder.address import SiteAddress

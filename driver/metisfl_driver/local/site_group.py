@@ -11,13 +11,13 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from metisfl.code_digest import code_of
 from metisfl.exits import POLICY_REFUSAL
 from metisfl.federation.group_terms import GroupTerms
 from metisfl.federation.groups import ENTRYPOINT, LEARNERS
 from metisfl.host.platforms import usable_processors
-from metisfl.script_command import Command
 from metisfl.spec import Federation, LearnerGroup
+from metisfl.user_code.code_digest import code_of
+from metisfl.user_code.script_command import Command
 from metisfl.variables import LearnerVariable
 from metisfl_driver.display.interface import Display
 from metisfl_driver.local.folder.marker import RunIdentity

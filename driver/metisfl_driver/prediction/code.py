@@ -9,10 +9,10 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from metisfl.code_digest import OWN_PACKAGES, SHOWN_DIGITS, code_of
 from metisfl.host.search_path import put_standard_library_first
-from metisfl.kept_code import CodeCopy
 from metisfl.text import listed
+from metisfl.user_code.code_digest import OWN_PACKAGES, SHOWN_DIGITS, code_of
+from metisfl.user_code.kept_code import CodeCopy
 from metisfl_driver.prediction import Notify
 from metisfl_driver.prediction.stored import Provenance
 

@@ -15,13 +15,13 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.api.analyses import TreesResult
-from metisfl.entrypoints import explain
 from metisfl.host.extras import TABLES, lacking
-from metisfl.kept_code import CodeCopy
-from metisfl.script_command import ENTRYPOINT as SCRIPT
 from metisfl.spec.derived import Recipe, read_table, recipe_of
 from metisfl.tables.preparation import Preparation, is_missing
 from metisfl.text import listed, plural
+from metisfl.user_code.entrypoints import explain
+from metisfl.user_code.kept_code import CodeCopy
+from metisfl.user_code.script_command import ENTRYPOINT as SCRIPT
 from metisfl.wire.model_files import is_of_mock_run, read_model, read_preparation
 from metisfl_analyses.trees import prediction as trees
 from metisfl_driver.prediction import Notify, PredictionError

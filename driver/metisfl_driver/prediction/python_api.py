@@ -13,8 +13,8 @@ from typing import Any, TextIO
 from numpy.typing import NDArray
 
 from metisfl.display.formatting import printable
-from metisfl.kept_code import CodeHistory
-from metisfl.script_command import ENTRYPOINT as SCRIPT
+from metisfl.user_code.kept_code import CodeHistory
+from metisfl.user_code.script_command import ENTRYPOINT as SCRIPT
 from metisfl.wire.model_files import find_model
 from metisfl_driver.prediction import Notify, PredictionError
 from metisfl_driver.prediction.code import code_for_program, unrecorded

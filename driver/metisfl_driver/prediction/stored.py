@@ -20,9 +20,9 @@ from metisfl.encryption.errors import EncryptionError
 from metisfl.encryption.files import is_encrypted
 from metisfl.encryption.keys import ModelKey, ModelKeyError
 from metisfl.host.downloads import DownloadError
-from metisfl.kept_code import CodeCopy, CodeFiles, CodeHistory
 from metisfl.spec import SpecError, load_federation
 from metisfl.spec.best import BestSpec
+from metisfl.user_code.kept_code import CodeCopy, CodeFiles, CodeHistory
 from metisfl.wire.model_files import PERSONAL_FILE, find_model, read_version
 from metisfl_controller.state.database import temporary_copy
 from metisfl_controller.state.records import StateError

@@ -19,9 +19,9 @@ from pathlib import Path
 
 from pathspec import GitIgnoreSpec
 
-from metisfl.credentials import has_credentials, is_name_of_key
 from metisfl.encryption.keys import contains_key
 from metisfl.sites import SITE_KEY, ledger
+from metisfl.user_code.credentials import has_credentials, is_name_of_key
 from metisfl_driver.local.definition import RUNS
 from metisfl_driver.local.folder.marker import RunIdentity
 from metisfl_driver.local.folder.run_folder import RunFolder

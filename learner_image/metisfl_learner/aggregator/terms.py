@@ -19,7 +19,6 @@ import grpc
 import grpc.aio
 import numpy as np
 
-from metisfl.code_digest import Code
 from metisfl.federation.group_terms import GroupTerms
 from metisfl.federation.inheritance import CLIP_NORM, DIFFERENTIAL_PRIVACY, MASKS
 from metisfl.federation.terms import differential_privacy_of
@@ -29,6 +28,7 @@ from metisfl.spec.aggregators import ParentSpec, PartitionSpec, SourcePartitionS
 from metisfl.spec.derived import read_table
 from metisfl.spec.privacy import DifferentialPrivacySpec
 from metisfl.spec.studies import read_analyses
+from metisfl.user_code.code_digest import Code
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl.wire.sources import UNNAMED
 from metisfl_learner.connection.certificates import OTHER_SERVER, explain_tls_error

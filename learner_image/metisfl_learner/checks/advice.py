@@ -14,8 +14,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from metisfl.entrypoints import users_frames
 from metisfl.text import listed
+from metisfl.user_code.entrypoints import users_frames
 from metisfl_learner.compat.members import documented
 from metisfl_learner.learner import Learner
 

@@ -13,13 +13,13 @@ from functools import partial
 import grpc.aio
 
 from metisfl import __version__, logs
-from metisfl.code_digest import Code, code_of
 from metisfl.exits import POLICY_REFUSAL
 from metisfl.host.files import TextError, read_text
 from metisfl.host.garbage import rare_collections
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.script_command import ENTRYPOINT as SCRIPT
 from metisfl.sites.outcome import LEAVING_FILE, TOLD, UNREACHABLE_FILE, JoinOutcome
+from metisfl.user_code.code_digest import Code, code_of
+from metisfl.user_code.script_command import ENTRYPOINT as SCRIPT
 from metisfl.wire.capabilities import announced
 from metisfl.wire.limits import PROTOCOL_VERSION
 from metisfl.wire.model_files import PUBLISHED_FOLDER

@@ -11,9 +11,9 @@ from pathlib import Path
 
 from metisfl.encryption.keys import ModelKey, ModelKeyError
 from metisfl.logs import LogFormat
-from metisfl.script_command import Command
 from metisfl.settings import SettingsReader
 from metisfl.sites.record import records_folder
+from metisfl.user_code.script_command import Command
 from metisfl.variables import LearnerVariable as Variable
 
 CONNECT_DEADLINE_SECONDS = 300.0

@@ -17,7 +17,7 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from metisfl.script_command import Command
+from metisfl.user_code.script_command import Command
 from metisfl.variables import LearnerVariable, inherited
 from metisfl_learner.checks.confinement_advice import about_scripts
 from metisfl_learner.checks.example_sets.description import LearnerExamples

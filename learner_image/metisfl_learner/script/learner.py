@@ -12,7 +12,7 @@ from typing import Any, ClassVar
 
 import numpy as np
 
-from metisfl.script_command import SAVE_SECONDS, Command
+from metisfl.user_code.script_command import SAVE_SECONDS, Command
 from metisfl.wire.input_names import InputNames
 from metisfl.wire.tensor_files import mapped
 from metisfl_learner.adapters.common import metric_names

@@ -16,8 +16,8 @@ from typing import assert_never
 from metisfl.encryption.errors import EncryptionError
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.script_command import PUBLISH_FACTOR
 from metisfl.secure_aggregation.errors import SecureAggregationError
+from metisfl.user_code.script_command import PUBLISH_FACTOR
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS
 from metisfl.wire.model_files import find_model
 from metisfl_learner.compat.members import documented

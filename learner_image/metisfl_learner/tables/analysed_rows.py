@@ -11,7 +11,6 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from metisfl.entrypoints import explain
 from metisfl.extensions.analysis import Analysis, AnalysisError, Rows
 from metisfl.host.files import write_text
 from metisfl.sites.row_sets import RowSet, UsedRows
@@ -21,6 +20,7 @@ from metisfl.spec.studies import read_analyses
 from metisfl.spec.table import TableSpec
 from metisfl.tables import flow
 from metisfl.tables.preparation import is_missing
+from metisfl.user_code.entrypoints import explain
 from metisfl.wire.sums import Summands
 from metisfl_analyses.building import build_analysis
 from metisfl_analyses.sums import Census, CensusOf, Sizes, Step, read_asked

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from metisfl.entrypoints import INTERMEDIARIES as INTERMEDIARIES
-from metisfl.entrypoints import ClassKind, CodeError
-from metisfl.entrypoints import explain as explain
-from metisfl.entrypoints import location as location
+from metisfl.user_code.entrypoints import INTERMEDIARIES as INTERMEDIARIES
+from metisfl.user_code.entrypoints import ClassKind, CodeError
+from metisfl.user_code.entrypoints import explain as explain
+from metisfl.user_code.entrypoints import location as location
 from metisfl_learner.checks.advice import advise
 from metisfl_learner.exits import ExitCode, FatalError, is_about_data
 from metisfl_learner.learner import Learner, LearnerContext, Reusable

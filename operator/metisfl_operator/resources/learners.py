@@ -5,9 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 from metisfl.federation.names import MODEL_KEY_ENTRY, mounted_key_secret
-from metisfl.script_command import Command
 from metisfl.spec import Federation, LearnerGroup
 from metisfl.spec.groups import LearnerStorage
+from metisfl.user_code.script_command import Command
 from metisfl.variables import LearnerVariable
 from metisfl.workspace import ARCHIVE
 from metisfl_operator import names

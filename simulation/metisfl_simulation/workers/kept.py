@@ -15,7 +15,7 @@ from dataclasses import replace
 from typing import Any
 
 from metisfl import logs
-from metisfl.entrypoints import explain
+from metisfl.user_code.entrypoints import explain
 from metisfl_learner.compat.members import documented
 from metisfl_learner.context.devices import automatic_device
 from metisfl_learner.learner import Learner, LearnerContext

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from importlib.machinery import PathFinder
 from pathlib import Path
 
-from metisfl.code_digest import INSTALL_FOLDERS, OWN_PACKAGES
+from metisfl.user_code.code_digest import INSTALL_FOLDERS, OWN_PACKAGES
 
 
 def import_libraries_of(module: str) -> None:

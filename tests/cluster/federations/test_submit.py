@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import metisfl
-from metisfl.kept_code import CodeHistory
+from metisfl.user_code.kept_code import CodeHistory
 from tests.cluster.image_pods import pod, service
 from tests.support.package_index import write_wheel
 

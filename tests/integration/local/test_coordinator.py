@@ -11,8 +11,8 @@ import pytest
 import yaml
 from safetensors.numpy import load_file
 
-from metisfl.code_digest import code_of
 from metisfl.spec.studies import ENTRYPOINT
+from metisfl.user_code.code_digest import code_of
 from tests.support.coordinator import (
     LEARNER,
     Study,

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from metisfl import logs
-from metisfl.script_command import Command
+from metisfl.user_code.script_command import Command
 from metisfl_learner import LearnerContext, PartitionPlace, TrainingTask
 from metisfl_learner.script.learner import ScriptLearner
 from tests.support.local_runs import alive

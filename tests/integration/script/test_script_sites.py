@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 from safetensors.numpy import load_file, save_file
 
-from metisfl.script_command import ENTRYPOINT
+from metisfl.user_code.script_command import ENTRYPOINT
 from tests.integration.script.started_scripts import SCRIPT, pids
 from tests.support import commands
 from tests.support.local_runs import alive

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from metisfl.script_command import Command
+from metisfl.user_code.script_command import Command
 from metisfl_learner.script.job import Job, ScriptError
 from tests.conformance.rounds import context
 from tests.integration.script.started_scripts import SCRIPT, ZEROS, task

@@ -15,7 +15,7 @@ from click.testing import Result
 
 from metisfl.archive import write
 from metisfl.federation.partitions import PartitionPlan
-from metisfl.kept_code import CodeCopy, CodeFiles
+from metisfl.user_code.kept_code import CodeCopy, CodeFiles
 from metisfl_driver.cluster.access import ClusterError, connect
 from metisfl_driver.cluster.controller import kept_code
 from metisfl_driver.cluster.install import default_image

@@ -11,9 +11,9 @@ from typing import Any
 import kubernetes_validate
 import pytest
 
-from metisfl import script_command
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import Federation, parse_federation
+from metisfl.user_code import script_command
 from metisfl.variables import PREFIX, ControllerVariable, LearnerVariable
 from metisfl_controller.settings import Settings as ControllerSettings
 from metisfl_learner.process.settings import Settings as LearnerSettings

@@ -12,10 +12,10 @@ from click.testing import CliRunner
 from torch import nn
 
 import metisfl_cli
-from metisfl.code_digest import code_of
 from metisfl.spec import parse_federation
 from metisfl.spec.reading.documents import yaml_text
 from metisfl.tables.preparation import NumberPreparation, Preparation
+from metisfl.user_code.code_digest import code_of
 from metisfl.wire.input_names import InputNames, NameList
 from metisfl.wire.layout import Layout
 from metisfl_cli.main import main

@@ -18,8 +18,8 @@ from torch import nn
 
 import metisfl
 from metisfl.archive.reading import read_code
-from metisfl.kept_code import CodeCopy, CodeFiles, CodeHistory
 from metisfl.spec import parse_federation
+from metisfl.user_code.kept_code import CodeCopy, CodeFiles, CodeHistory
 from metisfl.workspace import ARCHIVE
 from metisfl_driver.submission.objects import zipped
 from tests.unit.prediction.stored_runs import command, edit, federation, inputs, network, project, table, train

@@ -9,11 +9,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from metisfl.api.warnings import WarningReason
-from metisfl.code_digest import SHOWN_DIGITS
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
 from metisfl.spec.studies import ENTRYPOINT as BUILT_IN
 from metisfl.text import listed
+from metisfl.user_code.code_digest import SHOWN_DIGITS
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl_controller.conductor.learners.coordinator_code import CoordinatorCode
 from metisfl_controller.state.committed import CommittedState

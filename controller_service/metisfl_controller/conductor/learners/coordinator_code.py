@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from metisfl.kept_code import code_in
+from metisfl.user_code.kept_code import code_in
 
 
 @dataclass(frozen=True)

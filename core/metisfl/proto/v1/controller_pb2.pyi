@@ -412,7 +412,7 @@ class JoinRequest(_message.Message):
     key_fingerprint: _builtins.str
     """Identifies the learner's model key; empty if it has none."""
     code_sha256: _builtins.str
-    """Hexadecimal digest of the learner's code (metisfl.code_digest); empty if it is not known."""
+    """Hexadecimal digest of the learner's code (metisfl.user_code.code_digest); empty if it is not known."""
     wants_model: _builtins.bool
     """The learner downloads the published model after STOP, and then leaves."""
     only_to_leave: _builtins.bool

@@ -22,11 +22,11 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from pydantic import AwareDatetime, ConfigDict, Field, StringConstraints, ValidationError
 
-from metisfl.script_command import ENTRYPOINT as SCRIPT
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec.fields import GroupName, SpecModel
 from metisfl.spec.studies import ENTRYPOINT as BUILT_IN
 from metisfl.text import plural
+from metisfl.user_code.script_command import ENTRYPOINT as SCRIPT
 from metisfl_driver.bundle import Bundle
 from metisfl_site.offers import OfferError
 from metisfl_site.offers.format.code import files_of

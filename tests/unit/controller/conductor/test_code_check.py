@@ -5,10 +5,10 @@ from unittest.mock import Mock
 
 import pytest
 
-from metisfl.code_digest import code_of
 from metisfl.federation.sources import Sources
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import parse_federation
+from metisfl.user_code.code_digest import code_of
 from metisfl.workspace import ARCHIVE
 from metisfl_controller.conductor.learners.code_check import CodeCheck
 from metisfl_controller.state.learner_code import CodeRecord

@@ -1,8 +1,7 @@
 """The copies of the learners' code and parameters that a run keeps, so that its models can be used without the project.
 
 The controller adds a copy to the history whenever the code or the parameters change, so an archive has them too. A copy
-has the Python files that make up the code's digest (`metisfl.code_digest`). Other files could be data, and are never
-kept.
+has the Python files that make up the code's digest (`code_digest`). Other files could be data, and are never kept.
 """
 
 from __future__ import annotations
@@ -19,11 +18,11 @@ from typing import Annotated, Self
 
 from pydantic import AfterValidator, BaseModel, ConfigDict
 
-from metisfl.code_digest import OWN_PACKAGES, Code, code_of
-from metisfl.credentials import is_secret_parameter, may_have_secret
 from metisfl.encryption.keys import contains_key
 from metisfl.spec import FederationSpec
 from metisfl.spec.best import BestSpec
+from metisfl.user_code.code_digest import OWN_PACKAGES, Code, code_of
+from metisfl.user_code.credentials import is_secret_parameter, may_have_secret
 from metisfl.workspace import ARCHIVE
 
 MAX_BYTES = 4 << 20
