@@ -88,7 +88,7 @@ def test_an_example_trains_to_its_accuracy(example: str, accuracy: float, settin
     record = RunRecord.model_validate_json((output / "summary.json").read_text())
     assert record.document.global_model is not None
     assert hashlib.sha256(model.read_bytes()).hexdigest() == record.document.global_model.sha256
-    with sqlite3.connect(output / "history.sqlite") as history:
+    with closing(sqlite3.connect(output / "history.sqlite")) as history:
         assert history.execute("select count(*) from rounds").fetchone() == (summary["rounds"],)
     assert (output / "report.html").stat().st_size > 10_000
     assert processes_of(output) == {}
@@ -155,7 +155,7 @@ def test_an_interrupted_run_resumes_where_it_was(start_real: Starter) -> None:
     code, out, err = start_real("--json", "--resume").finish()
     assert code == 0, err
     assert summary_of(out)["rounds"] == 8
-    with sqlite3.connect(run.output / "history.sqlite") as history:
+    with closing(sqlite3.connect(run.output / "history.sqlite")) as history:
         assert history.execute("select count(*) from rounds").fetchone() == (8,)
 
 
@@ -191,10 +191,10 @@ def test_another_run_goes_on_from_an_archive_of_one_that_trains(start_real: Star
     code, out, err = second.finish(120)
     assert code == 0, err
     assert summary_of(out)["rounds"] == 8
-    with sqlite3.connect(second.output / "history.sqlite") as history:
+    with closing(sqlite3.connect(second.output / "history.sqlite")) as history:
         committed = dict(history.execute("select version, sha256 from versions"))
         assert history.execute("select count(*) from rounds").fetchone() == (8,)
-    with sqlite3.connect(first.output / "history.sqlite") as history:
+    with closing(sqlite3.connect(first.output / "history.sqlite")) as history:
         before = dict(history.execute("select version, sha256 from versions"))
     for version in range(manifest.version + 1):
         assert committed[version] == before[version]

@@ -6,6 +6,7 @@ import json
 import os
 import signal
 import sqlite3
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -104,7 +105,7 @@ def test_a_killed_controller_goes_on_with_the_same_federation_on_the_same_ports(
     assert summary_of(out)["rounds"] == 4
     assert (run.output / "endpoints.json").read_text() == before
     assert len(run.pids()["silo-a-0"]) == 1, "learners stay and reconnect"
-    with sqlite3.connect(run.output / "history.sqlite") as history:
+    with closing(sqlite3.connect(run.output / "history.sqlite")) as history:
         uids = [uid for (uid,) in history.execute("select uid from starts")]
     assert len(uids) == 2
     assert len(set(uids)) == 1
@@ -153,7 +154,7 @@ def test_a_failure_half_way_keeps_the_model_and_can_be_resumed(start: Starter) -
     code, out, err = again.finish()
     assert code == 0, err
     assert summary_of(out)["rounds"] == 4
-    with sqlite3.connect(run.output / "history.sqlite") as history:
+    with closing(sqlite3.connect(run.output / "history.sqlite")) as history:
         assert len(set(history.execute("select uid from starts"))) == 1
 
 

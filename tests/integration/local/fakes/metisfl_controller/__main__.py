@@ -15,6 +15,7 @@ import sqlite3
 import sys
 import threading
 import time
+from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -47,7 +48,7 @@ class Federation:
         self.max_rounds = document["spec"]["termination"]["maxRounds"]
         self.rounds: list[dict[str, Any]] = json.loads(self.file.read_text()) if self.file.exists() else []
         self.pids: dict[str, int] = {}
-        with sqlite3.connect(state_dir / "history.sqlite") as history:
+        with closing(sqlite3.connect(state_dir / "history.sqlite")) as history, history:
             history.execute("create table if not exists starts (uid text)")
             history.execute("insert into starts values (?)", [os.environ["METISFL_FEDERATION_UID"]])
 
