@@ -11,3 +11,6 @@ HANG_SECONDS = 24 * 3600.0
 
 RECONNECT_SECONDS = 15 * 60.0
 """How long the controller waits for a learner that falls silent during a long task."""
+
+FIRST_CONNECT_SECONDS = 300.0
+"""How long a new learner tries to reach its controller. It has no work to lose, and its exit shows the cause."""

@@ -332,7 +332,12 @@ class LearnerVariable(Variable):
     CONNECT_DEADLINE_SECONDS = (
         "METISFL_CONNECT_DEADLINE_SECONDS",
         "time without a connection to the controller after which the learner exits",
-        "`300`",
+        "`86400`",
+    )
+    FIRST_CONNECT_SECONDS = (
+        "METISFL_FIRST_CONNECT_SECONDS",
+        "the same limit for a learner that has not joined yet",
+        "`METISFL_CONNECT_DEADLINE_SECONDS` if that is set, otherwise `300`",
     )
     LOG_FORMAT = "METISFL_LOG_FORMAT", "`json` or `text`", "`text`"
     LOG_LEVEL = "METISFL_LOG_LEVEL", "`DEBUG`, `INFO`, `WARNING`, `ERROR` or `CRITICAL`", "`INFO`"

@@ -10,6 +10,7 @@ from metisfl.variables import LearnerVariable
 from metisfl_operator import names
 from metisfl_operator.resources import pod
 from metisfl_operator.resources.edition import FIRST_EDITION, Edition
+from metisfl_operator.resources.learners import connection_limits
 from metisfl_operator.resources.metadata import Manifest, Owner, metadata
 from metisfl_operator.settings import Settings
 
@@ -90,6 +91,7 @@ def aggregator(owner: Owner, federation: Federation, parent: ParentSpec, setting
                 LearnerVariable.PARK_AFTER_STOP: "true",
                 LearnerVariable.SHARE_ERRORS: "true",
                 LearnerVariable.LOG_FORMAT: settings.log_format,
+                **connection_limits(federation.spec.learner_groups[0], settings),
             }
         ),
         resources=pod.resources(federation.spec.controller.aggregator_resources),

@@ -7,6 +7,7 @@ from pathlib import Path
 from metisfl.federation.names import MODEL_KEY_ENTRY, mounted_key_secret
 from metisfl.spec import Federation, LearnerGroup
 from metisfl.spec.groups import LearnerStorage
+from metisfl.time_limits import FIRST_CONNECT_SECONDS, HANG_SECONDS
 from metisfl.user_code.script_command import Command
 from metisfl.variables import LearnerVariable
 from metisfl.workspace import ARCHIVE
@@ -171,6 +172,7 @@ def _environment(
                 LearnerVariable.FIXED_SEEDS: "true" if fixed_seeds else None,
                 LearnerVariable.TERMINATION_LOG: _TERMINATION_LOG,
                 LearnerVariable.LOG_FORMAT: settings.log_format,
+                **connection_limits(group, settings),
                 "PYTHONPATH": code.import_path,
                 # Frameworks need both, and the pod's user is not defined in the image.
                 "HOME": pod.SCRATCH_DIRECTORY,
@@ -185,6 +187,19 @@ def _environment(
         key = {"name": names.token_secret(owner.name), "key": names.FINGERPRINT_KEY, "optional": True}
         variables.append({"name": str(LearnerVariable.FINGERPRINT_KEY), "valueFrom": {"secretKeyRef": key}})
     return variables
+
+
+def connection_limits(group: LearnerGroup, settings: Settings) -> dict[str, str]:
+    """Return the default limits for connecting as variables, if the group's image may be of an earlier release.
+
+    Such a learner would otherwise give up its data and its training after five minutes without a controller.
+    """
+    if settings.template_version < 4 or not group.image:
+        return {}
+    return {
+        LearnerVariable.CONNECT_DEADLINE_SECONDS: f"{HANG_SECONDS:g}",
+        LearnerVariable.FIRST_CONNECT_SECONDS: f"{FIRST_CONNECT_SECONDS:g}",
+    }
 
 
 def _command(arguments: list[str] | None, code: CodeMounts) -> dict[str, str]:

@@ -24,6 +24,7 @@ from metisfl_operator.reconcile.observe import Observed
 from metisfl_operator.resources.configmap import controller_config
 from metisfl_operator.resources.controller import controller_set
 from metisfl_operator.resources.edition import Edition
+from metisfl_operator.resources.learners import learner_set
 from metisfl_operator.resources.metadata import DIGEST_ANNOTATION, Owner
 from metisfl_operator.resources.source import SourceConfigMap
 from metisfl_operator.settings import Settings
@@ -396,3 +397,19 @@ def test_the_controller_can_read_the_code_that_it_keeps_and_that_external_sites_
     named = [each["value"] for each in container["env"] if each["name"] == ControllerVariable.CODE_FOLDERS]
     assert mounted == named
     assert bool(named) == (has_sites or template_version == 3)
+
+
+@pytest.mark.parametrize(
+    ("version", "image", "expected"), [(4, "mine:1", "86400"), (4, None, None), (3, "mine:1", None)]
+)
+def test_an_image_that_may_be_of_an_earlier_release_waits_a_day_for_its_controller(
+    owner, settings, version, image, expected
+):
+    head = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "f"}}
+    found = parse_federation(
+        head | {"spec": {"learner": FULL["learner"], "learnerGroups": [{"name": "a", "image": image}]}}
+    )
+    learners = learner_set(owner, found, found.spec.learner_groups[0], replace(settings, template_version=version), 1)
+    (container,) = learners["spec"]["template"]["spec"]["containers"]
+    values = {each["name"]: each.get("value") for each in container["env"]}
+    assert values.get("METISFL_CONNECT_DEADLINE_SECONDS") == expected
