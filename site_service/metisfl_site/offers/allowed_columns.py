@@ -19,8 +19,6 @@ IMPOSSIBLE = (
     "made. The parameter data must name a table in CSV, Parquet or .xlsx"
 )
 
-_COPY_SECONDS = 1800
-
 
 def of_policy(policy: PolicySpec) -> list[str] | None:
     """The columns that a study may read; None if it may read all."""
@@ -49,7 +47,7 @@ def copy(parameters: Mapping[str, str], columns: Sequence[str], folder: Path | N
     if not parameters.get("data"):
         raise OfferError("the data set has no parameter data")
     question = {"parameters": dict(parameters), "columns": columns, "folder": folder and str(folder)}
-    return dict(read_in_child("site_copy", question, "the allowed columns cannot be copied", _COPY_SECONDS))
+    return dict(read_in_child("site_copy", question, "the allowed columns cannot be copied"))
 
 
 def locate(parameters: Mapping[str, str], columns: Sequence[str]) -> list[list[str]]:

@@ -10,6 +10,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import NamedTuple
 
+from metisfl.time_limits import RECONNECT_SECONDS
 from metisfl_site.confinement.gaps import NOT_CONFINED, Gap
 from metisfl_site.confinement.supervisor import NO_RANKS
 from metisfl_site.offers import OfferError, confining, journal, limits, records, review, row_sets, weakening
@@ -29,6 +30,9 @@ _TICK_SECONDS = 0.5
 _MAX_MESSAGE = 500
 _TURN_SECONDS = 20
 """How long a learner that cannot reach its controller may keep running while another study waits for its place."""
+
+_WORKING_SECONDS = 120
+"""A learner that has run for this long without being cut off has loaded data or training that a restart would lose."""
 
 _SILENT_SECONDS = 3600
 """How long a controller may be unreachable, as it is during a restart, before the steward is told."""
@@ -191,7 +195,8 @@ class Service:
             with suppress(OfferError, OSError):
                 plan = Plan.to_join(self._folder, self._site, study)
             # Another address or certificate matters to a learner that has not reached its controller.
-            if plan != learner.plan or study.offer.bundle != study_at_start.offer.bundle:
+            needs_bundle = study.offer.bundle != study_at_start.offer.bundle and not self._has_work(study.key)
+            if plan != learner.plan or needs_bundle:
                 learner.stop()
             elif self._data.identity(self._site, study) != running.data:
                 self._follow_data(running)
@@ -200,6 +205,13 @@ class Service:
             else:
                 self._answered[study.key] = time.monotonic()
                 self._report(study, State.RUNNING)
+
+    def _has_work(self, key: str) -> bool:
+        """Return whether stopping a study's learner could lose work that its controller still waits for."""
+        running = self._learners[key]
+        answered_at = self._answered[key]
+        is_given_up = running.learner.is_cut_off and time.monotonic() - answered_at >= RECONNECT_SECONDS
+        return answered_at - running.at >= _WORKING_SECONDS and not is_given_up
 
     def _follow_data(self, running: _Started) -> None:
         """Stop a learner whose data has changed, so that the next one reads the new data.
@@ -265,12 +277,16 @@ class Service:
     def _free_a_place(self, running: dict[str, JoinProcess]) -> None:
         """Make room for a waiting study by stopping a learner whose controller has not answered for _TURN_SECONDS.
 
-        Nothing is stopped while another learner is already stopping.
+        A learner with work gets longer. Nothing is stopped while another learner is already stopping.
         """
         if any(learner.is_stopping for learner in running.values()):
             return
         for key, learner in running.items():
-            if learner.is_cut_off and time.monotonic() - self._answered[key] >= _TURN_SECONDS:
+            if (
+                learner.is_cut_off
+                and time.monotonic() - self._answered[key] >= _TURN_SECONDS
+                and not self._has_work(key)
+            ):
                 learner.stop()
                 return
 
