@@ -22,6 +22,7 @@ from metisfl.federation.terms import is_plain_mean, transport_of
 from metisfl.host.disks import DiskError, disk_errors
 from metisfl.logs import logger
 from metisfl.text import plural
+from metisfl.time_limits import HANG_SECONDS
 from metisfl.wire.held import difference_sections
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.conductor.monitoring.final_version.account import Population
@@ -183,7 +184,7 @@ class Coordination:
 
     def _start_workers(self, stack: AsyncExitStack, setup: jobs.Setup) -> Workers:
         deadline_seconds = self._scenario.federation.spec.protocol.member.round_deadline_seconds
-        patience_seconds = max(MIN_PATIENCE_SECONDS, 3.0 * deadline_seconds)
+        patience_seconds = max(MIN_PATIENCE_SECONDS, 3.0 * deadline_seconds) if deadline_seconds else HANG_SECONDS
         workers = Workers(
             stack.enter_context(self._create_workers(setup)), patience_seconds, lambda text: self._send(Note(text))
         )

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from itertools import count
 from typing import Protocol, TypeVar
 
+from metisfl.time_limits import STALLED_SECONDS
 from metisfl_simulation.errors import SimulationError
 from metisfl_simulation.workers.jobs import Answer, Answers, Fatal, Job, Several, Version
 from metisfl_simulation.workers.shared_memory import SEGMENT_BYTES
@@ -76,7 +77,12 @@ class Workers:
         """Wait for a job's answer. Raises SimulationError if the learner cannot work, or if no worker answers."""
         if not submitted.done():
             waited: list[asyncio.Future[Answer] | asyncio.Future[None]] = [submitted, self._broken]
-            await asyncio.wait(waited, timeout=self._patience_seconds, return_when=asyncio.FIRST_COMPLETED)
+            quiet_seconds = min(STALLED_SECONDS, self._patience_seconds)
+            done, _ = await asyncio.wait(waited, timeout=quiet_seconds, return_when=asyncio.FIRST_COMPLETED)
+            seconds_left = self._patience_seconds - quiet_seconds
+            if not done and seconds_left:
+                self._note(f"still waiting for a learner's code after {quiet_seconds:.0f} s")
+                await asyncio.wait(waited, timeout=seconds_left, return_when=asyncio.FIRST_COMPLETED)
         if self._broken.done():
             self._broken.result()  # This raises the error that has ended a worker's task.
         if not submitted.done():

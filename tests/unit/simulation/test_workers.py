@@ -69,3 +69,10 @@ async def test_only_the_job_that_ends_its_workers_fails():
     given = tasks()
     fatal = jobs.Fatal("the code of a-4 has ended 3 workers: killed")
     assert await answers(Echo(deadly="a-4"), given) == [*given[:4], fatal, *given[5:]]
+
+
+async def test_a_long_job_is_reported_and_still_awaited(monkeypatch):
+    monkeypatch.setattr("metisfl_simulation.workers.pool.STALLED_SECONDS", 0)
+    answered_by_the_note = asyncio.get_running_loop().create_future()
+    workers = Workers([], 60, answered_by_the_note.set_result)
+    assert "still waiting for a learner's code" in await workers.answer(answered_by_the_note, str)
