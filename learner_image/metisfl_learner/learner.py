@@ -30,6 +30,7 @@ from metisfl.user_code.script_command import CANCEL_SECONDS
 from metisfl_learner.context.devices import Placement, automatic_device
 from metisfl_learner.context.parameters import unobserved, with_prefix
 from metisfl_learner.context.persons import PersonIds
+from metisfl_learner.context.reporter import Reporter
 from metisfl_learner.context.row_tally import RowTally
 from metisfl_learner.context.sources import SourcePartitions, parameters_naming
 from metisfl_learner.context.timeline import Timeline
@@ -59,6 +60,8 @@ class TaskCancelled(BaseException):
     trace, and the federation continues without this learner. If the method has still not returned after half an hour
     (the learner parameter `cancelSeconds`), the process exits with status 7. A task that had already run for longer
     than `cancelSeconds` gets more time: a task that is cancelled after two hours, for example, gets another two hours.
+    Unless you set `cancelSeconds`, the method also gets three times as long as its longest earlier call, or a day if
+    no call has finished yet.
 
     If your code hangs while it holds Python's global interpreter lock, the learner can neither send heartbeats to the
     controller nor exit by itself. The process then has to be killed.
@@ -194,6 +197,7 @@ class LearnerContext:
     tables: TableAccess = field(default_factory=TableAccess, repr=False, compare=False, kw_only=True)
     sources: SourcePartitions = field(default_factory=SourcePartitions, repr=False, compare=False, kw_only=True)
     person_ids: PersonIds = field(default_factory=PersonIds, repr=False, compare=False, kw_only=True)
+    reporter: Reporter = field(default_factory=Reporter, repr=False, compare=False, kw_only=True)
     row_tally: RowTally = field(default_factory=RowTally, repr=False, compare=False, kw_only=True)
     ignored_settings: dict[str, str] = field(default_factory=dict, repr=False, compare=False, kw_only=True)
 
@@ -317,6 +321,14 @@ class LearnerContext:
         """
         self.person_ids.declare(train, test)
 
+    def report(self, fraction: float | None = None) -> None:
+        """Report that a long `evaluate`, or any other method that runs in a task, is advancing. Pass the finished
+        fraction from 0 to 1 if you know it. With a site's policy or differential privacy, the fraction is not sent.
+        Raises TaskCancelled if the result is not needed any more. Outside a task, this method does nothing."""
+        if self.reporter.cancelled:
+            raise TaskCancelled
+        self.reporter.record(fraction)
+
     def warn(self, reason: str, message: str, *, private: str = "", harmless: bool = False) -> None:
         """Report a problem that does not stop the learner. The warning appears in the learner's log and in the
         federation's list of warnings.
@@ -392,6 +404,9 @@ class Progress:
     def __init__(self) -> None:
         self._cancelled = threading.Event()
         self._has_advanced = False
+        self._last_recorded = 0.0
+        self._part = 0
+        self._parts = 1
         self.fraction = 0.0
         self.deadline: float | None = None
 
@@ -401,6 +416,23 @@ class Progress:
 
     def cancel(self) -> None:
         self._cancelled.set()
+
+    def begin(self, part: int = 0, parts: int = 1) -> None:
+        """Begin an activity, or one of its equally long `parts`. Later reports are fractions of that part."""
+        self._part = part
+        self._parts = parts
+        self._last_recorded = 0.0
+        self.fraction = part / parts
+
+    def record(self, fraction: float | None, *, hidden: bool = False) -> None:
+        """Record a report of the learner's code. A repeated fraction is no advance, and a `hidden` one is not sent."""
+        if fraction is None:
+            self.advance()
+        elif (fraction := float(fraction)) != self._last_recorded:
+            self._last_recorded = fraction
+            self.advance()
+            if not hidden:
+                self.fraction = (self._part + min(max(0.0, fraction), 1.0)) / self._parts
 
     def advance(self) -> None:
         """Record that the work has advanced, even if `fraction` stays the same. The next heartbeat reports this."""
@@ -476,15 +508,15 @@ class TrainingTask:
     @property
     def deadline(self) -> float | None:
         """The `time.monotonic` value by which `train` should return, so that the upload arrives in time. It is None if
-        there is no limit."""
+        there is no limit. Unless `roundDeadlineSeconds` is set, a round that needs this learner waits longer."""
         return self.progress.deadline
 
-    def report(self, fraction: float) -> None:
-        """Report the progress of training as a fraction from 0 to 1. Raises TaskCancelled if the result is not needed
-        any more."""
+    def report(self, fraction: float | None = None) -> None:
+        """Report the progress of training as a fraction from 0 to 1. If the total is unknown, omit the fraction to
+        report only that training advances. Raises TaskCancelled if the result is not needed any more."""
         if self.progress.cancelled:
             raise TaskCancelled
-        self.progress.fraction = min(max(float(fraction), 0.0), 1.0)
+        self.progress.record(fraction)
 
     def batches(self, examples: int) -> Iterator[NDArray[np.int64]]:
         """Yield the row indices of each batch, for a data set with `examples` rows, until `steps` or all `epochs` are

@@ -13,6 +13,7 @@ import pytest
 
 from metisfl.wire.codecs import Codec
 from metisfl_learner import Learner, LearnerContext, TrainingTask, Weights
+from metisfl_learner.learner import Progress, TaskCancelled
 from tests.conformance.overlap import check_overlap
 from tests.conformance.problems import PROBLEMS, TEST_EXAMPLES, Problem
 from tests.conformance.rounds import context, federate, received, tasks
@@ -24,6 +25,8 @@ class Conformance:
     problems: Sequence[str] = tuple(PROBLEMS)
     tolerance = 1e-6
     """The largest absolute difference from the weights of the framework's own training."""
+
+    evaluates_in_batches = False
 
     def learner(self, context: LearnerContext, problem: Problem) -> Learner:
         """A new learner, with the same initial weights each time. Where the adapter supports it, use an optimiser with
@@ -88,6 +91,18 @@ class Conformance:
 
     def test_overlap_equals_the_recurrence_of_ordinary_trainings(self, tmp_path):
         check_overlap(lambda site: self.learner(site, PROBLEMS["classification"]), tmp_path)
+
+    def test_an_evaluation_in_batches_reports_its_progress_and_can_be_cancelled(self, tmp_path):
+        learner = self.learner(context(tmp_path), PROBLEMS["regression"])
+        weights, progress = received(learner.initial_weights()), Progress()
+        with learner.context.reporter.to(progress, hides_fraction=False):
+            metrics = dict(learner.evaluate(weights).metrics)
+            assert progress.fraction == int(self.evaluates_in_batches)
+            if self.evaluates_in_batches:
+                progress.cancel()
+                with pytest.raises(TaskCancelled):
+                    learner.evaluate(weights)
+        assert dict(learner.evaluate(weights).metrics) == pytest.approx(metrics)
 
     def test_overlap_with_int4(self, tmp_path):
         check_overlap(lambda site: self.learner(site, PROBLEMS["regression"]), tmp_path, Codec.INT4)

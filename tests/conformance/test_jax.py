@@ -39,6 +39,7 @@ def measure(problem, outputs, y):
 
 
 class TestJax(ConformanceWithFactors):
+    evaluates_in_batches = True
     second_device = "cpu:1"
 
     @pytest.fixture

@@ -58,6 +58,8 @@ def decay(changed=False):
 
 
 class TestKeras(ConformanceWithFactors):
+    evaluates_in_batches = True
+
     def compiled(self, problem):
         optimizer = keras.optimizers.Adam(0.02 * self.rate_factor, global_clipnorm=0.5)
         if self.mixed:

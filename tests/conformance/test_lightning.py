@@ -47,6 +47,7 @@ class SimulatedAccelerator(CPUAccelerator):
 
 
 class TestLightning(ConformanceWithFactors):
+    evaluates_in_batches = True
     tolerance = 0
 
     def learner(self, context, problem):

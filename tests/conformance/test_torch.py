@@ -17,6 +17,7 @@ pytestmark = pytest.mark.filterwarnings("ignore:Detected call of `lr_scheduler.s
 
 
 class TestTorch(ConformanceWithFactors):
+    evaluates_in_batches = True
     tolerance = 0
 
     def learner(self, context, problem):

@@ -42,6 +42,7 @@ def examples(inputs, targets):
 
 
 class TestTransformers(ConformanceWithFactors):
+    evaluates_in_batches = True
     device_tolerance = 1e-3
     without_gradient = ("bert.encoder.layer.0.attention.self.key.bias",)
 

@@ -63,7 +63,7 @@ if TYPE_CHECKING:
     metavar="SECONDS",
     type=click.FloatRange(min=1),
     help="How long to wait until the controller and the learners, including external ones, are ready.  "
-    "[default: 300; 30 days if sites on other machines are admitted]",
+    "[default: 300 for the controller and a day for the learners; 30 days if sites on other machines are admitted]",
 )
 @click.pass_context
 def run(

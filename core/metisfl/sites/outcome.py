@@ -24,6 +24,9 @@ BEST_FILE = "best.safetensors"
 UNREACHABLE_FILE = "unreachable"
 """A file that exists from when the controller stops answering until the learner has joined again."""
 
+FINISHING_FILE = "finishing"
+"""A file in the state directory that exists while the learner's own code runs after the federation's end."""
+
 TOLD = "the site has declined"
 """The message of `metisfl join --decline`, once the controller knows."""
 

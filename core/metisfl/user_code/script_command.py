@@ -13,6 +13,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from metisfl.time_limits import HANG_SECONDS
 from metisfl.variables import LearnerVariable
 
 ENTRYPOINT = "metisfl_learner.script.learner:ScriptLearner"
@@ -20,7 +21,10 @@ ENTRYPOINT = "metisfl_learner.script.learner:ScriptLearner"
 
 # The defaults of the parameters cancelSeconds and saveSeconds.
 CANCEL_SECONDS = 1800.0
-SAVE_SECONDS = 600.0
+SAVE_SECONDS = HANG_SECONDS
+
+SLOWER_FACTOR = 3
+"""Unless cancelSeconds is set, a cancelled task may continue for this multiple of the longest earlier one."""
 
 PUBLISH_FACTOR = 2
 """The multiple of cancelSeconds for which a learner waits for its script at the end.
@@ -29,10 +33,22 @@ The script gets that time once to finish a cancelled task, and once more to rest
 """
 
 
+def has_cancel_limit(parameters: Mapping[str, str]) -> bool:
+    """Return whether the user has set cancelSeconds. Otherwise, code that is only slow gets more time."""
+    return "cancelSeconds" in parameters
+
+
+def publish_seconds(parameters: Mapping[str, str]) -> float:
+    """Return how long a learner waits for its code to take the final model. Raises ValueError."""
+    if has_cancel_limit(parameters):
+        return PUBLISH_FACTOR * float(parameters["cancelSeconds"])
+    return HANG_SECONDS
+
+
 def ending_seconds(parameters: Mapping[str, str]) -> float:
     """How long a learner with these parameters may wait for its script after the federation has ended."""
     try:
-        seconds = PUBLISH_FACTOR * float(parameters.get("cancelSeconds", CANCEL_SECONDS))
+        seconds = publish_seconds(parameters)
         seconds += float(parameters.get("saveSeconds", SAVE_SECONDS))
     except ValueError:
         return 0.0  # The learner refuses such parameters.

@@ -170,8 +170,8 @@ class Definition:
                 model_key=key_file,
                 gpus=visible_gpus(os.environ),
             )
-            if startup_timeout is None:
-                startup_timeout = SITES_SECONDS if address.is_for_other_machines else Limits.startup
+            if startup_timeout is None and address.is_for_other_machines:
+                startup_timeout = SITES_SECONDS
             return run_federation(
                 federation=self.federation,
                 folder=folder,

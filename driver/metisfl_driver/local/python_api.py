@@ -22,7 +22,6 @@ from metisfl_driver.local.inputs.learner_code import LearnerCodeError, code_of, 
 from metisfl_driver.local.results.outcome import Outcome, result_lines, shown_path
 from metisfl_driver.local.results.record import RunRecord
 from metisfl_driver.local.results.result import BestModel, RunResult, as_data_frame, metrics_table
-from metisfl_driver.local.session import Limits
 
 __all__ = ["RunError", "RunResult", "run"]
 
@@ -41,7 +40,7 @@ def run(
     archive: str | os.PathLike[str] | None = None,
     key: str | os.PathLike[str] | None = None,
     progress: bool = True,
-    startup_timeout: float = Limits.startup,
+    startup_timeout: float | None = None,
 ) -> RunResult:
     """Run a federation on this machine and wait for its end.
 

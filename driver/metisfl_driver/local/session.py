@@ -34,8 +34,10 @@ from metisfl.encryption.keys import ModelKey, ModelKeyError
 from metisfl.exits import LearnerExit
 from metisfl.host.disks import disk_errors
 from metisfl.host.downloads import DownloadError
+from metisfl.sites.outcome import FINISHING_FILE
 from metisfl.spec import Federation
-from metisfl.text import plural
+from metisfl.text import listed, plural
+from metisfl.time_limits import HANG_SECONDS
 from metisfl.user_code.script_command import ending_seconds
 from metisfl.variables import LearnerVariable
 from metisfl_driver.display.interface import Display, Snapshot
@@ -49,13 +51,27 @@ from metisfl_driver.local.processes.restarts import decide_controller, decide_ev
 from metisfl_driver.local.processes.supervisor import Supervisor
 from metisfl_driver.local.results.outcome import shown_path
 
+_SHOWN_LEARNERS = 5
+
 
 @dataclass(frozen=True)
 class Limits:
     """Time limits in seconds."""
 
-    startup: float = 300
-    """How long the controller may take to listen, and again how long it may take until enough learners are ready."""
+    startup: float | None = None
+    """A limit that replaces both `listening` and `loading`."""
+
+    startup_option: str = "--startup-timeout"
+    """The option that sets `startup`, for messages."""
+
+    listening: float = 300
+    """How long the controller may take to listen."""
+
+    loading: float = HANG_SECONDS
+    """How long it may then take until enough learners are ready. They load their data without visible progress."""
+
+    slow_loading: float = 60
+    """The time after which the run says which learners it is waiting for."""
 
     silence: float = 60
     """How long a running controller may fail to respond."""
@@ -64,7 +80,7 @@ class Limits:
     """How long each part of a response of the controller may take."""
 
     learners_end: float = 30
-    """How long learners may take to exit after the federation's end. Scripts also get the time in their parameters."""
+    """How long learners may take to exit after the federation's end. Their own code and scripts get more time."""
 
     stop: float = 10
     """How long a process may take to end after SIGTERM."""
@@ -135,6 +151,8 @@ class Session:
         self._learners: list[str] = []
         self._direct: list[str] = []
         """The learners of the controller itself, without those behind aggregators."""
+        self._finishing_files: dict[str, Path] = {}
+        self._has_noted_loading = False
         self._undelivered = ""
         """Why models could not be copied to spec.output at the last poll; empty if they could."""
         self._unsaved = ""
@@ -182,7 +200,10 @@ class Session:
 
     def _start_learners(self, launches: Iterable[Launch]) -> None:
         for launch in launches:
-            Path(launch.environment[LearnerVariable.STATE_DIR]).mkdir(parents=True, exist_ok=True)
+            state_dir = Path(launch.environment[LearnerVariable.STATE_DIR])
+            state_dir.mkdir(parents=True, exist_ok=True)
+            self._finishing_files[launch.name] = state_dir / FINISHING_FILE
+            self._finishing_files[launch.name].unlink(missing_ok=True)
             self._supervisor.start(launch, decide_evaluator if self._evaluates(launch.name) else decide_learner)
             self._learners.append(launch.name)
 
@@ -302,8 +323,16 @@ class Session:
         if scripts_must_finish and None in exit_codes.values():
             parameters = [{**spec.learner.parameters, **group.parameters} for group in spec.learner_groups]
             seconds = max(map(ending_seconds, parameters))
-            self._display.note(f"waiting up to {seconds:.0f} s for the scripts to finish")
+            self._display.note(
+                f"waiting up to {seconds:.0f} s for the scripts to finish (parameters cancelSeconds and saveSeconds)"
+            )
             exit_codes = self._exit_codes(seconds)
+        elif finishing := self._finishing(exit_codes):
+            self._display.note(f"waiting for the code of {listed(finishing, _SHOWN_LEARNERS)} to finish")
+            deadline = time.monotonic() + HANG_SECONDS
+            while self._finishing(exit_codes) and time.monotonic() < deadline:
+                exit_codes = self._exit_codes(self._limits.learners_end)
+            exit_codes = self._exit_codes(self._limits.learners_end)
 
         for name, code in exit_codes.items():
             if code is None:
@@ -312,6 +341,10 @@ class Session:
                 self._display.note(f"{name} ended with exit status {code}; see {self._supervisor.log(name)}")
         if scripts_must_finish:
             self._check_scripts(exit_codes)
+
+    def _finishing(self, codes: Mapping[str, int | None]) -> list[str]:
+        """Return the learners whose own code still runs after the end, for example to write a personal model."""
+        return [name for name, code in codes.items() if code is None and self._finishing_files[name].exists()]
 
     def _check_scripts(self, codes: Mapping[str, int | None]) -> None:
         """Raise ScriptUnfinishedError if an exit code shows that a script has not run to its end."""
@@ -401,13 +434,16 @@ class Session:
         Processes that exit meanwhile are restarted. Raises ProcessFailedError, and RunFailedError after the time limit
         for the start.
         """
-        deadline = time.monotonic() + self._limits.startup
+        seconds = self._limits.startup or self._limits.listening
+        deadline = time.monotonic() + seconds
         while (endpoints := _endpoints(file)) is None:
             self._supervisor.judge(self._supervisor.ended())
             self._supervisor.restart_due()
             if time.monotonic() > deadline:
                 raise RunFailedError(
-                    f"the controller did not start within {plural(round(self._limits.startup), 'second')}", CONTROLLER
+                    f"the controller did not start within {plural(round(seconds), 'second')}; "
+                    f"to wait longer, set {self._limits.startup_option}",
+                    CONTROLLER,
                 )
             time.sleep(self._limits.poll / 50)
         return endpoints
@@ -436,13 +472,24 @@ class Session:
             return log.known
 
     def _judge_waiting(self, document: FederationDocument, since: float | None) -> None:
-        """Raise RunFailedError if the run has waited too long for its first learners."""
-        if since is None or time.monotonic() - since <= self._limits.startup:
+        """Say once which learners are slow to start. Raise RunFailedError if the run has waited too long for them."""
+        if since is None:
             return
+        waited = time.monotonic() - since
+        seconds = self._limits.startup or self._limits.loading
 
         connected = [learner for learner in (*document.learners, *document.evaluators) if learner.connected]
         ready = {learner.id for learner in connected}
         missing = [name for name in self._direct if name not in ready and not self._evaluates(name)]
+        if waited <= seconds:
+            if missing and waited > self._limits.slow_loading and not self._has_noted_loading:
+                self._has_noted_loading = True
+                self._display.note(
+                    f"waiting for {listed(missing, _SHOWN_LEARNERS)} to load code and data; "
+                    f"{self._limits.startup_option} limits this wait"
+                )
+            return
+
         present_groups = {learner.group for learner in connected}
         for group in self._federation.spec.learner_groups:
             if group.external and group.name not in present_groups:
@@ -450,8 +497,9 @@ class Session:
 
         process_with_details = next((name for name in missing if name in self._learners), CONTROLLER)
         raise RunFailedError(
-            f"not enough learners were ready within {plural(round(self._limits.startup), 'second')}; "
-            f"missing: {', '.join(missing) or 'none; see the log of the controller'}",
+            f"not enough learners were ready within {plural(round(seconds), 'second')}; "
+            f"missing: {', '.join(missing) or 'none; see the log of the controller'}; "
+            f"to wait longer, set {self._limits.startup_option}",
             process_with_details,
         )
 

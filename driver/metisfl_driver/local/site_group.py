@@ -120,7 +120,7 @@ def run_site_group(site: SiteGroup, variables: Mapping[str, str], display: Displ
         host=host,
         display=display,
         write_report=lambda record, path: None,
-        limits=Limits(startup=float(variables[LearnerVariable.CONNECT_DEADLINE_SECONDS])),
+        limits=Limits(startup=float(variables[LearnerVariable.CONNECT_DEADLINE_SECONDS]), startup_option="--patience"),
         show_address=lambda address: None,
         beside=[aggregator],
     )

@@ -19,8 +19,8 @@ def trained_by(optimizer: Any) -> list[Any]:
 
 
 @contextmanager
-def stepped_tensors() -> Iterator[Mapping[int, Any]]:
-    """Collect the tensors of the optimisers that take a step in this thread, by their ids.
+def stepped_tensors(on_step: Callable[[], None] = lambda: None) -> Iterator[Mapping[int, Any]]:
+    """Collect the tensors of the optimisers that take a step in this thread, by their ids. Each step calls `on_step`.
 
     The references are weak. A tensor that is discarded, such as an adversarial example, cannot affect later metrics.
     """
@@ -29,6 +29,7 @@ def stepped_tensors() -> Iterator[Mapping[int, Any]]:
     thread_id = threading.get_ident()
 
     def note_step(optimizer: Any, *_: Any) -> None:
+        on_step()
         if threading.get_ident() == thread_id and optimizer not in seen_optimizers:
             seen_optimizers.add(optimizer)
             tensors.update({id(tensor): tensor for tensor in trained_by(optimizer)})

@@ -33,7 +33,7 @@ from metisfl.wire.rpc import AGGREGATOR
 from metisfl.wire.sources import UNNAMED
 from metisfl_learner.connection.certificates import OTHER_SERVER, explain_tls_error
 from metisfl_learner.connection.client import GrpcClient
-from metisfl_learner.connection.retry import REFUSALS, Retries
+from metisfl_learner.connection.retry import LIMIT_ADVICE, REFUSALS, Retries
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import Capability
 from metisfl_learner.privacy.gate import Gate
@@ -164,7 +164,7 @@ async def ask(settings: Settings) -> pb.JoinResponse:
     gate = site_gate(settings)
     request = join_request(settings, AGGREGATOR, list(Capability))
     request.code_sha256 = gate.release_code(settings.entrypoint, Code(settings.code_sha256, {}))
-    retries = Retries(give_up_after=settings.connect_deadline_seconds)
+    retries = Retries(give_up_after=settings.first_connect_seconds)
     async with GrpcClient(settings.controller, certificates(settings), gate.ledger) as client:
         while True:
             try:
@@ -195,7 +195,7 @@ async def _wait_for_next_attempt(error: grpc.aio.AioRpcError, client: GrpcClient
 
     delay = retries.delay()
     if delay is None:
-        message = f"the controller could not be reached for {retries.silent_seconds:.0f} s: {details}"
+        message = f"the controller could not be reached for {retries.silent_seconds:.0f} s: {details}; {LIMIT_ADVICE}"
         raise FatalError(ExitCode.UNREACHABLE, message) from error
     print(f"not connected, next attempt in {delay:.1f} s: {details}", file=sys.stderr)
     await asyncio.sleep(delay)

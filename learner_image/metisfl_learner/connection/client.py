@@ -118,6 +118,8 @@ class GrpcClient:
         """
         self._ledger = ledger or Ledger()
         self.address = address
+        self.sent_fractions: dict[str, float] = {}
+        """The fraction that has been sent of each upload in progress, by the id of its task."""
         self._target = address if relay is None else f"unix:{quote(str(relay))}"
         self._certificates = certificates
         self._sum_stream: SumStream | None = None
@@ -186,8 +188,9 @@ class GrpcClient:
 
     async def reopen(self) -> None:
         """Use a new connection, because a channel keeps its certificate. Calls on the old connection are
-        interrupted."""
-        await self._replace(self._certified_channel())
+        interrupted. Without a usable certificate, `certify` replaces the connection instead."""
+        if self._certificates is None or self._certificates.usable():
+            await self._replace(self._certified_channel())
 
     def forget_certificate(self) -> None:
         """Forget a certificate that the controller does not know, so that `certify` enrols again."""
@@ -254,7 +257,14 @@ class GrpcClient:
     ) -> pb.Receipt:
         await self._ledger.upload(result, content)
         first = pb.UploadRequest(header=result.header(content, lease_id, granted=granted))
-        return await self._uploads.transfer(lambda call: transfers.send(call, first, content, packer))
+
+        def report(fraction: float) -> None:
+            self.sent_fractions[result.task_id] = fraction
+
+        try:
+            return await self._uploads.transfer(lambda call: transfers.send(call, first, content, packer, report))
+        finally:
+            self.sent_fractions.pop(result.task_id, None)
 
     async def leave(
         self, lease_id: str, error: str = "", reason: pb.LeaveReason.ValueType = pb.LEAVE_REASON_UNSPECIFIED

@@ -18,6 +18,8 @@ from metisfl.backoff import Backoff
 
 BACKOFF = Backoff(first=0.5, longest=8.0)
 
+LIMIT_ADVICE = "outside a cluster, --patience of `metisfl join` or METISFL_CONNECT_DEADLINE_SECONDS sets this limit"
+
 # The controller has refused the call, and will do so again.
 REFUSALS = frozenset(
     {
@@ -42,7 +44,7 @@ class Retries:
         clock: Callable[[], float] = time.monotonic,
         uniform: Callable[[float, float], float] = random.uniform,
     ) -> None:
-        self._give_up_after = give_up_after
+        self.give_up_after = give_up_after
         self._clock = clock
         self._uniform = uniform
         self._last_contact = clock()
@@ -70,7 +72,7 @@ class Retries:
         """Record a failure, and return the seconds to wait; None if it is time to give up."""
         now = self._clock()
         self.unanswered += 1
-        if now - self._last_contact >= self._give_up_after:
+        if now - self._last_contact >= self.give_up_after:
             return None
         if now - self._retried_at > self._delay:
             self._failures = 0

@@ -252,9 +252,15 @@ async def _receive(messages: AsyncIterator[pb.DownloadResponse | Chunk | FrameEr
         raise TransferError(f"the download of {into.what} was interrupted: {error}") from error
 
 
-async def send(call: Any, first: pb.UploadRequest, content: Content, packer: Zstd | None = None) -> pb.Receipt:
+async def send(
+    call: Any,
+    first: pb.UploadRequest,
+    content: Content,
+    packer: Zstd | None = None,
+    report: Callable[[float], None] = lambda _: None,
+) -> pb.Receipt:
     """Send a result on an Upload stream and wait for the receipt. If the receipt arrives early, nothing more is sent.
-    Raises AioRpcError or TransferError."""
+    `report` gets the fraction that has been sent. Raises AioRpcError or TransferError."""
     replies: AsyncIterator[pb.UploadResponse] = aiter(call)
 
     # A small upload that needs no further grant is sent as one message.
@@ -276,7 +282,7 @@ async def send(call: Any, first: pb.UploadRequest, content: Content, packer: Zst
         # Read while sending, because the receipt may arrive early, and gRPC discards unread messages when a stream
         # ends.
         receipt = asyncio.create_task(_next(replies, None))
-        has_sent_all = await _send_rest(call, content, packer, offsets, receipt)
+        has_sent_all = await _send_rest(call, content, packer, offsets, receipt, report)
         outcome = _receipt(await _within(RECEIPT_SECONDS, receipt, "no receipt was received"))
         if not has_sent_all:
             await _ended(replies)
@@ -303,14 +309,24 @@ async def _with_attached(first: pb.UploadRequest, content: Content, packer: Zstd
 
 
 async def _send_rest(
-    call: Any, content: Content, packer: Zstd | None, offsets: list[int], receipt: asyncio.Task[pb.UploadResponse]
+    call: Any,
+    content: Content,
+    packer: Zstd | None,
+    offsets: list[int],
+    receipt: asyncio.Task[pb.UploadResponse],
+    report: Callable[[float], None],
 ) -> bool:
     """Send each section from its offset on. Returns False if the receipt arrived before everything was sent."""
+    sent_bytes = sum(offsets)
+    total_bytes = sum(content.sections.sizes)
     for section, (buffer, offset) in enumerate(zip(content.buffers, offsets, strict=True)):
         for start in range(offset, buffer.size, CHUNK_BYTES):
             if receipt.done():
                 return False
-            await _write(call, await _chunk(section, start, buffer.data[start : start + CHUNK_BYTES], packer))
+            block = buffer.data[start : start + CHUNK_BYTES]
+            await _write(call, await _chunk(section, start, block, packer))
+            sent_bytes += len(block)
+            report(sent_bytes / total_bytes)
     await _write(call, _finish(content))
     return True
 

@@ -200,6 +200,11 @@ class Gate:
         return self._rules is not None and self._rules.spec.differential_privacy is not None
 
     @property
+    def hides_fractions(self) -> bool:
+        """Whether evaluations and scripts only report that they advance. A fraction reveals their number of batches."""
+        return self._rules is not None or (self._terms is not None and self._terms.learners_add_noise)
+
+    @property
     def allows_baseline(self) -> bool:
         """Whether a local baseline may be trained. It has no noise, so its metrics would undo differential privacy."""
         return self.budget is None

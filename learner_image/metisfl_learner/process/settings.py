@@ -13,10 +13,9 @@ from metisfl.encryption.keys import ModelKey, ModelKeyError
 from metisfl.logs import LogFormat
 from metisfl.settings import SettingsReader
 from metisfl.sites.record import records_folder
+from metisfl.time_limits import FIRST_CONNECT_SECONDS, HANG_SECONDS
 from metisfl.user_code.script_command import Command
 from metisfl.variables import LearnerVariable as Variable
-
-CONNECT_DEADLINE_SECONDS = 300.0
 
 
 @dataclass(frozen=True)
@@ -120,7 +119,8 @@ class Settings:
     termination_log: Path | None = None
     """File for the message of a fatal error."""
 
-    connect_deadline_seconds: float = CONNECT_DEADLINE_SECONDS
+    connect_deadline_seconds: float = HANG_SECONDS
+    first_connect_seconds: float = FIRST_CONNECT_SECONDS
     """How long the controller may be unreachable before the learner gives up."""
 
     log_format: LogFormat = "text"
@@ -135,6 +135,9 @@ class Settings:
     def from_environment(cls, environment: Mapping[str, str]) -> Settings:
         """Read the learner's settings from environment variables. Raises SettingsError, which lists all problems."""
         reader = SettingsReader(environment)
+        given_deadline = None
+        if environment.get(Variable.CONNECT_DEADLINE_SECONDS):
+            given_deadline = reader.seconds(Variable.CONNECT_DEADLINE_SECONDS, HANG_SECONDS)
         settings = cls(
             controller=reader.required(Variable.CONTROLLER, "host:port", r".+:[0-9]{1,5}"),
             entrypoint=reader.required(Variable.ENTRYPOINT, "module:Class", r"[\w.]+:\w+"),
@@ -170,7 +173,10 @@ class Settings:
             decline=reader.flag(Variable.DECLINE),
             code_sha256=reader.text(Variable.CODE_SHA256),
             termination_log=reader.path(Variable.TERMINATION_LOG),
-            connect_deadline_seconds=reader.seconds(Variable.CONNECT_DEADLINE_SECONDS, CONNECT_DEADLINE_SECONDS),
+            connect_deadline_seconds=given_deadline or HANG_SECONDS,
+            first_connect_seconds=reader.seconds(
+                Variable.FIRST_CONNECT_SECONDS, given_deadline or FIRST_CONNECT_SECONDS
+            ),
             log_format=reader.log_format(Variable.LOG_FORMAT, "text"),
             log_level=reader.log_level(Variable.LOG_LEVEL),
         )

@@ -19,8 +19,9 @@ from metisfl_learner.script.exchange import Exchange, ScriptContext
 from metisfl_learner.script.keeping import Kept
 from metisfl_learner.script.loop import Epoch, Evaluate, Loop, Version, refusals, report_data_error
 from metisfl_learner.script.names import ScriptNames
+from metisfl_learner.script.progress import OWN_PROGRESS
 
-__all__ = ["Epoch", "ScriptContext", "context", "federate", "rounds"]
+__all__ = ["Epoch", "ScriptContext", "context", "federate", "report", "rounds"]
 
 # A script usually reads its data before it calls any function of this module.
 atexit.register(report_data_error)
@@ -89,8 +90,8 @@ def rounds(
     of the model that holds a moving average (EMA) of the weights stays at the site, unless you add the copy to the
     `nn.ModuleDict` and pass `send="all"`.
 
-    When the federation ends, the script has 30 minutes to finish its current round, and 10 minutes to run the code
-    after the loop. The learner parameters `cancelSeconds` and `saveSeconds`, respectively, change these limits. The
+    When the federation ends, the script may finish its current round while it advances, and has a day to run the code
+    after the loop. The learner parameters `cancelSeconds` and `saveSeconds`, respectively, set fixed limits. The
     limits also apply if `termination.targetMetric` or `termination.plateau` ends the federation early.
 
     If the federation ends without sending the script a final model, the script exits with status 1, and the code after
@@ -157,6 +158,14 @@ def federate(
         from metisfl_learner.script.transformers_callback import Rounds
 
         trainer.add_callback(Rounds(trainer, exchange, keep=keep, send=send, input_names=input_names, version=version))
+
+
+def report(fraction: float | None = None) -> None:
+    """Report that the script is advancing. `fraction` is the finished part of the current epoch or evaluation, from 0
+    to 1, if you know it. Call this function in a long `evaluate`, and in long epochs without a torch optimiser. It is
+    cheap enough for every batch. Only rank 0's reports count, and outside of a federation the function does nothing.
+    """
+    OWN_PROGRESS.report(fraction)
 
 
 def context() -> ScriptContext:

@@ -8,6 +8,7 @@
     N.RANK.reply    JSON; number 0 describes the model. Every rank replies to every request.
     RANK.warnings   JSON: messages by reason
     RANK.parameters JSON: the names of the parameters that the script has asked for
+    progress        JSON: how far rank 0 is with a request; earlier releases do not write it
     examples        see `LearnerExamples`
     *.state         see `StateFile`
     *.safetensors   see `Tensors`
@@ -244,6 +245,9 @@ class _SeparateMaps(Mapping[str, Array]):
 
 REFUSAL = "refusal"
 """The file in which any rank says why it cannot continue."""
+
+PROGRESS = "progress"
+"""The file with the latest `Pass.message` of rank 0."""
 
 CRASHED = "crashed"
 """The file that a rank creates if an exception ends it. A launcher may report that much later."""

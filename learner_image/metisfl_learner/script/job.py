@@ -17,7 +17,7 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from metisfl.user_code.script_command import Command
+from metisfl.user_code.script_command import SLOWER_FACTOR, Command, has_cancel_limit
 from metisfl.variables import LearnerVariable, inherited
 from metisfl_learner.checks.confinement_advice import about_scripts
 from metisfl_learner.checks.example_sets.description import LearnerExamples
@@ -28,6 +28,7 @@ from metisfl_learner.script import process_guard
 from metisfl_learner.script.exchange import (
     CRASHED,
     DATA_ERROR,
+    PROGRESS,
     REFUSAL,
     Exchange,
     LoopSettings,
@@ -41,6 +42,7 @@ from metisfl_learner.script.exchange import (
     warnings_name,
 )
 from metisfl_learner.script.kept_states import KeptStates
+from metisfl_learner.script.progress import INTERVAL_SECONDS
 
 _STATUS_SECONDS = 10.0
 """How long a script that has left its loop may take to exit. Its status shows whether it has crashed."""
@@ -80,6 +82,8 @@ class Job:
         self._request_number = 0
         """The number of the current request; 0 before the first."""
         self._ranks = 1
+        self._last_progress: Message = {}
+        self._longest_request_seconds = 0.0
 
         # Find the program, also beside the Python that runs the learner.
         path = os.pathsep.join([*os.get_exec_path(), str(Path(sys.executable).parent)])
@@ -146,7 +150,10 @@ class Job:
         """Write a request, and return the replies of all ranks. A cancelled task still waits for them, because one rank
         cannot be interrupted alone."""
         self.tell(request)
-        return self._wait_for_replies(when, progress)
+        began_at = time.monotonic()
+        replies = self._wait_for_replies(when, progress)
+        self._longest_request_seconds = max(self._longest_request_seconds, time.monotonic() - began_at)
+        return replies
 
     def failure(self, message: str) -> ScriptError:
         """Stop the job, and return the error for the caller to raise."""
@@ -180,7 +187,7 @@ class Job:
         reply_names = [reply_name(self._request_number, rank) for rank in range(self._ranks)]
         replies: dict[str, Message] = {}
         deadline = None  # Only a cancelled request has one.
-        last_logged = 0.0
+        last_logged = last_read = 0.0
         for waited in polls():
             # The status is read first, because a script may reply and then exit.
             status = self.status()
@@ -192,9 +199,16 @@ class Job:
             if len(replies) == len(reply_names):
                 break
 
+            if PROGRESS in names and waited - last_read >= INTERVAL_SECONDS:
+                last_read = waited
+                if self._pass_on_progress() and not has_cancel_limit(self._context.parameters):
+                    deadline = None  # A script that advances does not hang, so its time begins again.
+
             if deadline is None and progress.cancelled:
                 (self.exchange.folder / cancelled_name(self._request_number)).touch()
                 hang_limit_seconds = max(self._context.cancel_seconds, waited)
+                if not has_cancel_limit(self._context.parameters):
+                    hang_limit_seconds = max(hang_limit_seconds, SLOWER_FACTOR * self._longest_request_seconds)
                 deadline = waited + _HANG_LIMIT_SHARE * hang_limit_seconds
             if deadline is not None and waited > deadline:
                 silent_ranks = [rank for rank, name in enumerate(reply_names) if name not in replies]
@@ -208,6 +222,19 @@ class Job:
         self._pass_on_warnings(names)
         self._note_parameters(names)
         return [replies[name] for name in reply_names]
+
+    def _pass_on_progress(self) -> bool:
+        """Report the script's progress with the current request, and return whether it has advanced."""
+        try:
+            message = self.exchange.read(PROGRESS)
+        except OSError:
+            return False  # On a network file system, a file that is being replaced may be unreadable.
+        if message == self._last_progress or message["request"] != self._request_number:
+            return False
+        self._last_progress = message
+        self._context.reporter.record(message["fraction"])
+        self._context.reporter.record()  # It has advanced even if the fraction is the same.
+        return True
 
     def _check_running(self, replies: dict[str, Message], status: int | None, when: str) -> None:
         """Raise ScriptError if a rank has left its loop, or if the command has ended."""
@@ -230,7 +257,7 @@ class Job:
         silent = ", ".join(map(str, silent_ranks))
         message = (
             f"the script hangs {when}: rank {silent} has not finished after {waited:.0f} s, and its task was "
-            "cancelled, so it is stopped. If it is only slow, raise parameter cancelSeconds"
+            "cancelled, so it is stopped. If it is only slow, call script.report() or raise parameter cancelSeconds"
         )
         self._context.warn("ScriptHangs", message)
         return self.failure(message)

@@ -371,7 +371,9 @@ class ScriptLearner(Learner):
             if not self._ended:
                 return "the script was stopped before it got the final model" if self.published else ""
             if self._job.wait(2) is None:
-                self.context.logger.info("waiting up to %.0f s for the script to finish", self._save_seconds)
+                self.context.logger.info(
+                    "waiting up to %.0f s for the script to finish (parameter saveSeconds)", self._save_seconds
+                )
             if (status := self._job.wait(self._save_seconds)) is None:
                 return f"the script was stopped {self._save_seconds:g} s after its loop (parameter saveSeconds)"
             return f"the script failed after its loop, with {described_status(status)}" if status else ""

@@ -16,6 +16,7 @@ from metisfl_learner.script.hooks import run_early
 from metisfl_learner.script.keeping import Kept, generators_of
 from metisfl_learner.script.loop import Loop, Version, refusals
 from metisfl_learner.script.names import GivenNames, ScriptNames
+from metisfl_learner.script.progress import OWN_PROGRESS
 
 _REFUSED_CALLBACKS = {
     "EarlyStopping": "would end one site alone; set termination.targetMetric or termination.plateau instead",
@@ -118,6 +119,11 @@ class _Rounds:
                     "its max_epochs and max_steps, so that all rounds fit"
                 )
         self._loop.load_published_again()
+
+    def on_validation_batch_end(self, trainer: Any, module: Any, outputs: Any, batch: Any, index: int, *_: Any) -> None:
+        OWN_PROGRESS.report()
+        if self._is_evaluating_global_model:
+            OWN_PROGRESS.report((index + 1) / sum(trainer.num_val_batches))
 
     def on_validation_end(self, trainer: Any, module: Any) -> None:
         if not self._is_evaluating_global_model:

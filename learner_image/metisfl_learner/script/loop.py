@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import atexit
+import math
 import os
 import signal
 import sys
@@ -45,6 +46,7 @@ from metisfl_learner.script.exchange import (
 from metisfl_learner.script.keeping import Kept
 from metisfl_learner.script.models import ScriptModel, complete, model_of, place_of
 from metisfl_learner.script.names import ScriptNames
+from metisfl_learner.script.progress import OWN_PROGRESS, Pass
 
 Evaluate: TypeAlias = Callable[[], Mapping[str, Any] | Evaluation]
 Version: TypeAlias = Literal["final", "result"]
@@ -160,6 +162,8 @@ class Loop:
         self._kept = kept if self._settings.states else None
         self._model: ScriptModel | None = None
         self._rank = 0
+        self._epoch_steps: int | None = None
+        """The number of optimiser steps that an epoch is expected to have."""
 
     def run(
         self,
@@ -186,6 +190,11 @@ class Loop:
                 raise ValueError("evaluate is given without test_examples, the number of examples that it uses")
 
             size = None if batch_size is None else _checked_count("batch_size", batch_size, least=1)
+            if size:
+                self._epoch_steps = math.ceil(described.train.count / size)
+            elif isinstance(examples, Sized) and hasattr(examples, "batch_sampler"):
+                with suppress(TypeError):  # A DataLoader has no length if its sampler has none.
+                    self._epoch_steps = len(examples)
             self._model = model = model_of(trained, send, not_trainable, self._settings)
             names = self._names.declared(model, examples, test_examples).to_json()
             sizes = {**counts, "batch_size": size, "smallest_batch": smallest_batch or size}
@@ -233,6 +242,7 @@ class Loop:
                 self._reply(number, {})
             else:
                 assert self._evaluate is not None
+                OWN_PROGRESS.current = Pass(number)
                 with model.evaluating(), self._kept.evaluating() if self._kept else nullcontext():
                     metrics = self._evaluate()
                 with refusals(self._exchange):
@@ -255,6 +265,7 @@ class Loop:
         threading.Thread(target=_end_with_learner, args=(self._exchange,), daemon=True).start()
 
         if self._rank == 0:
+            threading.Thread(target=OWN_PROGRESS.keep_writing, args=(self._exchange,), daemon=True).start()
             examples.save(self._exchange.examples)
         self._send(Tensors.INITIAL, model, model.sent)
         self._send(Tensors.FROZEN, model, model.frozen)
@@ -307,7 +318,10 @@ class Loop:
         earlier_epochs = (request["round"] - 1) * epochs
         try:
             for index in range(epochs):
+                expected_steps = shared.settings.get("steps") or self._epoch_steps
+                current = OWN_PROGRESS.current = Pass(number, index, epochs, model.count_steps, expected_steps)
                 yield Epoch(earlier_epochs + index, request["round"], shared)
+                self._epoch_steps = current.steps
         except GeneratorExit:  # The script has left its loop, by a break or an exception.
             with suppress(OSError):
                 self._reply(number, {"left": True})
@@ -350,6 +364,7 @@ class Loop:
             self._exchange.write(warnings_name(self._rank), model.warnings)
 
     def _reply(self, number: int, reply: Message) -> None:
+        OWN_PROGRESS.current = None
         self._exchange.write(parameters_name(self._rank), {"asked": sorted(ASKED_PARAMETERS)})
         self._exchange.write(reply_name(number, self._rank), reply)
 

@@ -69,6 +69,9 @@ class ScriptModel(Protocol):
 
     def begin_training(self) -> None: ...
 
+    def count_steps(self) -> int:
+        """Return the number of optimiser steps in this round so far, or 0 if unknown. Any thread may call this."""
+
     def watch_checkpoints(self) -> None:
         """From now on, warn if the script saves the model after it has trained it in a round."""
 
@@ -197,6 +200,9 @@ class Arrays:
 
     def begin_training(self) -> None:
         pass
+
+    def count_steps(self) -> int:
+        return 0
 
     def watch_checkpoints(self) -> None:
         pass

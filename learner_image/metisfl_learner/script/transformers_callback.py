@@ -9,6 +9,7 @@ from typing import Any
 
 from torch.utils.data import DataLoader
 from transformers import DefaultFlowCallback, TrainerCallback, TrainerControl
+from transformers.trainer_utils import has_length
 
 from metisfl_learner.adapters.torch.batch_sizes import step_sizes
 from metisfl_learner.checks.example_sets.fingerprints import count_examples
@@ -17,6 +18,7 @@ from metisfl_learner.script.hooks import run_early
 from metisfl_learner.script.keeping import Kept, generators_of
 from metisfl_learner.script.loop import Loop, Version, refusals
 from metisfl_learner.script.names import GivenNames, ScriptNames
+from metisfl_learner.script.progress import OWN_PROGRESS
 
 _NOT_METRICS = ("runtime", "per_second", "preparation_time", "num_tokens")
 _POSITION = "trainer_state.json"
@@ -41,6 +43,8 @@ class Rounds(TrainerCallback):
         self._send = send
         self._exchange = exchange
         self._epoch_steps = 0
+        self._evaluated_batches: int | None = None
+        """The number of finished batches while the global model is evaluated, and otherwise None."""
         self._last_step: int | None = None
         """The last step of the current round; None after the last round."""
         with refusals(exchange):
@@ -88,6 +92,14 @@ class Rounds(TrainerCallback):
             if is_end_of_epoch:
                 run_early(self._trainer.callback_handler, "on_epoch_end", args, state, control)
             self._advance(state, control)
+
+    def on_prediction_step(self, args: Any, state: Any, control: Any, **given: Any) -> None:
+        loader = given["eval_dataloader"]
+        if self._evaluated_batches is None or not has_length(loader):
+            OWN_PROGRESS.report()
+        else:
+            self._evaluated_batches += 1
+            OWN_PROGRESS.report(self._evaluated_batches / len(loader))
 
     def on_train_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
         if self._last_step is not None:
@@ -154,7 +166,9 @@ class Rounds(TrainerCallback):
 
     def _evaluate(self) -> dict[str, float]:
         """Run the Trainer's evaluation, and return its metrics without "eval_" and without timings and token counts."""
+        self._evaluated_batches = 0
         metrics = self._trainer.evaluate()
+        self._evaluated_batches = None
         wanted = (name for name in metrics if name.startswith("eval_") and not name.endswith(_NOT_METRICS))
         return {name.removeprefix("eval_").replace("/", "_").replace("-", "_"): metrics[name] for name in wanted}
 

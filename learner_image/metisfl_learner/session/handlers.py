@@ -72,6 +72,12 @@ class RunningTask:
         self.fraction = fraction
         self.on_activity()
 
+    def begin_computing(self, activity: pb.Activity.ValueType) -> None:
+        """Begin an activity whose progress the learner's code reports."""
+        progress = self.steps.progress
+        progress.begin()
+        self.set_activity(activity, lambda: progress.fraction)
+
 
 Handler: TypeAlias = Callable[[RunningTask], Awaitable[Result | None]]
 
@@ -109,7 +115,7 @@ class TaskHandlers:
 
     async def _initialise(self, running: RunningTask) -> Result:
         await _begin_or_refuse(running)
-        running.set_activity(pb.ACTIVITY_INITIALISING)
+        running.begin_computing(pb.ACTIVITY_INITIALISING)
         return await self._call(running, "initial_weights", running.steps.initialise)
 
     async def _evaluate(self, running: RunningTask) -> None:
@@ -123,7 +129,7 @@ class TaskHandlers:
         received = await self._download_model(running)
         evaluation = await self._report_metrics(running, received) if task.evaluate else None
 
-        running.set_activity(pb.ACTIVITY_TRAINING, lambda: steps.progress.fraction)
+        running.begin_computing(pb.ACTIVITY_TRAINING)
         trained_from = await self._protection.describe_training(task, received.model, steps.prepared.layout)
         allocate = self._result_memory.allocate
         result = await self._call(running, "train", lambda: steps.train(received, steps.charge(), allocate))
@@ -140,21 +146,32 @@ class TaskHandlers:
         if not isinstance(self._protection, Swarm):
             raise RefusedError("this learner has not joined a swarm")
         await _begin_or_refuse(running)
-        downloaded_ids: list[str] = []
+        arriving: dict[int, Incoming] = {}
+        finished = 0
+
+        async def fetch(download: Incoming) -> None:
+            nonlocal finished
+            arriving[id(download)] = download
+            await self._transfers.download(download, running.steps.log)
+            del arriving[id(download)]  # Its buffer is reused.
+            finished += 1
+
+        def fraction() -> float:
+            # The base version may be downloaded too.
+            return (finished + sum(map(fraction_of, arriving.values()))) / (len(task.updates) + 1)
 
         async def download_update(task_id: str) -> Buffer:
             download = UpdateDownload(task_id, task.model_version, encoder.uploads, self._memory.allocate)
-            await self._transfers.download(download, running.steps.log)
-            downloaded_ids.append(task_id)
+            await fetch(download)
             return download.buffer
 
         async def download_base() -> Buffer:
             download = Download(task.model_version, encoder.download_of(task.model_version), self._memory.allocate)
-            await self._transfers.download(download, running.steps.log)
+            await fetch(download)
             received = await self._protection.read(download.received(), task.model_version, encoder.layout)
             return received.model
 
-        running.set_activity(pb.ACTIVITY_MERGING, lambda: len(downloaded_ids) / max(1, len(task.updates)))
+        running.set_activity(pb.ACTIVITY_MERGING, fraction)
         warn_of_unchanged = partial(
             running.steps.prepared.context.warn, "ModelUnchanged", "the mean equals the previous version"
         )
@@ -172,7 +189,7 @@ class TaskHandlers:
         )
 
     async def _report_metrics(self, running: RunningTask, received: ReceivedModel) -> pb.Evaluation:
-        running.set_activity(pb.ACTIVITY_EVALUATING)
+        running.begin_computing(pb.ACTIVITY_EVALUATING)
         evaluation = await self._call(running, "evaluate", lambda: running.steps.evaluate(received.model))
         running.on_evaluation(evaluation)
         return evaluation
@@ -238,7 +255,7 @@ class TaskHandlers:
 
     async def _call(self, running: RunningTask, method: str, call: Callable[[], T]) -> T:
         """Run `call` in the learner's thread. `method` is the name of the learner's method, for messages."""
-        return await self._worker.run(call, running.steps.prepared.method(method))
+        return await self._worker.run(partial(running.steps.run, call), running.steps.prepared.method(method))
 
 
 async def _begin_or_refuse(running: RunningTask) -> None:

@@ -3,7 +3,7 @@
 The learner's thread cannot be stopped from outside. While its code continues with a cancelled task, other tasks wait,
 so the controller is informed and does not include the learner in rounds. Code that is only slow looks the same, but
 waiting for it does no harm. It can continue for as long as it had already taken when it was cancelled, and at least for
-`patience_seconds`.
+`patience_seconds`. Unless the user has set that limit, the durations of earlier calls show what is only slow.
 """
 
 from __future__ import annotations
@@ -16,6 +16,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from metisfl.logs import ContextLogger
+from metisfl.time_limits import HANG_SECONDS, STALLED_SECONDS
+from metisfl.user_code.script_command import SLOWER_FACTOR
 from metisfl_learner.connection.lease import Lease
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.user_code.loading import location
@@ -25,7 +27,7 @@ POLL_SECONDS = 0.1
 """Interval for checking whether an overdue call has returned."""
 
 SLOW_SECONDS = 60.0
-"""How long creating a learner may take, or the learner may be silent, before the log says where its code is."""
+"""How long creating a learner may take before the log says where its code is."""
 
 
 class HangWatch:
@@ -37,6 +39,8 @@ class HangWatch:
     def __init__(self, worker: Worker, lease: Lease, log: ContextLogger) -> None:
         self.patience_seconds = 0.0
         """The minimum time for which a cancelled call may continue. The code that gives tasks to the worker sets it."""
+        self.adapts = False
+        """Whether a call gets more time if earlier ones were slow, or if none has finished."""
         self._worker = worker
         self._lease = lease
         self._log = log
@@ -55,20 +59,27 @@ class HangWatch:
         while True:
             await self._wait_for(await self._worker.abandoned.get())
 
+    def patience_for(self, call: Call) -> float:
+        """Return the number of seconds for which a call may continue after it was cancelled."""
+        patience = max(self.patience_seconds, call.abandoned_at - call.began_at)
+        if not self.adapts:
+            return patience
+        longest = self._worker.longest_seconds.get(call.what)
+        return max(patience, HANG_SECONDS if longest is None else SLOWER_FACTOR * longest)
+
     async def _wait_for(self, call: Call) -> None:
         """Wait for a cancelled call to return, and mark it as overdue if that takes longer than a lease.
 
-        Raises FatalError if it has not returned after `patience_seconds`, or after as long as it had run before it was
-        cancelled, whichever is longer.
+        Raises FatalError if it has not returned in time.
         """
-        patience = max(self.patience_seconds, call.abandoned_at - call.began_at)
+        patience = self.patience_for(call)
         if await _returns_before(call, call.abandoned_at + min(self._lease.seconds, patience)):
             return
 
         self._overdue_call = call
         self._log.warning(
             "%s is still running a task that was cancelled %.0f s ago. The controller sends this learner no tasks "
-            "until it returns; after %.0f s the learner ends. It is at:\n%s",
+            "until it returns; after %.0f s the learner ends (parameter cancelSeconds). It is at:\n%s",
             call.what,
             time.monotonic() - call.abandoned_at,
             patience,
@@ -84,7 +95,7 @@ class HangWatch:
             ExitCode.UNRESPONSIVE,
             f"{call.what} hangs ({location(stack)}): it began {time.monotonic() - call.began_at:.0f} s ago, and its "
             f"task was cancelled {patience:.0f} s ago. If it is only slow, raise parameter cancelSeconds, or call "
-            "task.report() in train(), which ends it when it is cancelled",
+            "task.report() in train() or context.report() in evaluate(), which ends it when it is cancelled",
         )
 
 
@@ -96,7 +107,7 @@ async def dump_stacks_when_blocked() -> None:
     """
     try:
         while True:
-            faulthandler.dump_traceback_later(SLOW_SECONDS)
+            faulthandler.dump_traceback_later(STALLED_SECONDS)
             await asyncio.sleep(SLOW_SECONDS / 4)
     finally:
         faulthandler.cancel_dump_traceback_later()
@@ -104,15 +115,19 @@ async def dump_stacks_when_blocked() -> None:
 
 @contextmanager
 def log_when_slow(worker: Worker, what: str, log: ContextLogger) -> Iterator[None]:
-    """Log the stack of the learner's thread if the `with` block takes longer than SLOW_SECONDS.
+    """Log where the learner's code is after SLOW_SECONDS in the `with` block, and whenever that time has doubled.
 
     This is for calls that are never cancelled, which `HangWatch` would not report.
     """
+    loop = asyncio.get_running_loop()
+    timer: asyncio.TimerHandle
 
-    def log_stack() -> None:
-        log.warning("%s takes longer than %.0f s. It is at:\n%s", what, SLOW_SECONDS, _stack_text(worker))
+    def log_location(seconds: float) -> None:
+        nonlocal timer
+        log.info("still %s after %.0f s (%s)", what, seconds, location(worker.stack()))
+        timer = loop.call_later(seconds, log_location, 2 * seconds)
 
-    timer = asyncio.get_running_loop().call_later(SLOW_SECONDS, log_stack)
+    timer = loop.call_later(SLOW_SECONDS, log_location, SLOW_SECONDS)
     try:
         yield
     finally:

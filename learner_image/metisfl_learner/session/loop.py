@@ -14,14 +14,17 @@ import grpc.aio
 
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.time_limits import HANG_SECONDS
+from metisfl.user_code.script_command import has_cancel_limit
 from metisfl.wire.capabilities import Need, refusal
 from metisfl.wire.rpc import AGGREGATOR, MAX_SILENCE_SECONDS
 from metisfl_learner.connection.certificates import OTHER_SERVER, explain_tls_error
 from metisfl_learner.connection.client import GrpcClient, StreamClosedError, TaskStream
 from metisfl_learner.connection.lease import Lease
-from metisfl_learner.connection.retry import REFUSALS, Retries
+from metisfl_learner.connection.retry import LIMIT_ADVICE, REFUSALS, Retries
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.privacy.gate import Gate
+from metisfl_learner.script.learner import ScriptLearner
 from metisfl_learner.session.delayed_heartbeats import DelayedHeartbeats
 from metisfl_learner.session.hangs import HangWatch, log_when_slow
 from metisfl_learner.session.outbox import Outbox
@@ -93,6 +96,7 @@ class Session:
         log: ContextLogger,
         needs: Sequence[Need] = (),
         *,
+        first_connect_seconds: float | None = None,
         share_errors: bool = False,
         gate: Gate | None = None,
         output: ModelOutput | None = None,
@@ -103,6 +107,7 @@ class Session:
 
         `needs` are the capabilities that the controller must have. `output` stores the published model. Without one,
         `personal_output` creates an output if the learner turns out to have personal tensors.
+        `first_connect_seconds` replaces `connect_deadline_seconds` until the learner has joined.
         """
         self.lease = Lease()
         self._gate = gate or Gate()
@@ -121,7 +126,8 @@ class Session:
         self._share_errors = share_errors
         self._outbox = Outbox()
         self._warnings = PendingWarnings()
-        self._retries = Retries(give_up_after=connect_deadline_seconds)
+        self._retries = Retries(give_up_after=first_connect_seconds or connect_deadline_seconds)
+        self._connect_deadline_seconds = connect_deadline_seconds
         self._on_contact = on_contact
         self._terms: Terms | None = None
         self._runner: TaskRunner | None = None
@@ -146,11 +152,13 @@ class Session:
                 watching = group.create_task(self._watch.run())
                 reason = await self._serve(group)
                 self._log.info("stopping: %s", reason)
-                watching.cancel()
+                if not self._watch.adapts:
+                    watching.cancel()  # The steps below have their own limit, which follows from cancelSeconds.
                 if self._runner is not None:
                     self._runner.cancel_all()
                     await self._use_final_model(self._runner)
                     await self._runner.notify_end(reason)
+                watching.cancel()
             return reason
         except BaseExceptionGroup as errors:
             error = errors.exceptions[0]
@@ -195,7 +203,7 @@ class Session:
                     except StatisticsNeeded as needed:
                         if reason := await self._await_statistics(needed):
                             return reason
-                        continue
+                    continue  # The certificate may have expired while the learner was loading its data.
                 return await self._serve_until_stop(self._runner)
             except _RenewedError:
                 self._log.info("the certificate was renewed: reconnecting")
@@ -236,7 +244,10 @@ class Session:
             self._runner = None
 
         self._terms = terms
-        return await self._create_runner(group, terms, response)
+        try:
+            return await self._create_runner(group, terms, response)
+        finally:
+            self._retries.contact()  # The time for loading data does not count towards the limit for connecting.
 
     async def _create_runner(self, group: asyncio.TaskGroup, terms: Terms, response: pb.JoinResponse) -> TaskRunner:
         """Set up a new learner for `terms`, check it against the site's policy, and return the runner of its tasks."""
@@ -249,6 +260,9 @@ class Session:
             await asyncio.to_thread(self._gate.accept_rows, used_rows, self._log)
 
         self._watch.patience_seconds = prepared.context.cancel_seconds
+        self._watch.adapts = not has_cancel_limit(prepared.context.parameters)
+        if self._watch.adapts and isinstance(prepared.learner, ScriptLearner):
+            self._watch.patience_seconds = HANG_SECONDS  # Its job stops a script that does not advance.
         self._warnings = prepared.context.warnings
         return TaskRunner(
             group=group,
@@ -317,6 +331,7 @@ class Session:
             raise
 
         self._retries.contact()
+        self._retries.give_up_after = self._connect_deadline_seconds
         self._on_contact(True)
         self._log = self._log.bind(learner=response.learner_id, federation=response.federation)
         number = response.partition.index + 1
@@ -329,7 +344,7 @@ class Session:
         return response
 
     async def _set_up(self, terms: Terms) -> PreparedLearner:
-        """Create the learner for `terms` in the learner's thread, and log its stack if that takes long."""
+        """Create the learner for `terms` in the learner's thread, and log where it is if that takes long."""
         if self._request.framework == AGGREGATOR:
             # An aggregator waits for its group, and logs that itself.
             return await self._worker.run(lambda: self._prepare(terms))
@@ -474,10 +489,14 @@ class Session:
         if delay is None:
             raise FatalError(
                 ExitCode.UNREACHABLE,
-                f"the controller could not be reached for {self._retries.silent_seconds:.0f} s ({status}: {details})",
+                f"the controller could not be reached for {self._retries.silent_seconds:.0f} s ({status}: {details}); "
+                f"{LIMIT_ADVICE}",
             )
         self._log.warning("not connected, next attempt in %.1f s (%s: %s)", delay, status, details)
         await asyncio.sleep(delay)
+        if self._retries.unanswered >= MAX_UNANSWERED:
+            # A new channel connects without gRPC's own delays, resolves the name again, and rereads the trusted roots.
+            await self._client.reopen()
 
 
 def _require(needs: Sequence[Need], response: pb.JoinResponse) -> None:

@@ -84,7 +84,7 @@ class OverlappingHandlers(TaskHandlers):
         received = await self._download_model(running)
         evaluation = await self._report_metrics(running, received) if steps.task.evaluate else None
 
-        running.set_activity(pb.ACTIVITY_TRAINING, lambda: steps.progress.fraction)
+        running.begin_computing(pb.ACTIVITY_TRAINING)
         trained = await self._call(running, "train", lambda: steps.fit(received, steps.charge()))
         next_start = await self._worker.run(lambda: copy_of(trained.model))
         return await self._finish(steps, lambda: steps.encode(trained, received), evaluation, next_start)
@@ -106,7 +106,7 @@ class OverlappingHandlers(TaskHandlers):
 
             evaluation = None
             if steps.task.evaluate:
-                running.set_activity(pb.ACTIVITY_EVALUATING)
+                running.begin_computing(pb.ACTIVITY_EVALUATING)
                 evaluation = await self._call(running, "evaluate", lambda: early.evaluate(steps, received.model))
                 running.on_evaluation(evaluation)
 
@@ -122,7 +122,7 @@ class OverlappingHandlers(TaskHandlers):
 
     def _start(self, early: EarlyTraining) -> _Ahead:
         """Start an early training in the learner's thread, without waiting for it."""
-        training = self._worker.run(early.train, early.steps.prepared.method("train"))
+        training = self._worker.run(lambda: early.steps.run(early.train), early.steps.prepared.method("train"))
         return _Ahead(early, asyncio.ensure_future(training))
 
     async def _finish(

@@ -54,6 +54,7 @@ class SumsSession:
             self.on_contact()
             if not task.HasField("wait"):
                 reply = await self._reply(task)
+                self.on_contact()  # The time for computing does not count towards the limit for connecting.
                 if task.HasField("following") and (prepared := self.protection.prepare_sum(task.following)):
                     reply.following.CopyFrom(prepared)
                 await stream.send(self.warnings.attach(reply))

@@ -8,7 +8,8 @@ controller is back, it decides which results it still needs from the information
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+from collections.abc import AsyncIterator
+from contextlib import ExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import assert_never
@@ -17,9 +18,11 @@ from metisfl.encryption.errors import EncryptionError
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation.errors import SecureAggregationError
-from metisfl.user_code.script_command import PUBLISH_FACTOR
+from metisfl.sites.outcome import FINISHING_FILE
+from metisfl.user_code.script_command import publish_seconds
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS
 from metisfl.wire.model_files import find_model
+from metisfl.wire.rpc import AGGREGATOR
 from metisfl_learner.compat.members import documented
 from metisfl_learner.connection.client import GrpcClient
 from metisfl_learner.connection.lease import Lease
@@ -32,7 +35,7 @@ from metisfl_learner.privacy.rules import PolicyError
 from metisfl_learner.privacy.swarm import UpdateRefusedError
 from metisfl_learner.script.learner import ScriptLearner
 from metisfl_learner.session.handlers import RunningTask
-from metisfl_learner.session.hangs import HangWatch
+from metisfl_learner.session.hangs import HangWatch, log_when_slow
 from metisfl_learner.session.outbox import Outbox
 from metisfl_learner.session.overlap import OverlappingHandlers
 from metisfl_learner.session.published import ModelOutput
@@ -65,7 +68,7 @@ FAILURE_SECONDS = 2.0
 """Maximum time for reporting a failure before the process ends."""
 
 END_SECONDS = 10.0
-"""Time limit for `Learner.federation_ended`."""
+"""How long `Learner.federation_ended` waits for a cancelled task to return, before it is skipped."""
 
 
 class TaskRunner:
@@ -181,7 +184,9 @@ class TaskRunner:
                 advanced=self._running.steps.progress.take_advance(),
             )
         elif self._uploads:
-            beat = pb.Heartbeat(activity=pb.ACTIVITY_UPLOADING, task_id=min(self._uploads))
+            task_id = min(self._uploads)
+            sent = self._client.sent_fractions.get(task_id, 0.0)
+            beat = pb.Heartbeat(activity=pb.ACTIVITY_UPLOADING, task_id=task_id, progress=sent)
         else:
             beat = pb.Heartbeat(activity=pb.ACTIVITY_IDLE)
         return pb.LearnerMessage(heartbeat=beat)
@@ -233,7 +238,7 @@ class TaskRunner:
     async def store_personal_model(self, published: Path, version: int | None, target: Path) -> None:
         """Write the final model with the personal tensors, after any cancelled task has ended. Raises FatalError."""
         try:
-            async with asyncio.timeout(PUBLISH_FACTOR * self._prepared.context.cancel_seconds):
+            async with self._finishing("writing the personal model"):
                 await self._worker.run(lambda: write_personal_model(self._prepared, published, version, target))
         except (LearnerError, OSError) as error:
             raise FatalError(ExitCode.LEARNER_FAILED, f"{target} was not written: {explain(error)}") from error
@@ -254,7 +259,7 @@ class TaskRunner:
                 output.earlier_result,
             )
         try:
-            async with asyncio.timeout(PUBLISH_FACTOR * self._prepared.context.cancel_seconds):
+            async with self._finishing("giving the script the final model"):
                 await self._worker.run(self._prepared.own_state.restore)
                 await self._worker.run(lambda: learner.publish(file))
         except Exception as error:  # noqa: BLE001 - the federation has ended, and the model is stored
@@ -267,9 +272,34 @@ class TaskRunner:
             return  # The learner does not override the method, so there is nothing to wait for.
         try:
             async with asyncio.timeout(END_SECONDS):
+                await self._worker.run(lambda: None)
+            async with self._finishing("calling federation_ended()"):
                 await self._worker.run(lambda: federation_ended(reason))
         except Exception as error:  # noqa: BLE001 - users' code may raise anything
             self._log.warning("federation_ended() was not completed: %s", explain(error))
+
+    @asynccontextmanager
+    async def _finishing(self, what: str) -> AsyncIterator[None]:
+        """Wait for the learner's code after the end, and ask a local run to wait too. Raises TimeoutError."""
+        context = self._prepared.context
+        seconds = max(END_SECONDS, publish_seconds(context.parameters))
+        if self._prepared.learner.framework == AGGREGATOR:
+            seconds = END_SECONDS  # It runs no code of the user.
+        limit = asyncio.timeout(seconds)
+        with ExitStack() as stack:
+            stack.enter_context(log_when_slow(self._worker, what, self._log))
+            if context.state_dir is not None:
+                marker = context.state_dir / FINISHING_FILE
+                with suppress(OSError):
+                    marker.touch()
+                    stack.callback(marker.unlink, missing_ok=True)
+            try:
+                async with limit:
+                    yield
+            except TimeoutError:
+                if not limit.expired():
+                    raise
+                raise TimeoutError(f"{what} took more than {seconds:g} s; raise parameter cancelSeconds") from None
 
     def _cancel_uploads(self) -> None:
         for upload in self._uploads.values():

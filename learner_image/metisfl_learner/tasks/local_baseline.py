@@ -78,6 +78,8 @@ class LocalBaseline:
                 # The site's policy judges each metric by the examples behind it.
                 metric.examples = result.metric_examples.get(metric.name, message.examples)
             return metrics
+        except TaskCancelled:
+            raise
         except BaseException as error:  # noqa: BLE001 - users' code may raise anything
             self._warn("LocalBaselineFailed", "the local baseline was not evaluated", private=explain(error))
             return []

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from functools import partial
+from typing import TypeVar
 
 from metisfl.logs import ContextLogger
 from metisfl.metrics.pooled import CONFUSION_MATRIX
@@ -28,6 +29,8 @@ from metisfl_learner.tasks.execution import PreparedLearner
 from metisfl_learner.tasks.second_attempt import with_second_attempt
 from metisfl_learner.updates.results import ReceivedModel, Result, Trained
 from metisfl_learner.user_code.checks import own_metrics
+
+T = TypeVar("T")
 
 
 def admit(prepared: PreparedLearner, gate: Gate) -> PreparedLearner:
@@ -70,6 +73,11 @@ class TaskSteps:
     log: ContextLogger
     progress: Progress = field(default_factory=Progress)
 
+    def run(self, step: Callable[[], T]) -> T:
+        """Call a step in the learner's thread, and pass what the learner reports to its context on to `progress`."""
+        with self.prepared.context.reporter.to(self.progress, hides_fraction=self.gate.hides_fractions):
+            return step()
+
     def begin(self) -> None:
         """Check and record the task, before anything is downloaded for it. `evaluate` does that for evaluations."""
         match self.task.kind:
@@ -91,6 +99,8 @@ class TaskSteps:
         transport = self.prepared.encoder.transport
         self.gate.begin_evaluation(self.task)
 
+        parts = 2 if self.task.local_baseline else 1
+        self.progress.begin(0, parts)
         if self.gate.private_metrics and self.prepared.learner.framework != AGGREGATOR:
             evaluation = self._private_evaluation(model)
         elif not self.prepared.description.test_examples:
@@ -100,6 +110,7 @@ class TaskSteps:
             evaluate = partial(execution.evaluate, self.prepared, self.task, model, self.progress)
             evaluation = with_second_attempt(evaluate, self.prepared, model, self.progress)
         if evaluation.examples and self._has_baseline():
+            self.progress.begin(1, parts)
             evaluation.local_baseline.extend(self.prepared.baseline.evaluate())
 
         self.log.info("version %d: %s", self.task.model_version, _describe_metrics(evaluation))
@@ -166,10 +177,12 @@ class TaskSteps:
         release_rows = partial(self.gate.release_rows, task, warn=prepared.context.warn)
 
         if self._has_baseline():
+            progress.begin(0, parts=2)
             baseline_usage = self.gate.usage()
             execution.train_baseline(
                 prepared, task, received, progress, usage=baseline_usage, check=lambda: release_rows(baseline_usage)
             )
+            progress.begin(1, parts=2)
         if progress.cancelled:
             raise TaskCancelled
 

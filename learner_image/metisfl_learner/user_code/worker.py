@@ -38,6 +38,8 @@ class Worker:
     def __init__(self) -> None:
         self.abandoned: asyncio.Queue[Call] = asyncio.Queue()
         """Calls that were running when their callers were cancelled, and continue."""
+        self.longest_seconds: dict[str, float] = {}
+        """The duration of the longest call that has returned a result, for each description."""
         self._calls: queue.SimpleQueue[Call] = queue.SimpleQueue()
         self._busy = False
         self._thread = threading.Thread(target=self._work, name="learner", daemon=True)
@@ -87,6 +89,8 @@ class Worker:
                 call.result.set_exception(error)
             else:
                 self._busy = False
+                seconds = time.monotonic() - call.began_at
+                self.longest_seconds[call.what] = max(seconds, self.longest_seconds.get(call.what, 0.0))
                 call.result.set_result(result)
                 del result
             # Do not keep the arguments or the result, which may be whole models, alive until the next call.

@@ -253,7 +253,10 @@ def test_a_controller_that_never_listens_is_given_up(start: Starter) -> None:
     run = start("--json", "--startup-timeout", "2", plan={"controller": {"deaf": True}})
     code, out, _ = run.finish()
     assert code == 1
-    assert summary_of(out)["message"] == "the controller did not start within 2 seconds"
+    assert (
+        summary_of(out)["message"]
+        == "the controller did not start within 2 seconds; to wait longer, set --startup-timeout"
+    )
     run.assert_nothing_runs()
 
 

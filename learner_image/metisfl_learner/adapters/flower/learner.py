@@ -130,7 +130,7 @@ class FlowerLearner(Learner):
         task = self._rounded_to_epochs(self._app_settings.instead_of_defaults(task))
         self._remember_task(task)
 
-        with stepped_tensors() as stepped:
+        with stepped_tensors(task.progress.advance) as stepped:
             reply = self._call_client(MessageType.TRAIN, weights, task)
         # A client returns copies of its tensors, so a trained tensor is known to be unsent only if no sent array has
         # its shape.

@@ -15,8 +15,7 @@ from metisfl_learner.adapters.jax.examples import Examples, count, take
 from metisfl_learner.adapters.jax.loss import JaxLoss, arguments
 from metisfl_learner.adapters.jax.pooling import Pooling
 from metisfl_learner.adapters.jax.weights import Tree
-from metisfl_learner.learner import Evaluation
-from metisfl_learner.warnings.pending_warnings import Warn
+from metisfl_learner.learner import Evaluation, LearnerContext
 
 
 class HeldOut:
@@ -49,18 +48,23 @@ class HeldOut:
         """Return whether evaluation falls back on the training loss, and that loss uses dropout or batch statistics."""
         return self._metrics is None and self._loss.is_in_training_mode(params, state, take(self._examples, slice(2)))
 
-    def evaluate(self, params: Tree, state: Tree, training_size: int | None, warn: Warn) -> Evaluation:
+    def evaluate(self, params: Tree, state: Tree, training_size: int | None, context: LearnerContext) -> Evaluation:
         """Return the metrics of a model. `training_size` is the batch size of the last training task."""
         batch_size = evaluation_size(self._bytes_per_example(params, state), training_size)
         means_and_weights: dict[str, list[tuple[Any, Any]]] = defaultdict(list)
         for rows in batches_in_order(self.count, batch_size):
             for name, value in self._compiled_measure(params, state, take(self._examples, rows)).items():
                 means_and_weights[name].append(value if isinstance(value, tuple) else (value, len(rows)))
+            context.report((rows[-1] + 1) / self.count)
 
-        batches = (take(self._examples, rows) for rows in batches_in_order(self.count, batch_size))
-        sums = self._pooling.sums(params, state, batches)
+        def batches() -> Iterator[Examples]:
+            for rows in batches_in_order(self.count, batch_size):
+                yield take(self._examples, rows)
+                context.report()
+
+        sums = self._pooling.sums(params, state, batches())
         means = {name: _weighted_mean(pairs) for name, pairs in means_and_weights.items()}
-        return Evaluation(self.count, metric_names(means, warn), sums=sums)
+        return Evaluation(self.count, metric_names(means, context.warn), sums=sums)
 
     def _measure(self, params: Tree, state: Tree, batch: Examples) -> Mapping[str, Any]:
         if self._metrics is not None:

@@ -183,7 +183,7 @@ class JaxLearner(Learner):
 
     def evaluate(self, weights: Weights) -> Evaluation:
         params, state = self.__loader.for_evaluation(weights)
-        return self._held_out.evaluate(params, state, self._batch_size, self.context.warn)
+        return self._held_out.evaluate(params, state, self._batch_size, self.context)
 
     def __initial_train_state(self, weights: Weights, task: TrainingTask, seed: int) -> TrainState:
         """Return the state before a task's first step: the received weights, and a new or restored optimiser."""

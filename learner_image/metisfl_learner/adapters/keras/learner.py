@@ -185,10 +185,15 @@ class KerasLearner(Learner):
     def evaluate(self, weights: Weights) -> Evaluation:
         load_weights(self.model, weights)
         size = evaluation_size.batch_size(self.model, self._batch_size)
-        logs = self.model.evaluate(**examples.arguments(self._test, size), return_dict=True, verbose=0)
-        if "loss" in logs and (loss := mean_over_tokens(self.model, self._test, size)) is not None:
+        callbacks = [_EvaluationProgress(self.context)]
+        logs = self.model.evaluate(
+            **examples.arguments(self._test, size), callbacks=callbacks, return_dict=True, verbose=0
+        )
+        report = self.context.report
+        report()  # This raises if the callback has stopped the evaluation.
+        if "loss" in logs and (loss := mean_over_tokens(self.model, self._test, size, report)) is not None:
             logs["loss"] = loss
-        sums = pooled_sums(self.model, self._pooled_metrics, self._test, size)
+        sums = pooled_sums(self.model, self._pooled_metrics, self._test, size, report)
         return Evaluation(self.test_examples, self.__metrics_to_report(logs), sums=sums)
 
     def export_model(self, weights: Weights, folder: Path, *, merge: bool = False) -> None:
@@ -217,6 +222,21 @@ class KerasLearner(Learner):
             self._terms = KerasStepTerms(self.model)
         if self._terms is not None:
             self._terms.set(weights, task, full_rate)
+
+
+class _EvaluationProgress(keras.callbacks.Callback):
+    """Reports the progress of an evaluation, and ends it when the task is cancelled."""
+
+    def __init__(self, context: LearnerContext) -> None:
+        super().__init__()
+        self._reporter = context.reporter
+
+    def on_test_batch_end(self, batch: int, logs: Any = None) -> None:
+        batches = self.params.get("steps")
+        self._reporter.record((batch + 1) / batches if batches else None)
+        if self._reporter.cancelled:
+            # Raising here would leave the model without its weights on some backends.
+            self.model.stop_evaluating = True
 
 
 def _monitors_validation_metric(callback: keras.callbacks.Callback) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import keras
@@ -15,7 +15,13 @@ from metisfl_learner.learner import Array
 from metisfl_learner.pooling import PooledMetrics
 
 
-def pooled_sums(model: keras.Model, names: Sequence[str], examples: Examples, batch_size: int) -> Mapping[str, Any]:
+def pooled_sums(
+    model: keras.Model,
+    names: Sequence[str],
+    examples: Examples,
+    batch_size: int,
+    on_batch: Callable[[], None] = lambda: None,
+) -> Mapping[str, Any]:
     """Return the sums from which the controller computes the pooled metrics `names`.
 
     Targets with a sample weight of 0 are left out, and all others count once. Raises ValueError if the model's outputs
@@ -25,6 +31,7 @@ def pooled_sums(model: keras.Model, names: Sequence[str], examples: Examples, ba
     if not names:
         return pooled.sums
     for batch in in_batches(examples, batch_size):
+        on_batch()
         x, y, sample_weights = keras.utils.unpack_x_y_sample_weight(batch)
         outputs = model.predict_on_batch(x)
         if not (hasattr(outputs, "shape") and hasattr(y, "shape")):

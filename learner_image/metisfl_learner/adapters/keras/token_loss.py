@@ -6,6 +6,7 @@ depends on the batch size.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 import keras
@@ -15,7 +16,9 @@ from metisfl_learner.adapters.keras.examples import Examples, as_numpy, in_batch
 from metisfl_learner.adapters.keras.metrics import has_mask, ignored_class
 
 
-def mean_over_tokens(model: keras.Model, examples: Examples, batch_size: int) -> float | None:
+def mean_over_tokens(
+    model: keras.Model, examples: Examples, batch_size: int, on_batch: Callable[[], None] = lambda: None
+) -> float | None:
     """Return the mean loss over all targets that are neither masked nor ignored, as if all examples were one batch.
 
     Returns None if Keras's `evaluate` already gives that loss, or if the model has several losses.
@@ -27,6 +30,7 @@ def mean_over_tokens(model: keras.Model, examples: Examples, batch_size: int) ->
     losses = []
     counts = []
     for batch in in_batches(examples, batch_size):
+        on_batch()
         x, y, weights = keras.utils.unpack_x_y_sample_weight(batch)
         count = _counted_targets(model, x, y)
         if count is None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
@@ -164,7 +165,13 @@ class LightningLearner(ModuleLearner):
 
     def evaluate(self, weights: Weights) -> Evaluation:
         pooled = PooledMetrics(self._pooled_metrics)
-        with self._during_evaluation(weights), self._trainers.new(self._device, **pooling_hooks(pooled)) as trainer:
+
+        def report(trainer: Any, module: Any, batch: Any, index: int, *_: Any) -> None:
+            batches = sum(trainer.num_val_batches)
+            self.context.report((index + 1) / batches if math.isfinite(batches) else None)
+
+        hooks = {"on_validation_batch_start": report, **pooling_hooks(pooled)}
+        with self._during_evaluation(weights), self._trainers.new(self._device, **hooks) as trainer:
             self._progress.restore_counters(trainer)
             (logged,) = trainer.validate(self.model, self._val_data_for_trainer(), verbose=False)
         self._best_values.add_global(logged, self.context.warn)

@@ -301,6 +301,7 @@ class TorchLearner(ModuleLearner):
                     means.add(self._batch_means(outputs, targets, size, self._loss_weight(batch, size)))
                 collected.add(outputs, targets, self._loss.ignored_label)
                 self._pool(pooled, batch, outputs, targets)
+                self.context.report(examples / max(1, self._test.examples))
 
         metrics = means.result()
         if math.isnan(metrics.get("accuracy", 0)):

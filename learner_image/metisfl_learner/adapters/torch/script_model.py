@@ -179,6 +179,10 @@ class ScriptModule:
         self._steps.clear()
         self._hook = register_optimizer_step_post_hook(lambda optimizer, *_: self._steps.update([optimizer]))
 
+    def count_steps(self) -> int:
+        counts = list(self._steps.values())  # The script's thread may add an optimiser meanwhile.
+        return max(counts, default=0)
+
     def watch_checkpoints(self) -> None:
         observe_saving(self._note_saved)
 

@@ -89,3 +89,16 @@ def test_model_key_is_read_at_the_start(tmp_path: Path) -> None:
         Settings.from_environment(environment)
     key.write(file)
     assert Settings.from_environment(environment).model_key == key
+
+
+@pytest.mark.parametrize(
+    ("variables", "expected"),
+    [
+        ({}, (300, 86_400)),
+        ({"METISFL_CONNECT_DEADLINE_SECONDS": "900"}, (900, 900)),
+        ({"METISFL_CONNECT_DEADLINE_SECONDS": "900", "METISFL_FIRST_CONNECT_SECONDS": "5"}, (5, 900)),
+    ],
+)
+def test_the_limits_for_connecting_before_and_after_joining(variables, expected):
+    settings = Settings.from_environment({**MINIMAL, **variables})
+    assert (settings.first_connect_seconds, settings.connect_deadline_seconds) == expected

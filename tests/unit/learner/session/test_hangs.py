@@ -27,7 +27,7 @@ import asyncio, ctypes, signal
 from metisfl_learner.session import hangs
 
 async def main():
-    hangs.SLOW_SECONDS = 0.2
+    hangs.STALLED_SECONDS = 0.2
     dumping = asyncio.create_task(hangs.dump_stacks_when_blocked())
     await asyncio.sleep(0)
     hold_the_lock()
@@ -77,10 +77,23 @@ async def test_code_that_has_not_returned_by_then_hangs(watch: HangWatch) -> Non
         await asyncio.wait_for(watch.run(), 10)
 
 
+@pytest.mark.parametrize(
+    ("is_default", "earlier_seconds", "expected"),
+    [(True, None, 86_400), (True, 10_800, 32_400), (True, 5, 1800), (False, None, 1800), (False, 10_800, 1800)],
+)
+def test_by_default_earlier_calls_show_how_long_a_cancelled_one_may_take(watch, is_default, earlier_seconds, expected):
+    watch.patience_seconds = 1800
+    watch.adapts = is_default
+    if earlier_seconds is not None:
+        watch._worker.longest_seconds["train"] = earlier_seconds
+    assert watch.patience_for(Call("train", lambda: None, began_at=0, abandoned_at=600)) == expected
+
+
 async def test_a_slow_constructor_is_told_with_the_location_where_it_is(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(hangs, "SLOW_SECONDS", 0.05)
+    caplog.set_level("INFO")
     worker, go_on = Worker(), threading.Event()
 
     def load_a_large_file() -> Any:
@@ -89,7 +102,7 @@ async def test_a_slow_constructor_is_told_with_the_location_where_it_is(
     with log_when_slow(worker, "setting the learner up", logs.logger("test")):
         loading = asyncio.create_task(worker.run(load_a_large_file))
         await until(lambda: "in load_a_large_file" in caplog.text, 10)
-        assert "setting the learner up takes longer than 0 s" in caplog.text
+        assert "still setting the learner up after" in caplog.text
         go_on.set()
         assert await loading
 
