@@ -332,7 +332,7 @@ class LearnerVariable(Variable):
     CONNECT_DEADLINE_SECONDS = (
         "METISFL_CONNECT_DEADLINE_SECONDS",
         "time without a connection to the controller after which the learner exits",
-        "`86400`",
+        "a day",
     )
     FIRST_CONNECT_SECONDS = (
         "METISFL_FIRST_CONNECT_SECONDS",

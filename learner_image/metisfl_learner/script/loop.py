@@ -202,11 +202,16 @@ class Loop:
 
         if self._watches_checkpoints:
             model.watch_checkpoints()
+        ended = threading.Event()
+        if self._rank == 0:
+            threading.Thread(target=OWN_PROGRESS.keep_writing, args=(self._exchange, ended), daemon=True).start()
         try:
             yield from self._serve(model)
         except FileNotFoundError:
             self._exchange.exit_if_missing()
             raise
+        finally:
+            ended.set()
 
     def load_published_again(self) -> None:
         """Load the final model again after the loop, for a trainer that may have changed it since."""
@@ -265,7 +270,6 @@ class Loop:
         threading.Thread(target=_end_with_learner, args=(self._exchange,), daemon=True).start()
 
         if self._rank == 0:
-            threading.Thread(target=OWN_PROGRESS.keep_writing, args=(self._exchange,), daemon=True).start()
             examples.save(self._exchange.examples)
         self._send(Tensors.INITIAL, model, model.sent)
         self._send(Tensors.FROZEN, model, model.frozen)

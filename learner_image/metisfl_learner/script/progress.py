@@ -5,7 +5,7 @@ The script only changes numbers in memory. A thread of rank 0 writes them to the
 
 from __future__ import annotations
 
-import time
+import threading
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -61,11 +61,10 @@ class ScriptProgress:
         if self.current is not None:
             self.current.report(fraction)
 
-    def keep_writing(self, exchange: Exchange) -> None:
-        """Write the progress whenever it has changed, until the process ends."""
+    def keep_writing(self, exchange: Exchange, ended: threading.Event) -> None:
+        """Write the progress whenever it has changed, until `ended` is set."""
         written = None
-        while True:
-            time.sleep(INTERVAL_SECONDS)
+        while not ended.wait(INTERVAL_SECONDS):
             current = self.current
             if current is None:
                 continue
