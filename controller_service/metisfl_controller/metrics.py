@@ -7,9 +7,11 @@ from collections.abc import Container, Mapping
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
+from metisfl.api.documents import WorkDocument
 from metisfl.logs import ContextLogger
 from metisfl.wire.limits import MAX_METRICS
 
+MAX_WORK_SERIES = 200
 _SECONDS = (0.001, 0.005, 0.01, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300, 900, 3600)
 MAX_LEARNER_SERIES = 2000
 """Maximum number of pairs of learner and metric, such as 200 learners with 10 metrics each."""
@@ -57,8 +59,8 @@ class ControllerMetrics:
         )
         self.round_deadline = Gauge(
             "metisfl_round_deadline_timestamp_seconds",
-            "Start of the open round, or end of its wait for sites, plus roundDeadlineSeconds, in seconds since the "
-            "epoch; 0 if none is open",
+            "Start of the open round, or end of its wait for sites or working learners, plus roundDeadlineSeconds, in "
+            "seconds since the epoch; 0 if none is open",
             ("federation",),
             registry=round_registry,
         ).labels(**labels)
@@ -82,6 +84,22 @@ class ControllerMetrics:
         )
         self._awaited_sites = gauge(
             "metisfl_awaited_sites", "Absent learners of an external group that training is waiting for", "group"
+        )
+
+        self._work_seconds = gauge(
+            "metisfl_work_seconds",
+            f"Duration so far of a learner's activity that has lasted a minute, for up to {MAX_WORK_SERIES} learners",
+            "learner",
+            "activity",
+        )
+        self._work_ratio = gauge(
+            "metisfl_work_progress_ratio", "How far a long activity is, from 0 to 1, if known", "learner", "activity"
+        )
+        self._work_remaining = gauge(
+            "metisfl_work_remaining_seconds", "Estimated time that a long activity still needs", "learner", "activity"
+        )
+        self._work_stalled = gauge(
+            "metisfl_work_stalled", "1 if a long activity has not advanced for unusually long", "learner", "activity"
         )
 
         transfer_bytes = counter(
@@ -153,6 +171,20 @@ class ControllerMetrics:
         self._awaited_sites.clear()
         for group, count in counts.items():
             self._awaited_sites.labels(self._federation, group).set(count)
+
+    def long_work(self, works: Mapping[str, WorkDocument]) -> None:
+        """Export the long work of learners, beginning with what has stalled. Other learners lose their series."""
+        for gauge in (self._work_seconds, self._work_ratio, self._work_remaining, self._work_stalled):
+            gauge.clear()
+        for learner in sorted(works, key=lambda name: not works[name].stalled)[:MAX_WORK_SERIES]:
+            work = works[learner]
+            labels = (self._federation, learner, work.activity)
+            self._work_seconds.labels(*labels).set(work.seconds)
+            self._work_stalled.labels(*labels).set(work.stalled)
+            if work.fraction:
+                self._work_ratio.labels(*labels).set(work.fraction)
+            if work.seconds_left is not None:
+                self._work_remaining.labels(*labels).set(work.seconds_left)
 
     def evaluators(self, state: str, count: int) -> None:
         self._evaluators.labels(self._federation, state).set(count)

@@ -3,6 +3,9 @@
 Our own code gets a deadline. Users' code and data get as long as they keep advancing, unless the user has set a limit.
 """
 
+LONG_WORK_SECONDS = 60
+"""The duration from which a learner's work counts as long."""
+
 STALLED_SECONDS = 30 * 60.0
 """The least time without progress after which work is reported."""
 
@@ -14,3 +17,6 @@ RECONNECT_SECONDS = 15 * 60.0
 
 FIRST_CONNECT_SECONDS = 300.0
 """How long a new learner tries to reach its controller. It has no work to lose, and its exit shows the cause."""
+
+DEADLINE_SECONDS = 600
+"""The deadline of a round, a query or a merge if the spec sets none. It is extended while needed learners work."""

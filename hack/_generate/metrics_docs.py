@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from prometheus_client import CollectorRegistry
 
+from metisfl.api.documents import WorkDocument
 from metisfl.logs import logger
 from metisfl_controller.metrics import ControllerMetrics
 from metisfl_operator.metrics import OperatorMetrics
@@ -29,6 +30,8 @@ def registries() -> dict[str, CollectorRegistry]:
     controller.learners("ready", 1)
     controller.evaluators("working", 1)
     controller.awaited_sites({"hospital": 0})
+    work = WorkDocument(activity="Training", fraction=0.5, seconds=60, silent_seconds=0, seconds_left=60)
+    controller.long_work({"a-0": work})
     controller.privacy(1, 3, incomplete=False)
     controller.model_metric("accuracy", 0.5, "Learners")
     controller.learner_metrics("a-0", {"accuracy": 0.5})

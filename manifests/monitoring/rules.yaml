@@ -101,8 +101,9 @@ spec:
         by (federation_namespace, federation) ( metisfl_operator_federation_condition{condition=~"LearnersReady|Progressing",
         reason=~"Starting|WaitingForSites|LearnersMissing"} and on (federation_namespace, federation) metisfl_operator_federation_condition{condition="ControllerAvailable",
         status="True"} unless (metisfl_operator_federation_condition{reason=~"WaitingForSites|LearnersMissing"} and on (federation_namespace,
-        federation) label_replace(metisfl_awaited_sites > 0, "federation_namespace", "$1", "namespace", "(.*)")) )[65m:1m])
-        > 60
+        federation) label_replace(metisfl_awaited_sites > 0, "federation_namespace", "$1", "namespace", "(.*)")) unless on
+        (federation_namespace, federation) label_replace(metisfl_work_seconds{activity="Loading"}, "federation_namespace",
+        "$1", "namespace", "(.*)") )[65m:1m]) > 60
       labels:
         namespace: '{{ $labels.federation_namespace }}'
         severity: warning
@@ -125,6 +126,15 @@ spec:
         summary: Training waits for a site
       expr: max by (namespace, federation, group) (metisfl_awaited_sites) > 0
       for: 15m
+      labels:
+        severity: warning
+    - alert: MetisflLearnerStalled
+      annotations:
+        description: The work of {{ $labels.learner }} in {{ $labels.namespace }}/{{ $labels.federation }} has stopped advancing.
+        runbook_url: docs/operations/alerts.md#metisfllearnerstalled
+        summary: A learner makes no progress
+      expr: max by (namespace, federation, learner) (metisfl_work_stalled) > 0
+      for: 5m
       labels:
         severity: warning
     - alert: MetisflRoundsStalled

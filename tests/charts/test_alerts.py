@@ -67,7 +67,9 @@ def first_round(begins: int, lasts: int, deadline: int) -> dict[str, str]:
 FAILED = {"Failed": "True QuorumNotReached", "Progressing": "False Failed", "LearnersReady": "False ScaledDown"}
 STARTING = {"LearnersReady": "False Starting", "Progressing": "True LearnersMissing"}
 AWAITED = {f'metisfl_awaited_sites{{{FEDERATION}, group="west"}}': "1x200"}
+AT_WORK = f'{FEDERATION}, learner="west-0", activity="Training"'
 HEALTHY = {
+    f"metisfl_work_stalled{{{AT_WORK}}}": "0x200",
     **conditions((200, {})),
     f"metisfl_operator_leader{{{OPERATOR}}}": "1x200",
     'metisfl_operator_leader{namespace="metisfl-system", pod="standby"}': "0x200",
@@ -145,6 +147,12 @@ FAULTS: dict[str, tuple[dict[str, str], str, dict[str, str], str]] = {
         OF_FEDERATION | {"group": "west"},
         "team-a/digits is waiting for the site west.",
     ),
+    "MetisflLearnerStalled": (
+        {f"metisfl_work_stalled{{{AT_WORK}}}": "0x29 1x60"},
+        "36m",
+        {**OF_FEDERATION, "learner": "west-0"},
+        "The work of west-0 in team-a/digits has stopped advancing.",
+    ),
     "MetisflRoundsStalled": (
         {f"metisfl_rounds_committed_total{{{FEDERATION}}}": "7x200"},
         "150m",
@@ -197,6 +205,11 @@ HISTORIES: dict[str, tuple[dict[str, str], dict[str, int]]] = {
     ),
     "a first round of three hours, within its deadline": (first_round(0, 180, 240), {}),
     "a first round after a long pause": (first_round(140, 50, 20), {}),
+    "a learner that loads its data for three hours": (
+        conditions((180, STARTING), (20, {}))
+        | {f'metisfl_work_seconds{{{FEDERATION}, learner="west-0", activity="Loading"}}': "_ 60+60x178 stale"},
+        {},
+    ),
     "a first round that passes its deadline": (first_round(0, 180, 150), {"MetisflRoundsStalled": 26}),
     "a drain": (conditions((20, {}), (4, without_controller("Starting")), (176, {})), {}),
     "a queue, a suspension, the end and its expiry": (

@@ -66,8 +66,8 @@ groups:
           summary: A federation has failed
           description: "`metisfl describe {{ $labels.federation }} -n {{ $labels.federation_namespace }}` gives the reason."
       - alert: MetisflLearnersMissing
-        # Learners without a known problem get an hour, because large images and data sets take long to load.
-        # MetisflSiteAwaited reports the sites that a study waits for.
+        # Learners without a known problem get an hour, because large images take long to pull.
+        # MetisflSiteAwaited reports the sites that a study waits for, and MetisflLearnerStalled loading that hangs.
         expr: >-
           count_over_time(group by (federation_namespace, federation) (
           metisfl_operator_federation_condition{condition="LearnersReady", status="False", reason!~"ScaledDown|Starting|WaitingForSites"}
@@ -84,6 +84,8 @@ groups:
           unless (metisfl_operator_federation_condition{reason=~"WaitingForSites|LearnersMissing"}
           and on (federation_namespace, federation)
           label_replace(metisfl_awaited_sites > 0, "federation_namespace", "$1", "namespace", "(.*)"))
+          unless on (federation_namespace, federation)
+          label_replace(metisfl_work_seconds{activity="Loading"}, "federation_namespace", "$1", "namespace", "(.*)")
           )[65m:1m]) > 60
         labels: {severity: warning, namespace: "{{ $labels.federation_namespace }}"}
         annotations:
@@ -108,6 +110,14 @@ groups:
         annotations:
           summary: Training waits for a site
           description: "{{ $labels.namespace }}/{{ $labels.federation }} is waiting for the site {{ $labels.group }}."
+      - alert: MetisflLearnerStalled
+        expr: >-
+          max by (namespace, federation, learner) (metisfl_work_stalled) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A learner makes no progress
+          description: "The work of {{ $labels.learner }} in {{ $labels.namespace }}/{{ $labels.federation }} has stopped advancing."
       - alert: MetisflRoundsStalled
         expr: >-
           count_over_time((max by (namespace, federation) (metisfl_learners{state="participating"}) > 0)[125m:1m]) > 120

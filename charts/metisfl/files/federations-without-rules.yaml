@@ -740,11 +740,11 @@ spec:
                       as long.
                     type: boolean
                   evaluatorWaitSeconds:
-                    default: 60
-                    description: How long the federation waits at its end for evaluators to report on the last version.
                     maximum: 86400
                     minimum: 0
                     type: integer
+                    description: How long the federation waits at its end for evaluators to report on the last version and
+                      on the result. By default, it waits for as long as they are working.
                   best:
                     description: Keep the version with the best value of a metric, in addition to the latest ones. By default,
                       the metric is that of termination.plateau, or else that of termination.targetMetric.
@@ -777,7 +777,6 @@ spec:
                 default:
                   everyRounds: 1
                   localBaseline: false
-                  evaluatorWaitSeconds: 60
               topology:
                 description: 'Who aggregates the learners'' updates. For example: {type: Swarm, swarm: {mergeDeadlineSeconds:
                   300}}'
@@ -806,11 +805,12 @@ spec:
                         description: Learner groups whose learners take turns to merge. By default, all groups that train.
                           A learner that merges reads the updates of the others, and needs a fast connection.
                       mergeDeadlineSeconds:
-                        description: 'Time limit for downloading a round''s updates and uploading their mean. If a learner
-                          exceeds it, the next learner takes over. Default: 600.'
                         maximum: 604800
                         minimum: 1
                         type: integer
+                        description: Time limit for downloading a round's updates and uploading their mean. If a learner exceeds
+                          it, the next learner takes over. By default, it is 600 seconds, and is extended for as long as the
+                          transfers advance.
                     type: object
                 type: object
                 default:
@@ -841,13 +841,14 @@ spec:
                         minimum: 1
                         type: integer
                       roundDeadlineSeconds:
-                        description: 'Time limit for a round. At the deadline, the round closes if a quorum of updates has
-                          arrived. Otherwise it gets another attempt, with replacements for the missing learners if there
-                          are any. After three attempts the federation fails. The deadline does not run while the quorum needs
-                          external learners that are absent. Default: 600.'
                         maximum: 604800
                         minimum: 1
                         type: integer
+                        description: Time limit for a round. At the deadline, the round closes if a quorum of updates has
+                          arrived. Otherwise it gets another attempt, with replacements for the missing learners if there
+                          are any. After three attempts the federation fails. The deadline does not run while the quorum needs
+                          external learners that are absent. By default, it is 600 seconds, and is extended for as long as
+                          the quorum needs learners that are working.
                       overSelect:
                         description: 'Number of learners to select in addition to those needed. The round closes as soon as
                           the needed number of updates has arrived; lateUpdates sets what happens to the remaining learners.
@@ -876,9 +877,9 @@ spec:
                     properties:
                       lambda:
                         description: 'Training time of a round, as a multiple of the time that the slowest learner needs for
-                          one epoch. The time is at most roundDeadlineSeconds. A learner trains for one epoch in its first
-                          round, and after a restart of the controller. Each learner trains on as many whole batches as fit
-                          into this time, and at least one. Default: 1.'
+                          one epoch. The time is at most roundDeadlineSeconds, if that is set. A learner trains for one epoch
+                          in its first round, and after a restart of the controller. Each learner trains on as many whole
+                          batches as fit into this time, and at least one. Default: 1.'
                         maxLength: 24
                         pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|[1-9][0-9]{0,8}(\.[0-9]{1,12})?)([eE]([-+]?0?[0-9]|-1[0-2]))?$
                         type: string
@@ -895,13 +896,14 @@ spec:
                         minimum: 1
                         type: integer
                       roundDeadlineSeconds:
-                        description: 'Time limit for a round. At the deadline, the round closes if a quorum of updates has
-                          arrived. Otherwise it gets another attempt, with replacements for the missing learners if there
-                          are any. After three attempts the federation fails. The deadline does not run while the quorum needs
-                          external learners that are absent. Default: 600.'
                         maximum: 604800
                         minimum: 1
                         type: integer
+                        description: Time limit for a round. At the deadline, the round closes if a quorum of updates has
+                          arrived. Otherwise it gets another attempt, with replacements for the missing learners if there
+                          are any. After three attempts the federation fails. The deadline does not run while the quorum needs
+                          external learners that are absent. By default, it is 600 seconds, and is extended for as long as
+                          the quorum needs learners that are working.
                     type: object
                   asynchronous:
                     description: 'For type Asynchronous: updates are added to the global model as they arrive, one or several
@@ -961,12 +963,13 @@ spec:
                           start again from the newest version. The staleness of a punctual update is about the number of learners
                           divided by bufferSize. By default there is no limit.
                       roundDeadlineSeconds:
-                        description: 'If no update arrives for this long, idle learners are asked again. After three such
-                          periods the federation fails. Others wait for a learner, and reserve its share, for at most three
-                          such periods after it began to train. Default: 600.'
                         maximum: 604800
                         minimum: 1
                         type: integer
+                        description: If no update arrives for this long, idle learners are asked again. After three such periods
+                          the federation fails. Others wait for a learner, and reserve its share, for at most three such periods
+                          after it began to train. By default, a period is 600 seconds, and these limits do not apply to a
+                          learner that is working.
                     type: object
                 type: object
                 default:

@@ -68,6 +68,7 @@ def status(
 
 def _run_status_lines(run: LocalRun, as_json: bool, sites: bool) -> list[str]:
     """Return the output of `metisfl status` for a local run. With `sites`, it shows each learner's metrics."""
+    from metisfl.display.work import work_lines
     from metisfl_cli.run_folders.status import details, site_evaluations, status_of
     from metisfl_driver.cluster.sites import site_results, site_rows, sites_as_json
 
@@ -76,12 +77,14 @@ def _run_status_lines(run: LocalRun, as_json: bool, sites: bool) -> list[str]:
     document, evaluations = site_evaluations(run)
     if as_json:
         return [json.dumps(sites_as_json(document, evaluations))]
-    return [*site_results(document, evaluations), *site_rows(document)]
+    work = work_lines(document) if run.is_running else []
+    return [*site_results(document, evaluations), *site_rows(document), *work]
 
 
 def _cluster_site_lines(cluster: Cluster, name: str, as_json: bool) -> list[str]:
     """Return the output of `metisfl status --sites` for a Federation in a cluster."""
     from metisfl.api.changes import evaluated_version
+    from metisfl.display.work import work_lines
     from metisfl_driver.cluster.controller import evaluations, progress
     from metisfl_driver.cluster.sites import site_results, site_rows, site_states, sites_as_json
     from metisfl_driver.cluster.waking import with_controller
@@ -91,7 +94,12 @@ def _cluster_site_lines(cluster: Cluster, name: str, as_json: bool) -> list[str]
     site_evaluations = evaluations(cluster, name, evaluated_version(document), 1)
     if as_json:
         return [json.dumps(sites_as_json(document, site_evaluations))]
-    return [*site_results(document, site_evaluations), *site_rows(document), *site_states(document)]
+    return [
+        *site_results(document, site_evaluations),
+        *site_rows(document),
+        *site_states(document),
+        *work_lines(document),
+    ]
 
 
 @click.command(short_help="Explain why a federation does not run.")

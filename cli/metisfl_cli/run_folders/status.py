@@ -17,6 +17,7 @@ from metisfl.api.rounds import RoundLog
 from metisfl.display.formatting import number
 from metisfl.display.rows import partial_coverage, rows_facts, rows_status
 from metisfl.display.warnings import warning_lines
+from metisfl.display.work import work_status
 from metisfl_cli.run_folders.local_run import LocalRun
 from metisfl_cli.run_folders.logs import last_error
 from metisfl_driver.cluster.sites import site_states
@@ -98,6 +99,8 @@ def details(run: LocalRun, status: RunStatus) -> list[str]:
     if spec.kind.facts.has_rounds:
         facts.append(("round", f"{status.rounds}/{spec.termination.max_rounds}"))
     if (document := status.document) is not None:
+        if run.is_running and (work := work_status(document)):
+            facts.append(("now", work))
         facts += _metric_facts(document.of_result())
         if document.result and document.global_model and document.result.version != document.global_model.version:
             facts.append(("result", f"version {document.result.version}, the best one"))

@@ -29,6 +29,7 @@ from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.conductor.learners.dispatcher import Dispatcher
 from metisfl_controller.conductor.learners.source_check import SourceCheck
 from metisfl_controller.conductor.monitoring.active_time import ActiveTime
+from metisfl_controller.conductor.monitoring.long_work import LongWork
 from metisfl_controller.conductor.monitoring.monitor import Monitor
 from metisfl_controller.conductor.privacy.spending import PrivacyAccount
 from metisfl_controller.conductor.requests.requested_round import RequestedRound
@@ -100,12 +101,13 @@ def assemble_conductor(
         log=log,
         needs=required_capabilities(spec),
         hides_activity=spec.noise.facts.secret_participants,
+        waits_for_work=lambda: machine.plan.waits_for_work,
         stop=handover.stop,
         no_aggregators=why_no_aggregators(spec),
     )
 
     training, create_summation = training_and_summation(spec, connections, background, privacy)
-    machine = Machine(
+    machine: Machine = Machine(
         plan=plan or specs.latest_plan(committed.members),
         federation=uid,
         incarnation=incarnation(committed.incarnation, clock()),
@@ -114,7 +116,9 @@ def assemble_conductor(
         affords=privacy.plan_round,
         training=training,
         work=lambda version: committed.weights.work(version),
+        progress=connections.progress,
     )
+    long_work = LongWork(machine, connections, metrics)
 
     # The parts that turn uploads into a version.
     validator = UploadValidator(
@@ -197,6 +201,7 @@ def assemble_conductor(
         connections=connections,
         tables=tables,
         monitor=monitor,
+        long_work=long_work,
         active_time=active_time,
         delivery=delivery,
         trackers=trackers,
@@ -225,6 +230,7 @@ def assemble_conductor(
         tables=tables,
         requests=requests,
         monitor=monitor,
+        long_work=long_work,
         metrics=metrics,
         active_time=active_time,
         trackers=trackers,

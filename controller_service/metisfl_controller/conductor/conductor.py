@@ -33,6 +33,7 @@ from metisfl_controller.conductor.learners.dispatcher import Dispatcher
 from metisfl_controller.conductor.learners.source_check import SourceCheck
 from metisfl_controller.conductor.monitoring.active_time import ActiveTime
 from metisfl_controller.conductor.monitoring.gauges import update_gauges, update_learner_metrics, update_model_metrics
+from metisfl_controller.conductor.monitoring.long_work import LongWork
 from metisfl_controller.conductor.monitoring.monitor import Monitor
 from metisfl_controller.conductor.privacy.spending import PrivacyAccount
 from metisfl_controller.conductor.requests.round_requests import RoundRequests
@@ -97,6 +98,7 @@ class Conductor:
 
     # These parts report on the run, and pass its results on.
     monitor: Monitor
+    long_work: LongWork
     active_time: ActiveTime
     trackers: Trackers
     delivery: Delivery
@@ -133,6 +135,7 @@ class Conductor:
             if self.uploads.failure is not None:
                 raise self.uploads.failure
             self.connections.end_expired()
+            self.long_work.watch()
             # These sums are for statistics and analyses, not for a round's updates.
             if (sums := self.tables.sums) is not None:
                 self.events.put(m.Summing(frozenset(sums.rounds.present), sums.rounds.awaited))
@@ -202,6 +205,8 @@ class Conductor:
                 self._put_latest_spec_into_effect()
             case m.TakeModel() | m.RequestEnded():
                 self.requests.execute(command)
+            case m.FindResult(published):
+                self.background.start(self.ending.find_result(published))
             case m.End():
                 self.background.start(self.ending.end(command))
 

@@ -8,10 +8,12 @@ from dataclasses import dataclass, field
 from metisfl.api import FederationState
 from metisfl.api.reasons import RunReason
 from metisfl.logs import ContextLogger
+from metisfl.result import choose_result
 from metisfl_controller.clock import Clock
 from metisfl_controller.conductor.handover import Handover
 from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.conductor.monitoring.active_time import ActiveTime
+from metisfl_controller.conductor.monitoring.long_work import LongWork
 from metisfl_controller.conductor.monitoring.monitor import Monitor
 from metisfl_controller.conductor.specs import Specs
 from metisfl_controller.conductor.tables.table_work import TableWork
@@ -26,7 +28,7 @@ from metisfl_controller.tracking.trackers import Trackers
 
 @dataclass(eq=False, kw_only=True)
 class Ending:
-    """Executes the state machine's command End."""
+    """Executes the state machine's commands FindResult and End."""
 
     specs: Specs
     machine: Machine
@@ -35,6 +37,7 @@ class Ending:
     connections: Connections
     tables: TableWork
     monitor: Monitor
+    long_work: LongWork
     active_time: ActiveTime
     delivery: Delivery
     trackers: Trackers
@@ -45,9 +48,21 @@ class Ending:
     """The run has ended, but it only becomes Complete after its model has been copied to spec.output and its metrics
     to spec.tracking, or if that takes too long."""
 
+    async def find_result(self, published: int) -> None:
+        """Tell the state machine which version is the result, once the metrics so far are stored."""
+        committed = self.committed
+        await committed.find_best()
+        last, _ = await committed.publishable(published, "")
+        assert last is not None
+        best = committed.best.version if committed.best else None
+        version = choose_result(last=last, best=best, has_personal_tensors=committed.has_personal_tensors)
+        evaluated_by = frozenset(name for name, versions in committed.evaluators.items() if version in versions)
+        self.connections.handle(m.ResultFound(version, evaluated_by))
+
     async def end(self, command: m.End) -> None:
         """Record the outcome with its last warnings, wait until the results are delivered, and stop the learners."""
         self.versions.abandon()
+        self.long_work.update_warnings()
         outcome = await self._outcome(command)
         await self.committed.find_best()
         if command.complete:
@@ -72,7 +87,10 @@ class Ending:
 
         This also updates the learners' weights, so that they describe the published version.
         """
+        stalled = self.long_work.causes()  # Learners are about to cancel their tasks.
         published, message = await self.committed.publishable(command.published, command.message)
+        if stalled and not command.complete:
+            message = f"{message}; {stalled}"
         may_name_learners = not command.complete and not self.specs.in_effect().noise.facts.secret_participants
         if may_name_learners and (causes := self.connections.registry.causes(message)):
             message = f"{message}; {causes}"

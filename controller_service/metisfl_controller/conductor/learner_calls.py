@@ -282,6 +282,10 @@ class LearnerCalls:
         """Store which sites have left or declined. A site says so only once, so this must precede the response."""
         await self._conductor.background.start(self._conductor.committed.save_members())
 
+    def continues_loading(self, learner: Learner) -> None:
+        """Note that a learner has answered all queries, and goes on to prepare its data for training."""
+        self._conductor.connections.progress.joined(learner.id, self.clock())
+
     def drop(self, learner: Learner, lease: str) -> None:
         """End the lease of a learner that has lost its connection before it was ready."""
         self._conductor.connections.drop(learner, lease)
@@ -430,6 +434,11 @@ class LearnerCalls:
         if attempt.learner.lease != attempt.lease:
             raise UnknownLeaseError("the lease has ended: join again")
         attempt.learner.last_seen = self.clock()
+
+    def received(self, attempt: Attempt, nbytes: int) -> None:
+        """Count a chunk of an upload. Learners of earlier releases do not report that their uploads advance."""
+        self.metrics.received(nbytes)
+        self._conductor.connections.progress.advanced(attempt.learner.id, self.clock())
 
     async def finish_upload(self, upload: Arriving) -> tuple[pb.Outcome.ValueType, str]:
         """Validate an upload whose data have all been stored, and return the outcome and the text for the receipt.

@@ -617,6 +617,7 @@ def _seen(conductor: Conductor, learner: Learner) -> dict[str, Any]:
         ),
         "code_sha256": conductor.committed.code.latest(learner.id),
         "progress": learner.progress,
+        "work": conductor.long_work.document(learner.id),
         "message": "" if hides_participation else message,
         "train_examples": learner.train_examples,
         "test_examples": learner.test_examples,

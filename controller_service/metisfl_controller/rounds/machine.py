@@ -22,12 +22,14 @@ from metisfl.extensions.loading import ExtensionError
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.learners import Learners, by_number
 from metisfl_controller.rounds.bookkeeping.participation import Participant
+from metisfl_controller.rounds.bookkeeping.progress import Progress
 from metisfl_controller.rounds.bookkeeping.selector import Selector
 from metisfl_controller.rounds.bookkeeping.sites import Sites
 from metisfl_controller.rounds.bookkeeping.termination import Termination
 from metisfl_controller.rounds.evaluation.evaluators import Evaluators
 from metisfl_controller.rounds.evaluation.final import FinalEvaluation
 from metisfl_controller.rounds.evaluation.judge import EvaluationJudge
+from metisfl_controller.rounds.evaluation.result import ResultEvaluation
 from metisfl_controller.rounds.phases import Phase, Resumed
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.policies.parameters import Validating
@@ -40,6 +42,7 @@ from metisfl_controller.rounds.training.choice import training_of
 from metisfl_controller.rounds.training.interface import BeginAgain, Close, GiveUp, RoundStatus, SettledEvaluation, Step
 from metisfl_controller.rounds.training.synchronous.training import RoundTraining
 from metisfl_controller.rounds.validation import Validation
+from metisfl_controller.rounds.values.deadline import Deadline
 from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 
@@ -60,11 +63,13 @@ class Machine:
         affords: Callable[[Plan, int], bool] = lambda plan, version: True,
         training: type[RoundTraining] = RoundTraining,
         work: Work = one_round_each,
+        progress: Progress | None = None,
     ) -> None:
         """Start in the phase that `resumed` describes.
 
         `affords` says whether the controller's privacy budget allows a round from a given version. `training` is the
         class that runs rounds, which depends on how updates are protected. `work` measures the patience of termination.
+        The caller keeps `progress` current.
         """
         self._affords = affords
         self.plan = plan
@@ -82,15 +87,17 @@ class Machine:
             emit=self._commands.append,
             selector=Selector(plan.selection, resumed.learners),
             sites=Sites(plan, resumed.learners),
+            progress=progress or Progress(),
         )
         self._gathering = Gathering(self._learners, plan)
-        self._initial = InitialModelRequest(self._learners, plan.round_deadline)
+        self._initial = InitialModelRequest(self._learners)
         self._training = training_of(training, plan, self._learners, self._commands.append, resumed)
         self.termination = Termination(plan, resumed.observed, work)
         self._judging = EvaluationJudge(self.termination, self._commands.append)
         self.evaluators = Evaluators(self._learners, self._commands.append, resumed.version)
         self.validation = Validation(self.evaluators, self.termination, self._commands.append)
         self._final: FinalEvaluation | None = None
+        self._result: ResultEvaluation | None = None
         self._source = RequestedRounds(self._commands.append, resumed.request) if plan.on_request else RoundSource()
         self._returning = resumed.version is not None
         """The controller was restarted, and learners are reconnecting."""
@@ -226,6 +233,8 @@ class Machine:
                 self._out_of_budget(f"another training would exceed the privacy budget of {learner}")
             case m.Evaluated():
                 self._evaluated_by(event)
+            case m.ResultFound() if self._result is not None:
+                self._result.found(event)
             case m.SummationEvent():
                 self._training.handle(event, self._now)
                 if self._training.closing:
@@ -324,7 +333,6 @@ class Machine:
         self.plan = plan
         self._next_plan = None
         self._gathering.plan = plan
-        self._initial.deadline = plan.round_deadline
         self._learners.selector.policy = plan.selection
         self.termination.adopt(plan)
         self._training.adopt(plan)
@@ -341,7 +349,7 @@ class Machine:
         if self.plan.initial_model_is_given:
             self.phase = Phase.INITIALISING
             self._commands.append(m.AdoptGivenModel(by_number(self.ready)[0]))
-        elif self._initial.ask(self._now):
+        elif self._initial.ask(self.plan.deadline(self._now)):
             self.phase = Phase.INITIALISING
         else:
             self._fail(
@@ -372,6 +380,8 @@ class Machine:
                 self._evaluate_last(None)
             case Due.COMMIT:
                 self.phase = Phase.COMMITTING
+            case Due.TIMEOUT if self.plan.waits_for_work and any(self._learners.progress.loading(self._now)):
+                self._source.extend(self._now)
             case Due.TIMEOUT:
                 self._fail_round(RunReason.TOO_FEW_LEARNERS, f"{self._why_wait()} at the deadline")
             case Due.NOTHING:
@@ -429,6 +439,8 @@ class Machine:
                 self._training.commit()
                 self.phase = Phase.CLOSING if self._training.closing else Phase.COMMITTING
             case BeginAgain():
+                if self.plan.waits_for_work:
+                    self._source.extend(self._now)
                 self.phase = Phase.BETWEEN
             case GiveUp(reason, message):
                 self._fail_round(reason, message)
@@ -443,7 +455,7 @@ class Machine:
 
     def _apply_evaluations(self) -> None:
         """Check whether the evaluators' new metrics end the federation, unless a version is being committed."""
-        if self.phase not in _APPLIES_EVALUATIONS:
+        if self.phase not in _APPLIES_EVALUATIONS or self._result is not None:
             return
         for observed in self.evaluators.conclusive():
             conclusion = self.termination.observe(observed)
@@ -475,7 +487,7 @@ class Machine:
         if version == self.version:
             self._evaluate_last(conclusion)
         else:
-            self._end(conclusion, version)
+            self._finish(conclusion, version, self.plan.evaluators_deadline(self._now))
 
     def _evaluate_last(self, conclusion: Conclusion | None) -> None:
         """Evaluate the newest version without training.
@@ -507,6 +519,11 @@ class Machine:
 
     def _watch_final_evaluation(self) -> None:
         """Once the evaluation is done, record its metrics. Then end the run, or wait for a parent's next request."""
+        if self._result is not None:
+            if self._result.done(self._now):
+                self._end(self._result.conclusion, self._result.published)
+            return
+
         assert self._final is not None
         if not self._final.done(self._now):
             return
@@ -521,7 +538,26 @@ class Machine:
             self._final = None
             self.phase = Phase.BETWEEN
         else:
-            self._end(self._final.full_conclusion(self.termination.remark))
+            part = self._final.evaluators_part
+            self._finish(self._final.full_conclusion(self.termination.remark), part.version, part.deadline)
+
+    def _finish(self, conclusion: Conclusion, published: int, deadline: Deadline) -> None:
+        """End the run. Evaluators that may have skipped its result have until `deadline` to evaluate it."""
+        if self.plan.keeps_best:
+            may_lack_result = bool(self.evaluators.connected)
+        else:
+            may_lack_result = published != self.version and bool(self.evaluators.not_reported(published, ()))
+        if deadline.waits_for_work:
+            deadline = self.plan.evaluators_deadline(self._now)
+        if not (may_lack_result and conclusion.complete and self._now < deadline.at):
+            self._end(conclusion, published)
+            return
+
+        self._training.abandon("the federation has ended")
+        self.phase = Phase.EVALUATING
+        self._final = None
+        self._result = ResultEvaluation(conclusion, published, self.evaluators, deadline, self._commands.append)
+        self._result.find()
 
     def _fail_round(self, reason: RunReason, message: str) -> None:
         """Handle a round that creates no version. Its source decides whether that ends the federation."""

@@ -130,6 +130,14 @@ class EvaluatorReported:
     report: EvaluationReport
 
 
+@dataclass(frozen=True)
+class ResultFound:
+    """The answer to FindResult: the version that is the run's result, and the evaluators in its metrics."""
+
+    version: int
+    evaluated_by: frozenset[str]
+
+
 class SummationEvent:
     """Base class of the events of a scheme that protects updates. The state machine passes them to the training."""
 
@@ -229,6 +237,7 @@ Event = (
     | EvaluatorReady
     | EvaluatorLost
     | EvaluatorReported
+    | ResultFound
     | Committed
     | AggregationFailed
     | PlanChanged
@@ -410,6 +419,13 @@ class VersionsMissed:
 
 
 @dataclass(frozen=True)
+class FindResult:
+    """Find out which version is the run's result if this one is published."""
+
+    published: int
+
+
+@dataclass(frozen=True)
 class End:
     """The federation has ended. `published`: the version to publish; None if there is none."""
 
@@ -436,5 +452,6 @@ Command = (
     | RecordMetrics
     | VersionsMissed
     | Warn
+    | FindResult
     | End
 )

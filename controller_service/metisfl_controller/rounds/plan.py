@@ -14,6 +14,7 @@ from metisfl.spec.initial_model import InitialModelSource
 from metisfl.spec.protocol import AsynchronousSpec, LateUpdates, SemiSynchronousSpec
 from metisfl.spec.termination import PlateauSpec, TargetMetricSpec
 from metisfl.spec.transport import CodecName
+from metisfl.time_limits import DEADLINE_SECONDS
 from metisfl_controller.rounds.policies.parameters import Buffering, Merging, Pacing, Validating
 from metisfl_controller.rounds.policies.selection.all import All
 from metisfl_controller.rounds.policies.selection.choice import selection_of
@@ -21,7 +22,11 @@ from metisfl_controller.rounds.policies.selection.policy import Candidate, Selec
 from metisfl_controller.rounds.policies.termination.plateau import Plateau
 from metisfl_controller.rounds.policies.termination.target import Target
 from metisfl_controller.rounds.policies.weighting import WEIGHTINGS, Weigh, training_examples
+from metisfl_controller.rounds.values.deadline import Deadline
 from metisfl_controller.rounds.values.names import group_of
+
+_EVALUATOR_SECONDS = 60.0
+"""How long the end of a run waits by default for an evaluator that is not working."""
 
 
 @dataclass(frozen=True)
@@ -33,6 +38,12 @@ class Plan:
     quorum_percent: int
     round_deadline: float
     max_rounds: int
+    waits_for_work: bool = False
+    """Whether `round_deadline` is the default, which is extended while needed learners are working."""
+
+    needs_all_work: bool = False
+    """Whether that also holds once a round has its quorum, as in the group of an asynchronous parent."""
+
     min_updates: int = 1
     """Minimum number of updates for a new version, whatever the quorum."""
 
@@ -79,8 +90,11 @@ class Plan:
     evaluators: tuple[str, ...] = ()
     """Evaluators that are expected. Others may join."""
 
-    evaluator_wait: float = 60.0
-    """How long the end of the federation waits for connected evaluators."""
+    evaluator_wait: float | None = None
+    """How long the end of the federation waits for connected evaluators. None: for as long as they are working."""
+
+    keeps_best: bool = False
+    """Whether the result may be an earlier version than the published one."""
 
     validating: Validating | None = None
     """The settings of a federation whose groups are all evaluators, and which has no rounds; None for other
@@ -158,7 +172,8 @@ class Plan:
             expected_learners=len(awaited_learners),
             min_learners=max(spec.selection.min_learners or quorum, min_updates),
             quorum_percent=quorum_percent,
-            round_deadline=protocol.round_deadline_seconds,
+            round_deadline=protocol.round_deadline_seconds or DEADLINE_SECONDS,
+            waits_for_work=protocol.round_deadline_seconds is None,
             min_updates=min_updates,
             min_contributors=masking.min_contributors if masking else None,
             learners_spend_privacy=spec.noise.facts.at_learners,
@@ -175,6 +190,7 @@ class Plan:
             trains_on_rounded=spec.transport.codec is CodecName.INT4 or evaluates_unrounded(spec),
             evaluators=tuple(f"{group.name}-{i}" for group in spec.evaluator_groups for i in range(group.pods)),
             evaluator_wait=spec.evaluation.evaluator_wait_seconds,
+            keeps_best=spec.best is not None,
             initial_model_is_given=spec.initial_model.from_ is not InitialModelSource.FIRST_LEARNER,
             weigh=WEIGHTINGS[spec.aggregation.weighting],
             selection=selection,
@@ -199,7 +215,7 @@ class Plan:
         sizes = {group.name: group.size for group in spec.evaluator_groups}
         awaited = {group.name: group.awaited for group in spec.evaluator_groups}
         enough = spec.selection.min_learners
-        validating = Validating(sizes, awaited, enough, self.round_deadline)
+        validating = Validating(sizes, awaited, enough, self.round_deadline, waits_for_work=self.waits_for_work)
         return replace(self, validating=validating, min_learners=enough or spec.awaited_evaluators)
 
     def on_requests(self) -> Plan:
@@ -217,6 +233,16 @@ class Plan:
             plateau=None,
             too_few_learners=None,
         )
+
+    def deadline(self, now: float) -> Deadline:
+        """Return the deadline of a learner's task that begins `now`."""
+        return Deadline(now + self.round_deadline, self.waits_for_work)
+
+    def evaluators_deadline(self, now: float) -> Deadline:
+        """Return the deadline for the evaluators of a run that ends `now`."""
+        if self.evaluator_wait is None:
+            return Deadline(now + _EVALUATOR_SECONDS, waits_for_work=True)
+        return Deadline(now + self.evaluator_wait)
 
     @property
     def has_one_learner(self) -> bool:

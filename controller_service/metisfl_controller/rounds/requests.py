@@ -25,6 +25,9 @@ class Request:
     overtime: float = 0.0
     """How long the round waits for a quorum after its deadline."""
 
+    parent_waits: bool = False
+    """Whether the parent has given no deadline, so that no learner's work has to be cut off for it."""
+
     @property
     def expires_at(self) -> float:
         """When a round without a quorum fails."""
@@ -36,5 +39,9 @@ class Request:
         evaluate_every = 1 if self.evaluate else sys.maxsize
         remaining_seconds = max(0.0, self.deadline_at - now)
         return replace(
-            plan, round_deadline=remaining_seconds, overtime_until=self.expires_at, evaluate_every=evaluate_every
+            plan,
+            round_deadline=remaining_seconds,
+            overtime_until=self.expires_at,
+            evaluate_every=evaluate_every,
+            needs_all_work=self.parent_waits,
         )

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 
+from metisfl.time_limits import DEADLINE_SECONDS
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.requests import Request
@@ -52,6 +53,9 @@ class RoundSource:
     def plan(self, plan: Plan, now: float) -> Plan:
         """The federation's plan, with the settings for the work that is due."""
         return plan
+
+    def extend(self, now: float) -> None:
+        """Give the work that is due more time to begin, if its time is over."""
 
     def ended(self) -> bool:
         """Note that an evaluation without training has ended, and return whether the federation continues."""
@@ -96,6 +100,10 @@ class RequestedRounds(RoundSource):
 
     def plan(self, plan: Plan, now: float) -> Plan:
         return self.request.plan(plan, now) if self.request else plan
+
+    def extend(self, now: float) -> None:
+        if self.request is not None and now >= self.request.expires_at:
+            self.request = replace(self.request, deadline_at=now + DEADLINE_SECONDS)
 
     def ended(self) -> bool:
         return self._end_request()

@@ -20,6 +20,7 @@ from metisfl_controller.rounds.evaluation.evaluators import Evaluators
 from metisfl_controller.rounds.phases import Phase
 from metisfl_controller.rounds.policies.parameters import Validating
 from metisfl_controller.rounds.policies.termination.conclusion import STOPPED_WITHOUT_MODEL, Conclusion
+from metisfl_controller.rounds.values.deadline import Deadline
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, combined_metrics
 from metisfl_controller.rounds.values.names import by_number, group_of
 
@@ -31,7 +32,7 @@ class Validation:
     evaluators: Evaluators
     termination: Termination
     emit: Callable[[m.Command], None]
-    _working_since: dict[str, float] = field(default_factory=dict)
+    _deadlines: dict[str, Deadline] = field(default_factory=dict)
     _enough_since: float | None = None
 
     def step(
@@ -77,8 +78,10 @@ class Validation:
         # An evaluator has failed if it has no usable report, and is not working within its deadline.
         reports = self.evaluators.reports(version)
         expected = self.evaluators.still_expected(version)
-        self._working_since = {name: self._working_since.get(name, now) for name in expected}
-        working = [name for name, since in self._working_since.items() if now - since < plan.deadline]
+        self._deadlines = {
+            name: self._deadlines.get(name) or Deadline(now + plan.deadline, plan.waits_for_work) for name in expected
+        }
+        working = [name for name in expected if not self._is_overdue(name, plan, now)]
         failed = [name for name in self.present if name not in working and not _has_examples(reports.get(name))]
         if stopped:
             return self._conclusion(plan, reports, RunReason.STOPPED)
@@ -87,7 +90,7 @@ class Validation:
 
         cannot_spare_failed = plan.enough is None or plan.places - len(failed) < plan.enough
         if failed and cannot_spare_failed:
-            why = "failed, had no held-out examples, or did not finish within the round's deadline"
+            why = "failed, had no held-out examples, or did not finish in time (roundDeadlineSeconds)"
             return Conclusion(RunReason.EVALUATORS_FAILED, f"{listed(failed)} {why}", complete=False)
 
         successful_count = len(self.present) - len(failed)
@@ -101,6 +104,12 @@ class Validation:
         if len(self.present) < plan.places and now - self._enough_since < plan.grace:
             return None
         return self._conclusion(plan, reports, RunReason.MODEL_EVALUATED)
+
+    def _is_overdue(self, name: str, plan: Validating, now: float) -> bool:
+        progress = self.evaluators.progress
+        can_be_spared = plan.enough is not None and len(self.present) > plan.enough
+        is_awaited = progress.is_working if can_be_spared else progress.may_finish
+        return self._deadlines[name].has_passed(now, lambda: is_awaited(name, now))
 
     def _conclusion(self, plan: Validating, reports: Mapping[str, EvaluationReport], reason: RunReason) -> Conclusion:
         """Return a conclusion that says how many evaluators have reported, or a failure if there are no metrics."""

@@ -57,7 +57,8 @@ def request_routes(conductor: Conductor) -> APIRouter:
     async def requested() -> RequestedRoundDocument:
         if conductor.requests.current is None:
             raise HTTPException(404, "no round has been requested yet")
-        return conductor.requests.current.document(committed, conductor.machine.round)
+        works = conductor.long_work.documents().values()
+        return conductor.requests.current.document(committed, conductor.machine.round, works)
 
     @routes.post("/v1/rounds", summary="Make a round from the model in the body, a safetensors file", status_code=202)
     async def request_round(request: Request, asked: Annotated[RoundRequest, Query()]) -> RequestedRoundDocument:

@@ -46,6 +46,7 @@ class SumsCall:
                 if not streams.is_open(stream):
                     return
                 task = sums.last_task() or queued or pb.SumTask(wait=sums.progress)
+            self._calls.continues_loading(learner)
             await context.write(task)
         finally:
             reader.cancel()

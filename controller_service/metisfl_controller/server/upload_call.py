@@ -105,7 +105,7 @@ class UploadCall:
                         self._calls.continue_upload(attempt, upload)
                     if isinstance(message, ChunkFrame):
                         await upload.take(message)
-                        self._calls.metrics.received(message.payload)
+                        self._calls.received(attempt, message.payload)
                         continue
                     if isinstance(message, FrameError):
                         raise message

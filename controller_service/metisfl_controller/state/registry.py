@@ -13,6 +13,7 @@ from metisfl.api.documents import LearnerState
 from metisfl.federation.sources import Sources
 from metisfl.spec.aggregators import SourcePartitionSpec
 from metisfl.text import listed, shortened
+from metisfl.time_limits import HANG_SECONDS, RECONNECT_SECONDS
 from metisfl.wire.input_names import NO_NAMES, InputNames
 from metisfl.wire.layout import Layout
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
@@ -23,7 +24,7 @@ MAX_CAUSES = 5
 
 _MAX_CAUSE_LENGTH = 500
 
-SETUP_SECONDS = 3600.0
+SETUP_SECONDS = HANG_SECONDS
 """How long a learner may be silent before it is ready for the first time."""
 
 
@@ -63,6 +64,8 @@ class Learner:
     """Whether it has been ready since it was last lost, so that rounds count on it."""
     activity: str = "Idle"
     progress: float = 0.0
+    has_long_task: bool = False
+    """Whether it has worked for so long that its lease outlasts a broken connection."""
     evaluated_task: str = ""
     """The task of its latest evaluation."""
     uploaded_task: str = ""
@@ -130,6 +133,7 @@ class Learner:
         self.ready = False
         self.activity = "Idle"
         self.progress = 0.0
+        self.has_long_task = False
         self.unresponsive = False
         self.downloaded_at = None
         self.input_names = NO_NAMES
@@ -361,6 +365,8 @@ class Registry:
 
     def patience(self, learner: Learner) -> float:
         """How long the learner may be silent, in seconds."""
+        if learner.has_long_task:
+            return max(self.lease_seconds, RECONNECT_SECONDS)
         return self.lease_seconds if learner.has_been_ready else max(self.lease_seconds, SETUP_SECONDS)
 
     @property

@@ -14,6 +14,7 @@ from pydantic.alias_generators import to_camel
 
 from metisfl.result import choose_result
 from metisfl.text import plural
+from metisfl.time_limits import LONG_WORK_SECONDS
 
 
 class FederationState(StrEnum):
@@ -122,6 +123,17 @@ class RocCurve(_Document):
     true_positive_rates: list[float] = Field(description="At evenly spaced false positive rates from 0 to 1")
 
 
+class WorkDocument(_Document):
+    """An activity of a learner that takes long."""
+
+    activity: str = Field(description="The learner's activity, or Loading before it is ready, or Analysing in a query")
+    fraction: float = Field(default=0.0, description="How far it is, from 0 to 1; 0 if that is not known")
+    seconds: int = Field(description="Time since it began, or since the controller's restart")
+    silent_seconds: int = Field(description="Time since it last advanced")
+    seconds_left: int | None = Field(default=None, exclude_if=_is_unset, description="An estimate, if there is one")
+    stalled: bool = Field(default=False, description="Whether it has not advanced for unusually long")
+
+
 class LearnerDocument(_Document):
     """One learner as the controller sees it."""
 
@@ -139,6 +151,9 @@ class LearnerDocument(_Document):
     )
     code_sha256: str = Field(default="", description="Digest of the code that it last joined with, if it sent one")
     progress: float = Field(default=0.0, description="Progress of its current activity, from 0 to 1")
+    work: WorkDocument | None = Field(
+        default=None, exclude_if=_is_unset, description=f"Its activity, once that has lasted {LONG_WORK_SECONDS} s"
+    )
     message: str = Field(default="", description="Why it is lost, was refused or failed; empty if there is no problem")
     train_examples: int = Field(default=0, description="Number of its training examples")
     test_examples: int = Field(default=0, description="Number of its held-out examples")

@@ -90,9 +90,13 @@ class RequestedRoundDocument(_Document):
     message: str = Field(default="", description="Why it has failed; empty if it has not")
     participants: int = 0
     contributions: int = 0
+    working: bool = Field(default=False, description="Whether a learner is at long work that has not stalled")
+    seconds_left: int | None = Field(default=None, description="An estimate for the slowest learner, if there is one")
     evaluate: bool = Field(default=True, description="Whether the request asked for an evaluation")
     evaluation: EvaluationSummary | None = Field(default=None, description="Metrics of the given model, once known")
-    warnings: list[WarningDocument] = Field(default=[], description="The group's list, once the round has ended")
+    warnings: list[WarningDocument] = Field(
+        default=[], description="The group's list, once the round has ended or while a learner has stalled"
+    )
     result: TrainingSummary | None = None
     budget_spent: bool = Field(default=False, description="Whether it has failed because the privacy budget is spent")
 

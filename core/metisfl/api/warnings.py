@@ -24,6 +24,9 @@ class WarningReason(StrEnum):
     masks, a learner that restarts before its upload can still take part, because all learners then exchange new keys
     and upload again, at most once in a round. With differential privacy or overSelect, or if a contributing learner has
     left, the learners repeat this exchange only if the round would otherwise miss its quorum."""
+    NO_PROGRESS = "NoProgress"
+    """A learner is connected, but its work has not advanced for unusually long, so it may hang. The warning is
+    withdrawn when the work advances again."""
     TASK_FAILED = "TaskFailed"
     """A learner could not train, for example because its code raised an exception or its weights became NaN."""
     TASK_REPEATED = "TaskRepeated"

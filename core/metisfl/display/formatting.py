@@ -58,15 +58,17 @@ def activity_name(activity: str) -> str:
 
 def state_name(learner: LearnerDocument) -> str:
     """Return the learner's activity if it is working, and otherwise its state, in the words of the web page."""
+    if learner.work:
+        return activity_name(learner.work.activity)
     if learner.state in ("", LearnerState.WORKING):
         return activity_name(learner.activity)
     return learner.state.lower()
 
 
 def has_problem(learner: LearnerDocument) -> bool:
-    """Whether a learner is lost or has a message. A site that loads its data, or has declined, has no problem."""
+    """Whether a learner is lost, has stalled or has a message. Loading data or declining is no problem."""
     is_lost = learner.state == LearnerState.LOST if learner.state else not learner.connected
-    return is_lost or bool(learner.message)
+    return is_lost or bool(learner.message) or bool(learner.work and learner.work.stalled)
 
 
 def training_name(name: str) -> str:

@@ -45,7 +45,9 @@ def inherited_settings(spec: FederationSpec, *, at_site: bool) -> Settings:
     protocol = spec.protocol.member
     if isinstance(protocol, AsynchronousSpec):
         # A group always has rounds. Like its parent, it must be able to continue with a single learner.
-        settings |= {_QUORUM: 1, _DEADLINE: protocol.round_deadline_seconds}
+        settings[_QUORUM] = 1
+        if protocol.round_deadline_seconds is not None:
+            settings[_DEADLINE] = protocol.round_deadline_seconds
     return settings
 
 

@@ -49,10 +49,11 @@ class SynchronousSpec(SpecModel):
     """Percentage of a round's participants, rounded up, whose updates are sufficient if the others are lost or late.
     Learners that overSelect adds are not counted."""
 
-    round_deadline_seconds: DeadlineSeconds = 600
+    round_deadline_seconds: DeadlineSeconds | None = None
     """Time limit for a round. At the deadline, the round closes if a quorum of updates has arrived. Otherwise it gets
     another attempt, with replacements for the missing learners if there are any. After three attempts the federation
-    fails. The deadline does not run while the quorum needs external learners that are absent."""
+    fails. The deadline does not run while the quorum needs external learners that are absent. By default, it is 600
+    seconds, and is extended for as long as the quorum needs learners that are working."""
 
     over_select: Annotated[int, Field(ge=0, le=10_000)] = 0
     """Number of learners to select in addition to those needed. The round closes as soon as the needed number of
@@ -75,8 +76,8 @@ class SemiSynchronousSpec(SpecModel):
 
     lambda_: Annotated[PositiveDecimalString, Field(alias="lambda")] = "1"
     """Training time of a round, as a multiple of the time that the slowest learner needs for one epoch. The time is at
-    most roundDeadlineSeconds. A learner trains for one epoch in its first round, and after a restart of the controller.
-    Each learner trains on as many whole batches as fit into this time, and at least one."""
+    most roundDeadlineSeconds, if that is set. A learner trains for one epoch in its first round, and after a restart of
+    the controller. Each learner trains on as many whole batches as fit into this time, and at least one."""
 
     recompute_every_rounds: Annotated[int, Field(ge=1, le=1_000_000)] = 1
     """Number of rounds after which the training time and each learner's number of batches are recomputed from the
@@ -85,10 +86,11 @@ class SemiSynchronousSpec(SpecModel):
     quorum_percent: QuorumPercent = 100
     """Percentage of a round's participants, rounded up, whose updates are sufficient if the others are lost or late."""
 
-    round_deadline_seconds: DeadlineSeconds = 600
+    round_deadline_seconds: DeadlineSeconds | None = None
     """Time limit for a round. At the deadline, the round closes if a quorum of updates has arrived. Otherwise it gets
     another attempt, with replacements for the missing learners if there are any. After three attempts the federation
-    fails. The deadline does not run while the quorum needs external learners that are absent."""
+    fails. The deadline does not run while the quorum needs external learners that are absent. By default, it is 600
+    seconds, and is extended for as long as the quorum needs learners that are working."""
 
 
 class StalenessSpec(SpecModel):
@@ -152,9 +154,10 @@ class AsynchronousSpec(SpecModel):
     newest version. The staleness of a punctual update is about the number of learners divided by bufferSize. By default
     there is no limit."""
 
-    round_deadline_seconds: DeadlineSeconds = 600
+    round_deadline_seconds: DeadlineSeconds | None = None
     """If no update arrives for this long, idle learners are asked again. After three such periods the federation
-    fails. Others wait for a learner, and reserve its share, for at most three such periods after it began to train."""
+    fails. Others wait for a learner, and reserve its share, for at most three such periods after it began to train.
+    By default, a period is 600 seconds, and these limits do not apply to a learner that is working."""
 
     @property
     def uses_published_formula(self) -> bool:

@@ -34,9 +34,9 @@ class SwarmSpec(SpecModel):
     """Learner groups whose learners take turns to merge. By default, all groups that train. A learner that merges reads
     the updates of the others, and needs a fast connection."""
 
-    merge_deadline_seconds: Annotated[int, Field(ge=1, le=604_800)] = 600
+    merge_deadline_seconds: Annotated[int, Field(ge=1, le=604_800)] | None = None
     """Time limit for downloading a round's updates and uploading their mean. If a learner exceeds it, the next learner
-    takes over."""
+    takes over. By default, it is 600 seconds, and is extended for as long as the transfers advance."""
 
 
 class TopologySpec(SpecModel):

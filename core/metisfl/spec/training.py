@@ -58,8 +58,9 @@ class EvaluationSpec(SpecModel):
     """Each learner also trains a second model on its own data alone, and evaluates it on the same held-out examples.
     This shows how much the federation improves on training alone. Training takes twice as long."""
 
-    evaluator_wait_seconds: Annotated[int, Field(ge=0, le=86_400)] = 60
-    """How long the federation waits at its end for evaluators to report on the last version."""
+    evaluator_wait_seconds: Annotated[int, Field(ge=0, le=86_400)] | None = None
+    """How long the federation waits at its end for evaluators to report on the last version and on the result. By
+    default, it waits for as long as they are working."""
 
     best: BestSpec | None = None
 

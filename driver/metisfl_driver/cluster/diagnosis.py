@@ -8,6 +8,7 @@ from datetime import datetime
 from typing import Any
 
 from metisfl.api import FederationDocument, LearnerDocument
+from metisfl.display.work import work_text
 from metisfl.exits import POLICY_REFUSAL, UNUSABLE_DATA
 from metisfl.text import shortened
 from metisfl_driver.cluster.formatting import condition, details, holds, other_manager, since, state_loss
@@ -92,8 +93,8 @@ ADVICE: Mapping[str, str] = {
     "DeliveryFailed": "check spec.output.url and the Secret of spec.output.secretRef; training continues",
     "LearnersMissing": "wait, or lower spec.selection.minLearners",
     "LearnersFailed": "fix the learners' code: the message contains the exception",
-    "QuorumNotReached": "fix what the message says about the missing learners; if they were only slow, raise "
-    "roundDeadlineSeconds or lower quorumPercent",
+    "QuorumNotReached": "fix what the message says about the missing learners; if they were only slow, raise or "
+    "remove roundDeadlineSeconds, or lower quorumPercent",
 }
 
 
@@ -294,7 +295,9 @@ def _learner_lines(document: FederationDocument) -> list[str]:
 
 def _learner_line(learner: LearnerDocument) -> str:
     state = learner.activity if learner.state in ("", "Working") else learner.state
-    if not learner.connected:
+    if learner.work:
+        state = work_text(learner.work)
+    elif not learner.connected:
         state = f"{state}, not connected"
     line = f"{learner.id}: {state}, {learner.contributions} rounds, {learner.train_examples} examples"
     return f"{line}: {learner.message}" if learner.message else line

@@ -66,7 +66,7 @@ def site_states(document: FederationDocument) -> list[str]:
         return []
     lines = [f"{group}: not yet joined" for group in document.not_joined]
     for learner in (*document.learners, *document.evaluators):
-        if learner.message or not learner.connected:
+        if learner.message or not (learner.connected or learner.work):
             message = "".join(map(_printable_or_space, learner.message))
             lines.append(": ".join(filter(None, [learner.id, state_name(learner), message])))
     return lines

@@ -25,6 +25,7 @@ from metisfl.display.formatting import (
     state_name,
     training_time,
 )
+from metisfl.display.work import first_advice, timing
 from metisfl.spec import Federation
 from metisfl.text import plural
 from metisfl_driver.display.interface import Snapshot
@@ -44,6 +45,7 @@ _FIXED_LINES = 8
 _WIDTH_FOR_ROUNDS = 50
 _WIDTH_FOR_BARS = 70
 _WIDTH_FOR_EXAMPLES = 90
+_WIDTH_OF_TIMING = 20
 _STATES = {
     FederationState.WAITING_FOR_LEARNERS: "waiting for learners",
     FederationState.INITIALISING: "initial model",
@@ -104,6 +106,8 @@ def frame(federation: Federation, snapshot: Snapshot, width: int, height: int) -
     waiting_for = []
     if absent := ", ".join(snapshot.document.not_joined):
         waiting_for.append(Text(f"not yet joined: {absent}", style="dim", no_wrap=True, overflow="ellipsis"))
+    if advice := first_advice(snapshot.document):
+        waiting_for.append(Text(advice, style="dim", no_wrap=True, overflow="ellipsis"))
 
     wrapped_lines = len(header) // width
     if width < _WIDTH_FOR_BARS:
@@ -175,10 +179,10 @@ def _rounds_text(document: FederationDocument, unit: str) -> str:
 def _learners_section(snapshot: Snapshot, width: int, most: int) -> RenderableType:
     """Return a table of up to `most` learners, and a line that counts the others by their state."""
     document = snapshot.document
-    # If not all learners fit, those with problems are shown.
+    # If not all learners fit, those with problems or long work are shown.
     ordered = sorted(
         [*document.learners, *document.evaluators],
-        key=lambda learner: (not has_problem(learner), learner.connected, learner.id),
+        key=lambda learner: (not has_problem(learner), learner.connected, not learner.work, learner.id),
     )
     shown = ordered[:most] if len(ordered) > most else sorted(ordered, key=lambda learner: learner.id)
     table = _learner_table(shown, snapshot.restarts, width)
@@ -191,6 +195,8 @@ def _learners_section(snapshot: Snapshot, width: int, most: int) -> RenderableTy
 
 def _learner_table(learners: Sequence[LearnerDocument], restarts: Mapping[str, int], width: int) -> Table:
     """Return a table with the columns that fit into `width`."""
+    if any(learner.work for learner in learners):
+        width -= _WIDTH_OF_TIMING
     has_bars = width >= _WIDTH_FOR_BARS
     has_rounds = width >= _WIDTH_FOR_ROUNDS
     has_examples = width >= _WIDTH_FOR_EXAMPLES
@@ -229,9 +235,13 @@ def _is_busy(learner: LearnerDocument) -> bool:
 def _activity(learner: LearnerDocument, with_progress: bool) -> Text:
     """Return a learner's state as coloured text. `with_progress` adds the percentage of its task that is done."""
     name = state_name(learner)
-    if with_progress and _is_busy(learner):
+    if (with_progress or learner.work) and _is_busy(learner):
         name += f" {int(100 * learner.progress)} %"
-    return Text(name, style=_ACTIVITY_STYLES.get(learner.activity, ""))
+    style = _ACTIVITY_STYLES.get(learner.activity, "")
+    if learner.work:
+        name += f", {timing(learner.work)}"
+        style = "red" if learner.work.stalled else style
+    return Text(name, style=style)
 
 
 def _progress(learner: LearnerDocument) -> RenderableType:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from datetime import datetime, timedelta
 
 from rich.console import Console
 
@@ -20,11 +21,13 @@ from metisfl.display.formatting import (
     state_name,
     training_name,
 )
+from metisfl.display.work import first_advice, work_summary
 from metisfl.spec import Federation
 from metisfl.text import plural
 from metisfl_driver.display.interface import Snapshot
 
 _TRAINING = "training"
+_WORK_INTERVAL = timedelta(minutes=2)
 _BEFORE_ROUNDS = (None, FederationState.WAITING_FOR_LEARNERS, FederationState.INITIALISING)
 
 
@@ -77,6 +80,8 @@ class PlainDisplay(QuietDisplay):
         self._has_announced_compiling = False
         self._site_states: dict[str, str] = {}
         self._not_joined: list[str] = []
+        self._work_shown_at: datetime | None = None
+        self._given_advice: set[str] = set()
 
     def open(self, federation: Federation, output: str) -> None:
         super().open(federation, output)
@@ -98,6 +103,19 @@ class PlainDisplay(QuietDisplay):
         self._show_sites(document)
         self._show_new_rounds(snapshot)
         self._show_state(document)
+        self._show_work(snapshot)
+
+    def _show_work(self, snapshot: Snapshot) -> None:
+        """Print a line at intervals while learners are at long work."""
+        is_due = self._work_shown_at is None or snapshot.now - self._work_shown_at >= _WORK_INTERVAL
+        if not is_due or not (summary := work_summary(snapshot.document)):
+            return
+        self._work_shown_at = snapshot.now
+        _print(self._console, summary)
+        advice = first_advice(snapshot.document)
+        if advice and advice not in self._given_advice:
+            self._given_advice.add(advice)
+            _print(self._console, advice)
 
     def _show_new_rounds(self, snapshot: Snapshot) -> None:
         new_rounds = snapshot.rounds[self._rounds_shown :]

@@ -105,10 +105,11 @@ class Group:
             return current
 
         polls = itertools.count()
+        began_at = time.monotonic()
         while True:
             group_round = self.call(poll, progress)
             repeat_failed = False
-            if group_round.ended:
+            if group_round.ended or group_round.warnings:
                 forward_warnings(group_round.warnings, self.context.warnings)
 
             if until_evaluated and group_round.evaluation is not None:
@@ -120,7 +121,9 @@ class Group:
             if group_round.ended:
                 return group_round
 
-            progress.fraction = group_round.contributions / max(1, group_round.participants)
+            progress.fraction = _fraction(group_round, time.monotonic() - began_at)
+            if group_round.working:
+                progress.advance()
             time.sleep(POLLING.delay(next(polls)))
 
     def end(self, reason: str) -> None:
@@ -144,6 +147,13 @@ class Group:
                     raise GroupError(f"the group's controller does not respond: {error}") from error
             time.sleep(POLLING.delay(next(retries)))
         raise TaskCancelled
+
+
+def _fraction(group_round: RequestedRoundDocument, seconds: float) -> float:
+    """Return how far a round is after so many seconds. In a long one, that depends only on the slowest learner."""
+    if group_round.seconds_left is not None:
+        return seconds / (seconds + group_round.seconds_left)
+    return 0.0 if group_round.working else group_round.contributions / max(1, group_round.participants)
 
 
 def is_complete(status: FederationDocument) -> bool:

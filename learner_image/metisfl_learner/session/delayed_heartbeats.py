@@ -32,7 +32,7 @@ class DelayedHeartbeats:
         if now >= self.due_at or message.warnings or not message.HasField("heartbeat"):
             return False
         if self._unresponsive or message.heartbeat.activity == pb.ACTIVITY_UNRESPONSIVE:
-            return False  # The controller acts on these. It only displays the others.
+            return False  # The controller acts on these at once.
         self._waiting.append((now, message.heartbeat))
         self.due_at = min(self.due_at, now + DELAY_SECONDS)
         return True

@@ -7,6 +7,7 @@ from datetime import datetime
 
 from metisfl.api import FederationState
 from metisfl.display.warnings import warning_lines
+from metisfl.display.work import work_status
 from metisfl.federation.continuation import DURATION_GOES_ON, how_to_continue
 from metisfl.federation.partitions import without_partitions
 from metisfl.spec.status import MAX_MESSAGE_LENGTH, Condition, ConditionStatus, ConditionType, FederationStatus
@@ -230,6 +231,8 @@ def _progressing(situation: Situation, controller: Judgement, learners: Judgemen
     unit = situation.federation.spec.protocol.type.unit
     total = f" of {document.max_rounds}" if document.max_rounds else ""
     message = document.message or f"{unit.capitalize()} {document.current_round}{total}"
+    if work := work_status(document):
+        message += f"; {work}"
     return Judgement(True, valid_reason(document.reason) or document.state.value, message)
 
 

@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 from rich.console import Console
 
 from metisfl.api import FederationDocument, FederationState, LearnerDocument
+from metisfl.api.documents import WorkDocument
 from metisfl.display.estimate import time_left
 from metisfl.display.formatting import duration, goal, number, shape, size
 from metisfl.spec import Federation, parse_federation
@@ -302,3 +303,26 @@ def test_the_live_display_can_be_closed_twice_and_before_it_was_opened() -> None
     lines = lines_of(display, console, [snapshot(3)])
     display.close()
     assert any("restarted as process" in line for line in lines)
+
+
+def test_long_work_is_shown_every_two_minutes_in_a_file_and_advice_once():
+    works = {
+        "north": WorkDocument(activity="Training", fraction=0.415, seconds=4600, silent_seconds=2, seconds_left=6610),
+        "south": WorkDocument(activity="Training", seconds=720, silent_seconds=720),
+    }
+    learners = [
+        LearnerDocument(
+            id=f"{name}-0", group=name, connected=True, activity="Training", progress=work.fraction, work=work
+        )
+        for name, work in works.items()
+    ]
+    shown = snapshot(0, learners=learners)
+    file = io.StringIO()
+    display = PlainDisplay(Console(file=file))
+    for minutes in range(4):
+        display.update(replace(shown, now=START + timedelta(minutes=minutes)))
+
+    line = "north-0 is training: 41 %, about 1 h 50 min left; south-0 is training: 12 min so far"
+    assert file.getvalue().splitlines().count(line) == 2
+    assert file.getvalue().count("task.report(fraction)") == 1
+    assert "training 41 %, about 1 h 50 min left" in text_of(shown, width=80)

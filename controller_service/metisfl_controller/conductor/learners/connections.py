@@ -10,6 +10,7 @@ from metisfl.api.documents import LearnerState
 from metisfl.exits import POLICY_REFUSAL
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.time_limits import LONG_WORK_SECONDS
 from metisfl.wire.capabilities import (
     ATTACHMENTS,
     COLUMN_SUMS,
@@ -31,6 +32,8 @@ from metisfl_controller.conductor.learners.activities import Activities
 from metisfl_controller.conductor.learners.key_check import adopt_key, key_refusal
 from metisfl_controller.conductor.learners.task_messages import stop_message
 from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.bookkeeping.progress import IDLE, LOADING, Progress
+from metisfl_controller.rounds.values.tasks import Kind
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.data_sizes import ReportedSize
 from metisfl_controller.state.registry import Learner, Registry
@@ -105,6 +108,9 @@ class Connections:
     needs: Sequence[Need] = ()
     """Capabilities that learners must have."""
     activities: Activities = field(default_factory=Activities)
+    progress: Progress = field(default_factory=Progress)
+    waits_for_work: Callable[[], bool] = lambda: False
+    """Returns whether the deadline of rounds is the default one."""
     no_aggregators: str | None = None
     """Why learners cannot be aggregators."""
     hides_activity: bool = False
@@ -131,6 +137,7 @@ class Connections:
         learner = self._lease_for(request)
         adopt_key(request, self.committed)
         _note_capabilities(learner, request)
+        self.progress.joined(learner.id, self.clock())
         self.log.info("joined", extra={"learner": learner.id, "framework": learner.framework})
         return learner
 
@@ -197,6 +204,7 @@ class Connections:
         learner.ready = learner.has_been_ready = True
         learner.message = ""
         learner.unresponsive = False
+        self.progress.ready(learner.id, self.clock(), continues=bool(ready.running_task or ready.held_tasks))
 
         self._end_stream(learner, LeaseEndedError("another task stream was opened with this lease"))
         stream = self._streams[learner.id] = TaskStream(learner, outbox or asyncio.Queue())
@@ -263,6 +271,9 @@ class Connections:
         A learner whose code does not respond counts as lost until it responds again.
         """
         if self.hides_activity and not learner.evaluator:
+            is_secret = f"/{Kind.TRAIN}/" in beat.task_id or beat.activity == pb.ACTIVITY_UNRESPONSIVE
+            shown = pb.Heartbeat() if is_secret else beat
+            self._note_progress(learner, _ACTIVITIES.get(shown.activity, IDLE), shown, age)
             return
         learner.activity = _ACTIVITIES.get(beat.activity, "Idle")
         learner.progress = min(1.0, max(0.0, beat.progress))
@@ -272,6 +283,7 @@ class Connections:
         if learner.unresponsive:
             learner.activity = "Unresponsive"
             learner.progress = 0.0
+        self._note_progress(learner, learner.activity, beat, age)
 
         if learner.unresponsive and not was_unresponsive:
             learner.message = (
@@ -284,6 +296,16 @@ class Connections:
             self.log.info("responds again", extra={"learner": learner.id})
             self.handle(_ready_event(learner, beat.task_id if beat.activity in _TASK_ACTIVITIES else ""))
         self._note_activity(learner, age)
+
+    def _note_progress(self, learner: Learner, activity: str, beat: pb.Heartbeat, age: float) -> None:
+        at = self.clock() - age
+        # The attempt is left out, because with masks the same training continues under a new one.
+        task = beat.task_id.rpartition("/")[0]
+        self.progress.note(learner.id, activity, at, task, min(1.0, max(0.0, beat.progress)))
+        if beat.advanced:
+            self.progress.advanced(learner.id, at)
+        is_long = self.progress.task_seconds(learner.id, at) >= LONG_WORK_SECONDS
+        learner.has_long_task = is_long and not learner.unresponsive and self.waits_for_work()
 
     def _note_activity(self, learner: Learner, age: float = 0.0) -> None:
         if not self.hides_activity:  # the times of evaluators, too, would show how long rounds take
@@ -344,10 +366,14 @@ class Connections:
                 learner.delivers()  # An earlier error is not why it is away.
             self.log.info(learner.departure.lower(), extra={"learner": learner.id})
             self._end_lease(learner, "", "Left")
+            self.progress.left(learner.id)
 
     def end_expired(self) -> None:
         for learner in self.registry.expired(self.clock()):
-            self._mark_lost(learner, f"no message for more than {self.registry.patience(learner):g} s")
+            # A learner that has restarted is silent while it loads its data, and joins again afterwards.
+            is_loading = self.progress.is_doing(learner.id, LOADING)
+            why = f"no message for more than {self.registry.patience(learner):g} s"
+            self._mark_lost(learner, why, keeps_working=is_loading)
 
     def renew_outdated(self) -> None:
         """End the leases of learners whose parameters have changed, so that they join again with the new ones."""
@@ -485,13 +511,15 @@ class Connections:
         """
         return self.registry.learners[asked].unsent.frozen is not None or self.registry.all_support_partial_models
 
-    def _mark_lost(self, learner: Learner, why: str) -> None:
+    def _mark_lost(self, learner: Learner, why: str, *, keeps_working: bool = False) -> None:
         self.log.warning("lost: %s", why, extra={"learner": learner.id})
-        self._end_lease(learner, why, "Lost")
+        self._end_lease(learner, why, "Lost", keeps_working=keeps_working)
 
-    def _end_lease(self, learner: Learner, message: str, activity: str) -> None:
+    def _end_lease(self, learner: Learner, message: str, activity: str, *, keeps_working: bool = False) -> None:
         """End a learner's lease and its stream, and tell the state machine that the learner is lost."""
         self.registry.end(learner, message, activity)
+        if not keeps_working:
+            self.progress.lost(learner.id, self.clock())
         self._note_activity(learner)
         self._end_stream(learner, LeaseEndedError(message))
         self.handle(_lost_event(learner))

@@ -40,7 +40,7 @@ def update_gauges(metrics: ControllerMetrics, machine: Machine, connections: Con
 def _first_deadline(machine: Machine) -> float:
     """Return the time at which the open round becomes overdue, or 0 if no round is open.
 
-    Time in which the round has waited for absent sites does not count.
+    Time in which the round has waited for absent sites, or for learners that were working, does not count.
     """
     status = machine.round
     if status is None:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from itertools import zip_longest
 
 import numpy as np
 
+from metisfl.api.documents import WorkDocument
 from metisfl.api.requests import (
     EvaluationSummary,
     RequestedRoundDocument,
@@ -68,6 +69,7 @@ class RequestedRound:
             evaluate=self.asked.evaluate,
             base_version=self.base_version,
             overtime=self.asked.overtime_seconds,
+            parent_waits=self.asked.deadline_seconds is None,
         )
 
     def fill(self, task: pb.Task) -> None:
@@ -108,22 +110,30 @@ class RequestedRound:
         self.failure = re.sub(r"^round [0-9]+:", f"round {self.asked.round}:", ended.failure)
         self.ended = True
 
-    def document(self, committed: CommittedState, status: RoundStatus | None) -> RequestedRoundDocument:
-        """Describe the request's progress for the aggregator. `status` is that of the current round."""
+    def document(
+        self, committed: CommittedState, status: RoundStatus | None, works: Collection[WorkDocument]
+    ) -> RequestedRoundDocument:
+        """Describe the request's progress for the aggregator.
+
+        `status` is that of the current round, and `works` is the long work of the group's learners.
+        """
         metrics = {} if self.base_version is None else committed.version_metrics.get(self.base_version, {})
         version_of_totals, totals = committed.totals.get(MetricSource.LEARNERS, (None, {}))
         if version_of_totals != self.base_version:
             totals = {}
 
+        estimates = [work.seconds_left for work in works if work.seconds_left is not None]
         return RequestedRoundDocument(
             id=self.asked.id,
             ended=self.ended,
             message=self.failure,
             participants=status.participants if status else 0,
             contributions=status.contributions if status else 0,
+            working=any(not work.stalled for work in works),
+            seconds_left=max(estimates) if works and len(estimates) == len(works) else None,
             evaluate=self.asked.evaluate,
             evaluation=_evaluation_summary(metrics, totals) if metrics or totals else None,
-            warnings=list(committed.warnings) if self.ended else [],
+            warnings=list(committed.warnings) if self.ended or any(work.stalled for work in works) else [],
             result=_training_summary(self.record, self.spent, self.noise_range) if self.record else None,
             budget_spent=self.budget_spent and bool(self.failure),
         )

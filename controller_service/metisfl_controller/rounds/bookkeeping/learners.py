@@ -6,6 +6,7 @@ from collections.abc import Callable, Set
 
 from metisfl.api.warnings import WarningReason
 from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.bookkeeping.progress import Progress
 from metisfl_controller.rounds.bookkeeping.selector import Selector
 from metisfl_controller.rounds.bookkeeping.sites import Sites
 from metisfl_controller.rounds.values.names import by_number as by_number
@@ -27,9 +28,11 @@ class Learners:
         emit: Callable[[m.Command], None],
         selector: Selector,
         sites: Sites,
+        progress: Progress,
     ) -> None:
         self.selector = selector
         self.sites = sites
+        self.progress = progress
         self.ready: dict[str, m.LearnerReady] = {}
         """The state that each learner reported when it became ready, until it gets a task."""
         self._not_dismissed: set[str] = set()
@@ -78,9 +81,20 @@ class Learners:
         An earlier controller may have created versions that were lost, for example when a backup was restored. Versions
         of this controller with the same numbers are different ones.
         """
+        return self._is_about(task, Kind.TRAIN, version)
+
+    def running_evaluation(self, learner: str, version: int) -> TaskId | None:
+        """Return the task in which a ready learner already evaluates `version`, also for an earlier controller."""
+        try:
+            task = TaskId.parse(self.ready[learner].running)
+        except ValueError:
+            return None
+        return task if task.learner == learner and self._is_about(task, Kind.EVALUATE, version) else None
+
+    def _is_about(self, task: TaskId, kind: Kind, version: int | None) -> bool:
         if task.incarnation != self._incarnation and task.base_version > self._inherited_version:
             return False
-        return (task.federation, task.kind, task.base_version) == (self._federation, Kind.TRAIN, version)
+        return (task.federation, task.kind, task.base_version) == (self._federation, kind, version)
 
     def take_reported(self, learner: str) -> m.LearnerReady:
         """Return what a learner reported when it became ready. It can only be retrieved once."""

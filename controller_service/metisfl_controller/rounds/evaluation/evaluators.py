@@ -1,6 +1,6 @@
 """Evaluators: learners of groups with role Evaluator, which evaluate committed versions and do nothing else.
 
-Nothing waits for them. If an evaluator is busy when newer versions are committed, it gets the newest one afterwards,
+No round waits for them. If an evaluator is busy when newer versions are committed, it gets the newest one afterwards,
 and the versions that it has missed are reported. The metrics of a version are example-weighted means over the
 evaluators that have reported so far. They are conclusive when no evaluator is working on it any more.
 """
@@ -41,12 +41,15 @@ class Evaluators:
 
     def __init__(self, learners: Learners, emit: Callable[[m.Command], None], newest: int | None) -> None:
         self.present: dict[str, Evaluator] = {}
+        self.progress = learners.progress
         self._learners = learners
         self._emit = emit
         self._first_version = self._newest = newest
         self._reports: dict[int, dict[str, EvaluationReport]] = {}
         """Reports of the newest version, and of those that evaluators are working on."""
         self._conclusive: list[Observed] = []
+        self._result: m.ResultFound | None = None
+        """The result of a run that is ending. Evaluators then get this version instead of the newest."""
 
     def handle(self, event: m.Event) -> None:
         """Process an event of the state machine. Events that do not concern evaluators are ignored."""
@@ -60,7 +63,7 @@ class Evaluators:
                 self._reported(name, version, report)
             case m.TaskFailed(task) if task.learner in self.present and self.present[task.learner].task == task:
                 self._end_task(task.learner)
-                self._offer_newest_version(task.learner)
+                self._offer_version(task.learner)
             case m.Committed(version):
                 self._committed(version)
             case _:
@@ -77,19 +80,34 @@ class Evaluators:
         """Versions that evaluators are working on."""
         return {evaluator.task.base_version for evaluator in self.present.values() if evaluator.task is not None}
 
+    @property
+    def connected(self) -> Set[str]:
+        return {name for name, evaluator in self.present.items() if evaluator.ready}
+
+    def evaluate_result(self, result: m.ResultFound) -> None:
+        """Give the run's result to each evaluator whose report of it is not at hand, after its current task."""
+        self._result = result
+        for name in by_number(self.present):
+            evaluator = self.present[name]
+            if evaluator.task is None and evaluator.asked == evaluator.reported:
+                evaluator.asked = None
+            self._offer_version(name)
+
+    @property
+    def _wanted(self) -> int | None:
+        return self._newest if self._result is None else self._result.version
+
     def reports(self, version: int) -> Mapping[str, EvaluationReport]:
         """The reports so far of this version, which must be the newest."""
         return self._reports.get(version, {})
 
     def still_expected(self, version: int) -> list[str]:
-        """Connected evaluators that may still report this version, which must be the newest."""
-        return [
-            name for name, evaluator in self.present.items() if evaluator.ready and self._may_report(evaluator, version)
-        ]
+        """Connected evaluators that may still report this version, which must be the newest or the result."""
+        return [name for name, evaluator in self.present.items() if evaluator.ready and self._may_report(name, version)]
 
     def not_reported(self, version: int, expected: Collection[str]) -> list[str]:
         """Return the `expected` or connected evaluators that have not reported this version, in natural order."""
-        expected_or_connected = {*expected, *(name for name, evaluator in self.present.items() if evaluator.ready)}
+        expected_or_connected = {*expected, *self.connected}
         have_reported = {name for name, evaluator in self.present.items() if evaluator.reported == version}
         return by_number(expected_or_connected - have_reported)
 
@@ -106,7 +124,7 @@ class Evaluators:
         if task is not None:
             evaluator.task = task
             evaluator.asked = task.base_version
-        elif not self._offer_newest_version(name):
+        elif not self._offer_version(name):
             self._emit(m.Wait(name, "waiting for a version to evaluate"))
 
     def _still_wanted(self, name: str, running: str) -> TaskId | None:
@@ -132,14 +150,14 @@ class Evaluators:
         self._newest = version
         self._forget_reports()
         for name in by_number(self.present):
-            self._offer_newest_version(name)
+            self._offer_version(name)
 
     def _reported(self, name: str, version: int, report: EvaluationReport) -> None:
         """Record an evaluator's report. Evaluations are sent again after an interrupted connection, so reports that
         were neither requested nor new are ignored."""
         evaluator = self.present[name]
         was_requested = evaluator.task is not None and evaluator.task.base_version == version
-        if version != self._newest and not was_requested:
+        if version != self._wanted and not was_requested:
             return
 
         if evaluator.reported is None or version > evaluator.reported:
@@ -148,7 +166,7 @@ class Evaluators:
         if was_requested:
             evaluator.task = None
         self._publish_metrics(version)
-        self._offer_newest_version(name)
+        self._offer_version(name)
 
     def _note_version(self, name: str, evaluator: Evaluator, version: int) -> None:
         """Note a newly reported version, and report those that the evaluator has missed before it."""
@@ -169,25 +187,28 @@ class Evaluators:
 
     # ---- work and metrics
 
-    def _offer_newest_version(self, name: str) -> bool:
-        """Give the newest version to an idle evaluator, once. Returns whether it got a task."""
+    def _offer_version(self, name: str) -> bool:
+        """Give the newest version or the result to an idle evaluator, once. Returns whether it got a task."""
         evaluator = self.present[name]
-        version = self._newest
+        version = self._wanted
         is_idle = evaluator.ready and evaluator.task is None
-        if version is None or not is_idle or not self._may_report(evaluator, version):
+        if version is None or not is_idle or not self._may_report(name, version):
             return False
         evaluator.task = self._learners.task(Kind.EVALUATE, version, name, 1)
         evaluator.asked = version
         self._emit(m.Dispatch(evaluator.task, version, evaluate=True, may_be_final=True))
         return True
 
-    def _may_report(self, evaluator: Evaluator, version: int) -> bool:
+    def _may_report(self, name: str, version: int) -> bool:
         """Return whether an evaluator is still working, or has neither reported this version nor been asked for it."""
-        return evaluator.task is not None or version not in (evaluator.reported, evaluator.asked)
+        evaluator = self.present[name]
+        return evaluator.task is not None or (name not in self.reports(version) and version != evaluator.asked)
 
     def _publish_metrics(self, version: int) -> None:
         """Emit a version's metrics so far. If no evaluator is working on it any more, keep them for `conclusive`."""
         reports = self._reports[version]
+        if self._result is not None and version == self._result.version and self._result.evaluated_by - reports.keys():
+            return  # These metrics would replace stored ones of other evaluators.
         conclusive = version not in self.versions
         means = combined_metrics(reports.values())
         panel = Panel.of(reports)
@@ -200,5 +221,5 @@ class Evaluators:
 
     def _forget_reports(self) -> None:
         """Forget the reports of older versions that no evaluator is working on."""
-        for version in self._reports.keys() - self.versions - {self._newest}:
+        for version in self._reports.keys() - self.versions - {self._newest, self._wanted}:
             del self._reports[version]

@@ -6,28 +6,37 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass, field, replace
 
+from metisfl.api.reasons import RunReason
 from metisfl_controller.rounds.bookkeeping.learners import Learners
+from metisfl_controller.rounds.bookkeeping.progress import LOADING
 from metisfl_controller.rounds.evaluation.evaluators import Evaluators
 from metisfl_controller.rounds.messages import Dispatch
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.policies.termination.conclusion import Conclusion
+from metisfl_controller.rounds.values.deadline import Deadline
 from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport
 from metisfl_controller.rounds.values.names import by_number
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
+
+_URGENT = (RunReason.STOPPED, RunReason.MAX_DURATION_REACHED, RunReason.MAX_ACTIVE_TIME_REACHED)
+"""A run that ends for these reasons does not wait until a cancelled training returns."""
 
 
 @dataclass
 class LearnersPart:
     """The learners' part of the final evaluation: asks them, and collects their reports.
 
-    It waits for learners to connect until `complete_at`, and for their reports until `deadline_at`.
+    It waits for learners to connect until `complete_at`, and for their reports until `deadline`.
     """
 
     learners: Learners
     evaluation: Evaluation
     expected: int
     complete_at: float
-    deadline_at: float
+    deadline: Deadline
+    waits_for_lost: bool
+    """Whether it waits for a lost learner that is working: it finishes a cancelled task, or loads its data again."""
+    _lost: set[str] = field(default_factory=set)
     _asked: dict[str, TaskId] = field(default_factory=dict)
     _outstanding: set[str] = field(default_factory=set)
     """Connected learners that were asked and have not reported."""
@@ -35,21 +44,24 @@ class LearnersPart:
     def ask(self, learner: str) -> None:
         """Ask a learner to evaluate the version. After it has reconnected, it is asked again with the same task."""
         version = self.evaluation.version
-        earlier_task = self._asked.get(learner)
+        earlier_task = self._asked.get(learner) or self.learners.running_evaluation(learner, version)
         earlier_task_id = str(earlier_task) if earlier_task else None
         self.learners.discard_others(earlier_task_id, self.learners.take_reported(learner))
 
         task = earlier_task or self.learners.task(Kind.EVALUATE, version, learner, 1)
         self._asked[learner] = task
+        self._lost.discard(learner)
         if learner not in self.evaluation.reports:
             self._outstanding.add(learner)
-        self.learners.emit(Dispatch(task, version, evaluate=True, deadline=self.deadline_at, may_be_final=True))
+        self.learners.emit(Dispatch(task, version, evaluate=True, deadline=self.deadline.at, may_be_final=True))
 
     def reported(self, learner: str, report: EvaluationReport) -> None:
         self.evaluation.reports[learner] = report
         self._outstanding.discard(learner)
 
     def lost(self, learner: str) -> None:
+        if self.waits_for_lost and learner in self._outstanding:
+            self._lost.add(learner)
         self._outstanding.discard(learner)
 
     def failed(self, task: TaskId) -> None:
@@ -60,8 +72,11 @@ class LearnersPart:
 
     def done(self, now: float) -> bool:
         """Whether there is nothing left to wait for, or the time is over. Without any report, it always waits."""
-        if now >= self.deadline_at:
+        progress = self.learners.progress
+        if self.deadline.has_passed(now, lambda: progress.any_working(self._outstanding | self._lost, now)):
             return True
+        if not self._outstanding and progress.any_working(self._lost, now):
+            return False
         expects_more_learners = now < self.complete_at and len(self.learners.ready) < self.expected
         return bool(self.evaluation.reports) and not self._outstanding and not expects_more_learners
 
@@ -70,21 +85,25 @@ class LearnersPart:
 class EvaluatorsPart:
     """The evaluators' part of the final evaluation.
 
-    It waits for absent evaluators until `complete_at`, and for connected ones until `deadline_at`.
+    It waits for absent evaluators until `complete_at`, and for connected ones until `deadline`.
     """
 
     evaluators: Evaluators
     version: int
     expected: Collection[str]
     complete_at: float
-    deadline_at: float
+    deadline: Deadline
 
     def done(self, now: float) -> bool:
         """Whether no evaluator is left to wait for, or the time is over."""
-        if now >= self.deadline_at:
+        progress = self.evaluators.progress
+        awaited = self.evaluators.still_expected(self.version)
+        if self.deadline.waits_for_work:
+            awaited += [name for name in self.missing if progress.is_doing(name, LOADING)]
+        if self.deadline.has_passed(now, lambda: progress.any_working(awaited, now)):
             return True
         waits_for_absent = now < self.complete_at and bool(self.missing)
-        return not waits_for_absent and not self.evaluators.still_expected(self.version)
+        return not waits_for_absent and not awaited
 
     @property
     def missing(self) -> list[str]:
@@ -125,17 +144,19 @@ class FinalEvaluation:
             version,
             expected=plan.evaluators,
             complete_at=grace_ends_at,
-            deadline_at=now + plan.evaluator_wait,
+            deadline=plan.evaluators_deadline(now),
         )
         if evaluation is None:
             return cls(conclusion, None, evaluators_part)
 
+        is_urgent = conclusion is not None and conclusion.reason in _URGENT
         learners_part = LearnersPart(
             learners,
             evaluation,
             expected=plan.expected_learners,
             complete_at=grace_ends_at if returning else now,
-            deadline_at=now + plan.round_deadline,
+            deadline=plan.deadline(now),
+            waits_for_lost=plan.waits_for_work and not is_urgent,
         )
         for learner in by_number(learners.ready):
             learners_part.ask(learner)
@@ -143,7 +164,7 @@ class FinalEvaluation:
 
     def appeared(self, learner: str, now: float) -> bool:
         """Ask a learner that has become ready, unless only evaluators have time left. Returns whether it got a task."""
-        if self.learners_part is None or now >= self.learners_part.deadline_at:
+        if self.learners_part is None or now >= self.learners_part.deadline.at:
             return False
         self.learners_part.ask(learner)
         return True
@@ -170,9 +191,13 @@ class FinalEvaluation:
         message = self.conclusion.message
         if self.learners_part is not None and not self.learners_part.evaluation.reports:
             message += "; no learner evaluated the last version in time"
+            if not self.learners_part.deadline.waits_for_work:
+                message += " (roundDeadlineSeconds)"
         if missing := self.evaluators_part.missing:
             noun = "evaluator" if len(missing) == 1 else "evaluators"
             message += f"; {noun} {', '.join(missing)} did not evaluate the last version in time"
+            if not self.evaluators_part.deadline.waits_for_work:
+                message += " (evaluation.evaluatorWaitSeconds)"
         if remark:
             message += f"; {remark}"
         return replace(self.conclusion, message=message)

@@ -12,6 +12,7 @@ from collections.abc import Callable, Set
 
 from metisfl_controller.rounds.bookkeeping.learners import Learners
 from metisfl_controller.rounds.messages import Dispatch
+from metisfl_controller.rounds.values.deadline import Deadline
 from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 
@@ -24,7 +25,7 @@ class RollingEvaluation:
         self._on_idle = on_idle
         self._learners = learners
         self._evaluation: Evaluation | None = None
-        self._deadline_at = 0.0
+        self._deadline = Deadline(0.0)
         self._outstanding: set[str] = set()
         """Learners that were connected when it was opened and have not reported."""
         self._absent: set[str] = set()
@@ -32,11 +33,11 @@ class RollingEvaluation:
         self._asked: dict[str, TaskId] = {}
         """Learners that are evaluating now. They have no other task."""
 
-    def open(self, evaluation: Evaluation, deadline_at: float) -> None:
+    def open(self, evaluation: Evaluation, deadline: Deadline) -> None:
         """Open an evaluation, unless another one is still open."""
         if self._evaluation is None:
             self._evaluation = evaluation
-            self._deadline_at = deadline_at
+            self._deadline = deadline
             self._outstanding = set(self._learners.ready) - evaluation.reports.keys()
 
     @property
@@ -56,7 +57,7 @@ class RollingEvaluation:
         assert self._evaluation is not None
         version = self._evaluation.version
         task = self._asked[learner] = self._learners.task(Kind.EVALUATE, version, learner, 1)
-        self._learners.emit(Dispatch(task, round, evaluate=True, deadline=self._deadline_at))
+        self._learners.emit(Dispatch(task, round, evaluate=True, deadline=self._deadline.at))
 
     def asks(self, task: TaskId) -> bool:
         return self._asked.get(task.learner) == task
@@ -90,10 +91,13 @@ class RollingEvaluation:
         if evaluation is None:
             return None
         awaits_connected_learner = len(self._outstanding) > len(self._absent)
-        if now < self._deadline_at and awaits_connected_learner:
+        if awaits_connected_learner and not self._deadline.has_passed(now, lambda: self._is_anybody_working(now)):
             return None
         self._end()
         return evaluation
+
+    def _is_anybody_working(self, now: float) -> bool:
+        return self._learners.progress.any_working(self._outstanding - self._absent, now)
 
     def abandon(self, reason: str) -> None:
         for task in self._asked.values():

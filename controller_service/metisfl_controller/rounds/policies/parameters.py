@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from metisfl.spec.protocol import AsynchronousSpec, SemiSynchronousSpec
 from metisfl.spec.topology import SwarmSpec
+from metisfl.time_limits import DEADLINE_SECONDS
 from metisfl_controller.rounds.policies.staleness import Weight, constant, weight_of
 from metisfl_controller.rounds.values.names import group_of
 
@@ -74,10 +75,13 @@ class Merging:
 
     deadline: float
     groups: frozenset[str] | None = None
+    waits_for_work: bool = False
 
     @classmethod
     def of(cls, spec: SwarmSpec) -> Merging:
-        return cls(spec.merge_deadline_seconds, None if spec.merge_groups is None else frozenset(spec.merge_groups))
+        groups = None if spec.merge_groups is None else frozenset(spec.merge_groups)
+        seconds = spec.merge_deadline_seconds
+        return cls(seconds or DEADLINE_SECONDS, groups, waits_for_work=seconds is None)
 
     def allows(self, learner: str) -> bool:
         return self.groups is None or group_of(learner) in self.groups
@@ -101,6 +105,9 @@ class Validating:
 
     grace: float = 15.0
     """How long further evaluators may take to connect, once there are enough reports."""
+
+    waits_for_work: bool = False
+    """Whether `deadline` is the default, which is extended while the evaluator is working."""
 
     @property
     def places(self) -> int:

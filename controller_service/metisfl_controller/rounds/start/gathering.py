@@ -29,4 +29,12 @@ class Gathering:
         if self._enough_since is None:
             self._enough_since = now
         all_are_ready = len(self.learners.ready) >= self.plan.expected_learners
-        return all_are_ready or now - self._enough_since >= self.plan.gather_grace
+        if all_are_ready:
+            return True
+        return now - self._enough_since >= self.plan.gather_grace and not self._waits_for_loading(now)
+
+    def _waits_for_loading(self, now: float) -> bool:
+        """Return whether a learner is loading its data, while the others would create all versions without it."""
+        if not (self.plan.starts_with_all_sites and self.plan.waits_for_work):
+            return False
+        return any(map(self.plan.is_member, self.learners.progress.loading(now)))

@@ -6,26 +6,28 @@ from dataclasses import dataclass, field
 
 from metisfl_controller.rounds.bookkeeping.learners import Learners, by_number
 from metisfl_controller.rounds.messages import Dispatch
+from metisfl_controller.rounds.values.deadline import Deadline
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 
 
 @dataclass
 class InitialModelRequest:
-    """Asks one ready learner at a time for its initial weights. Each has `deadline` seconds."""
+    """Asks one ready learner at a time for its initial weights."""
 
     learners: Learners
-    deadline: float
+    _deadline: Deadline = field(init=False)
     _asked: Dispatch | None = None
     _tried: set[str] = field(default_factory=set)
     """Learners that failed or took too long. Learners that were lost can be asked again."""
 
-    def ask(self, now: float) -> bool:
+    def ask(self, deadline: Deadline) -> bool:
         """Ask the first learner that has not been tried. Returns False if there is none."""
         candidates = by_number(set(self.learners.ready) - self._tried)
         if not candidates:
             return False
         task = self.learners.task(Kind.INITIALISE, version=0, learner=candidates[0], attempt=len(self._tried) + 1)
-        self._asked = Dispatch(task, round=0, deadline=now + self.deadline)
+        self._asked = Dispatch(task, round=0, deadline=deadline.at)
+        self._deadline = deadline
         self.learners.emit(self._asked)
         return True
 
@@ -51,7 +53,9 @@ class InitialModelRequest:
         """Return whether the learner that was asked may still deliver. If it is lost or late, its task is given up."""
         if self._asked is None or self._asked.task.learner not in self.learners.ready:
             self._asked = None
-        elif self._asked.deadline is not None and now >= self._asked.deadline:
-            self.learners.discard(self._asked.task, "the initial weights did not arrive in time")
-            self.failed(self._asked.task)
+            return False
+        task = self._asked.task
+        if self._deadline.has_passed(now, lambda: self.learners.progress.may_finish(task.learner, now)):
+            self.learners.discard(task, "the initial weights did not arrive in time (roundDeadlineSeconds)")
+            self.failed(task)
         return self._asked is not None

@@ -34,7 +34,7 @@ class RoundStatus:
     """The learner that is aggregating the updates, if one is."""
 
     waited_until: float = 0.0
-    """The last time at which it was waiting for absent sites."""
+    """The last time at which it was waiting for absent sites, or for work beyond its deadline."""
 
 
 @dataclass(frozen=True)

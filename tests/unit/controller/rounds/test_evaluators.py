@@ -110,7 +110,10 @@ def test_a_slow_evaluator_is_waited_for_at_the_end_for_some_time_only(script: Sc
     assert f.evaluates(1, a_0=0.5) == []
     assert f.after(WAIT - 1) == []
     assert f.after(1) == ["metrics 1 accuracy=0.5/10", "Complete: MaxRoundsReached at 1"]
-    assert f.end.message == "all 1 rounds are done; evaluator e-0 did not evaluate the last version in time"
+    assert f.end.message == (
+        "all 1 rounds are done; evaluator e-0 did not evaluate the last version in time "
+        "(evaluation.evaluatorWaitSeconds)"
+    )
 
 
 def test_a_busy_evaluator_gets_the_last_version_while_the_end_waits(script: Scripts) -> None:
@@ -133,7 +136,10 @@ def test_a_lost_evaluator_delays_no_round_and_the_end_only_by_the_grace(script: 
     f.evaluates(1, a_0=0.5)
     assert f.after(GRACE - 1) == []
     assert f.after(1)[-1] == "Complete: MaxRoundsReached at 1"
-    assert f.end.message == "all 1 rounds are done; evaluators e-0, e-1 did not evaluate the last version in time"
+    assert f.end.message == (
+        "all 1 rounds are done; evaluators e-0, e-1 did not evaluate the last version in time "
+        "(evaluation.evaluatorWaitSeconds)"
+    )
 
 
 def test_an_evaluator_that_fails_at_a_version_gets_the_next(script: Scripts) -> None:

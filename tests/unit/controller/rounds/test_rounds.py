@@ -215,7 +215,8 @@ def test_a_deadline_without_quorum_gives_more_time_three_times_and_then_fails(sc
         f.now -= DEADLINE - 1
     assert f.after(DEADLINE)[-1:] == ["Failed: QuorumNotReached at 0"]
     assert f.end.message == (
-        "round 1: 1 of 3 learners delivered in 3 attempts of 100 s, 3 are needed; missing: a-0, b-0"
+        "round 1: 1 of 3 learners delivered in 3 attempts of 100 s (roundDeadlineSeconds), 3 are needed; "
+        "missing: a-0, b-0"
     )
 
 
@@ -802,7 +803,7 @@ def test_the_run_ends_if_no_learner_returns_for_the_last_evaluation(script: Scri
     f = last_evaluation(script)
     f.lost("a-0", "a-1", "a-2")
     assert f.after(DEADLINE) == ["Complete: MaxRoundsReached at 1"]
-    assert f.end.message.endswith("no learner evaluated the last version in time")
+    assert f.end.message.endswith("no learner evaluated the last version in time (roundDeadlineSeconds)")
 
 
 def test_a_second_report_replaces_the_first(script: Scripts) -> None:

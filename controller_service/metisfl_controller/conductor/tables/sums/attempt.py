@@ -29,6 +29,8 @@ class ClearAttempt:
         """Why learners have dropped out."""
         self.on_answer: Callable[[str, Summands], object] = lambda *_: None
         """Called with each learner's values, unless masks hide them."""
+        self.needed = 0
+        """The number of answers for which it waits beyond `seconds`, while learners are computing."""
         self._streams = streams
         self._members = {learner: streams.open[learner] for learner in learners}
         self._task_id = secrets.token_hex(16)
@@ -70,7 +72,7 @@ class ClearAttempt:
     ) -> Set[str]:
         """Send the tasks, pass the replies to `accept`, and return whose were accepted. Updates `problems`."""
         by_stream = {self._members[learner]: task for learner, task in tasks.items()}
-        accepted, problems = await self._streams.ask(by_stream, seconds, accept)
+        accepted, problems = await self._streams.ask(by_stream, seconds, accept, self.needed)
         self.problems.update(problems)
         return accepted
 

@@ -17,6 +17,7 @@ from metisfl_analyses.sums import Asked
 from metisfl_controller.conductor.background import Background
 from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.conductor.tables.sums.rounds import SumRounds
+from metisfl_controller.conductor.tables.sums.streams import SumStreams
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.values.names import by_number
 from metisfl_controller.state.statistics import StoredSum
@@ -42,7 +43,8 @@ class SumsHost(ABC, Generic[Q]):
     def __init__(self, services: Services) -> None:
         self._plan, self._connections, self._background, self._log = services
         self._committed = self._connections.committed
-        self.rounds = SumRounds(self._plan, self._joined, self._save, self._log)
+        streams = SumStreams(self._connections.progress, self._connections.clock)
+        self.rounds = SumRounds(self._plan, self._joined, self._save, self._log, streams)
         self._summing = asyncio.Lock()
         self._asking: asyncio.Task[None] | None = None
         self._requested: dict[str, asyncio.Task[Summands | SumError | None]] = {}

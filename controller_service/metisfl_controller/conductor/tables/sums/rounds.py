@@ -74,10 +74,10 @@ class SumRounds:
 
     save: Callable[[str, StoredSum], Awaitable[None]]
     log: ContextLogger
+    streams: SumStreams
     sums: dict[str, StoredSum] = field(default_factory=dict)
     """The known sums by question, oldest first."""
 
-    streams: SumStreams = field(default_factory=SumStreams)
     looks_ahead: bool = False
     """Whether each masked sum exchanges the keys of the following one, which needs the same contributors."""
 
@@ -127,6 +127,9 @@ class SumRounds:
                 raise UnknownQuestionError
             attempt = self._create_attempt(learners, question, shape)
             attempt.on_answer = on_answer
+            if self.plan().waits_for_work:
+                needs_all = self.plan().starts_with_all_sites
+                attempt.needed = len(learners) if needs_all else self._needed_contributors(question, quorum.least)
             try:
                 return await self._complete(attempt, question, quorum, patient=attempt_number <= PATIENT_ATTEMPTS)
             except ValueError as error:
@@ -225,11 +228,16 @@ class SumRounds:
                 present = present & eligible
             self._missing = frozenset()
 
+            waits_for_loading = plan.waits_for_work and self.streams.is_anybody_loading(joined - present)
+            if waits_for_loading:
+                began_at = now
+
             has_enough = len(present) >= self._needed_contributors(question, least) and not self._unjoined_sites
             if has_enough:
                 if enough_since is None:
                     enough_since = now
-                if now - enough_since >= _grace_seconds(plan, eligible, joined, present):
+                is_grace_over = now - enough_since >= _grace_seconds(plan, eligible, joined, present)
+                if is_grace_over and not (waits_for_loading and plan.starts_with_all_sites):
                     return present
             elif eligible is not None and now - began_at > _patience_seconds(plan, eligible - present):
                 missing = ", ".join(by_number(eligible - present))

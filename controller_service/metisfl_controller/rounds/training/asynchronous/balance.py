@@ -24,6 +24,7 @@ import heapq
 import math
 from collections import OrderedDict
 from collections.abc import Set
+from itertools import takewhile
 from typing import NamedTuple
 
 MIN_ROUNDS = 1e-3
@@ -104,13 +105,13 @@ class Balance:
             self._working.pop(learner, None)
             self._due.pop(learner, None)
 
-    def release_silent(self, since: float) -> None:
-        """Release the members that have been working without a result since this time."""
-        while self._working:
-            learner, work = next(iter(self._working.items()))
-            if work.since >= since:
-                return
-            self.release(learner)
+    def without_result(self, since: float) -> list[str]:
+        """Return the members that have been working without a result since this time."""
+        return list(takewhile(lambda learner: self._working[learner].since < since, self._working))
+
+    def keep_waiting(self, learner: str, now: float) -> None:
+        """Count a working member's time without a result from `now`."""
+        self._working[learner] = self._working.pop(learner)._replace(since=now)
 
     def step(self, learner: str, weight: float, now: float, *, may_hold: bool = False) -> float:
         """Record that an update has arrived, and return its step size, which is above 0 and at most 1.

@@ -28,6 +28,7 @@ from metisfl.text import plural
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.learners import Learners, by_number
 from metisfl_controller.rounds.bookkeeping.participation import Participant
+from metisfl_controller.rounds.bookkeeping.progress import UNRESPONSIVE
 from metisfl_controller.rounds.evaluation.rolling import RollingEvaluation
 from metisfl_controller.rounds.phases import Resumed
 from metisfl_controller.rounds.plan import Plan
@@ -86,6 +87,8 @@ class BufferTraining:
         """When the current version began."""
         self._waiting_since = 0.0
         """When the current deadline began: at the latest result, or when there was another reason to start it again."""
+        self._waited_until = 0.0
+        """The last time at which the deadline was extended for work that had not stalled."""
 
     # ---- what is shown and what is expected
 
@@ -104,6 +107,7 @@ class BufferTraining:
             quorum=self._arrivals.buffering.size,
             started_at=self._began_at,
             deadline_at=self._deadline_at,
+            waited_until=self._waited_until,
         )
 
     @property
@@ -170,7 +174,7 @@ class BufferTraining:
         self._stop_waiting(now)
 
         if self._plan.evaluates(version) and self._evaluations.version is None:
-            self._evaluations.open(Evaluation(version, dict(reports)), now + self._plan.round_deadline)
+            self._evaluations.open(Evaluation(version, dict(reports)), self._plan.deadline(now))
             self._maybe_idle.update(self._balance.held)  # They get no training task that could ask for metrics.
         self._fold_waiting()
 
@@ -203,7 +207,7 @@ class BufferTraining:
 
         self._resume_held(now)
         # While learners are held, the wait is limited by `_stop_waiting`, after which they train again.
-        if self.awaited or (self._balance.held and now >= self._deadline_at):
+        if self.awaited or (now >= self._deadline_at and (self._waits_for_work(now) or self._balance.held)):
             self._restart_deadline(now)
         elif now >= self._deadline_at or all_failed:
             if self._attempt >= self._plan.max_attempts:
@@ -214,6 +218,16 @@ class BufferTraining:
 
         self._give_work_to_idle(now)
         return None
+
+    def _waits_for_work(self, now: float) -> bool:
+        """Return whether the deadline begins again, because a learner may still finish its task."""
+        if not self._plan.waits_for_work:
+            return False
+        progress = self._learners.progress
+        busy = {*self._running.learners, *self._evaluations.busy, *filter(self._plan.is_member, progress.loading(now))}
+        if progress.any_working(busy, now):
+            self._waited_until = now
+        return any(progress.may_finish(learner, now) for learner in busy)
 
     def _resume_held(self, now: float) -> None:
         """Let the held learners train whose turn has come, and give them a whole deadline for that."""
@@ -279,7 +293,7 @@ class BufferTraining:
         size = self._arrivals.buffering.size
         return (
             f"version {self._newest + 1}: {arrived} of {size} updates arrived, and none in "
-            f"{self._attempt} times {self._plan.round_deadline:g} s; asked: {missing}"
+            f"{self._attempt} times {self._plan.round_deadline:g} s (roundDeadlineSeconds); asked: {missing}"
         )
 
     # ---- what learners do
@@ -306,7 +320,9 @@ class BufferTraining:
         """Give a lost learner's share to the others. The learner keeps its tasks, because their results may still
         arrive."""
         self._evaluations.lost(learner)
-        self._balance.release(learner)
+        # Code that still runs a cancelled task, such as an earlier controller's evaluation, trains afterwards.
+        if not (self._plan.waits_for_work and self._learners.progress.is_doing(learner, UNRESPONSIVE)):
+            self._balance.release(learner)
         if learner in self._running.learners:
             self._lost_at.setdefault(learner, self._waiting_since)
 
@@ -409,7 +425,11 @@ class BufferTraining:
         with them.
         """
         since = now - self._plan.max_attempts * self._plan.round_deadline
-        self._balance.release_silent(since)
+        for learner in self._balance.without_result(since):
+            if self._plan.waits_for_work and self._learners.progress.is_working(learner, now):
+                self._balance.keep_waiting(learner, now)
+            else:
+                self._balance.release(learner)
         long_lost = list(takewhile(lambda name: self._lost_at[name] < since, self._lost_at))
         for learner in long_lost:
             del self._lost_at[learner]

@@ -30,7 +30,7 @@ class Opening:
     """Collects the shares that remove the masks from one sum. Times are on the clock of the machine's `now`."""
 
     def __init__(
-        self, masked: masks.MaskedSum, ready: Mapping[str, object], emit: Callable[[m.Command], None], now: float
+        self, masked: masks.MaskedSum, ready: Mapping[str, object], emit: Callable[[m.Command], None], deadline: float
     ) -> None:
         """Ask the contributors that are connected.
 
@@ -41,7 +41,7 @@ class Opening:
         self._emit = emit
         self._contributors = masked.contributors
         self._positions = {masked.tasks[position].learner: position for position in self._contributors}
-        self._deadline = now + ANSWER_SECONDS
+        self._deadline = deadline
         self._enough_since: float | None = None
         self._awaited = set(self._positions)
         """Learners that have not answered."""

@@ -18,6 +18,7 @@ from metisfl.api.reasons import RunReason
 from metisfl.api.warnings import WarningReason
 from metisfl.secure_aggregation.packing import Shifts
 from metisfl.secure_aggregation.weights import relative_weight
+from metisfl.time_limits import LONG_WORK_SECONDS, RECONNECT_SECONDS
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.learners import Learners, by_number
 from metisfl_controller.rounds.bookkeeping.participation import OpenRound, Standing
@@ -25,7 +26,7 @@ from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.training.interface import BeginAgain, Close, GiveUp, Step
 from metisfl_controller.rounds.training.masked import messages as masks
 from metisfl_controller.rounds.training.masked.key_exchange import KeyExchange
-from metisfl_controller.rounds.training.masked.opening import Opening
+from metisfl_controller.rounds.training.masked.opening import ANSWER_SECONDS, Opening
 from metisfl_controller.rounds.training.synchronous.protocol import RoundProtocol
 from metisfl_controller.rounds.training.synchronous.training import RoundTraining
 from metisfl_controller.rounds.values.evaluation import EvaluationReport
@@ -174,7 +175,8 @@ class MaskedTraining(RoundTraining):
             failures = f" ({open_round.failures})" if open_round.failures else ""
             message = (
                 f"round {open_round.number}: {len(waiting)} of {len(open_round.participants)} learners exchanged keys "
-                f"in {open_round.attempt} attempts of {self._plan.round_deadline:g} s, {open_round.quorum} are needed; "
+                f"in {open_round.attempt} attempts of {self._plan.round_deadline:g} s (roundDeadlineSeconds), "
+                f"{open_round.quorum} are needed; "
                 f"missing: {', '.join(by_number(open_round.participants.keys() - waiting))}{failures}"
             )
         if self._required_contributors:
@@ -192,7 +194,7 @@ class MaskedTraining(RoundTraining):
         why = f"round {open_round.number}: learners report more examples than their train_examples"
         if not self._plan.on_request:
             open_round.deadline_at = now + self._plan.round_deadline
-        elif now >= self._plan.overtime_until:
+        elif now >= max(self._plan.overtime_until, open_round.deadline_at):
             return GiveUp(
                 RunReason.SECURE_AGGREGATION_FAILED, f"{why}, and no time is left to weigh their updates again"
             )
@@ -392,7 +394,10 @@ class MaskedTraining(RoundTraining):
             case masks.KeysAnnounced(task) | masks.SecretsShared(task) if self._exchange and self.expects(task):
                 self._exchange.handle(event)
             case masks.SumStored(masked):
-                self._opening = Opening(masked, self._learners.ready, self._emit, now)
+                # If the sum is not opened, all contributors have to train again.
+                is_long = self._plan.waits_for_work and now - masked.commit.started_at >= LONG_WORK_SECONDS
+                seconds = RECONNECT_SECONDS if is_long else ANSWER_SECONDS
+                self._opening = Opening(masked, self._learners.ready, self._emit, deadline=now + seconds)
             case masks.SumDiscarded(commit):
                 self._repeat(commit)
             case masks.SumMeasured(shifts):

@@ -91,9 +91,13 @@ class SwarmTraining(RoundTraining):
             return Close()
         if self._merge_task is not None:
             assert self._deadline_at is not None
+            merging = self._plan.merging
+            is_working = self._learners.progress.is_working(self._merge_task.learner, now)
+            if now >= self._deadline_at and merging.waits_for_work and is_working:
+                self._deadline_at = now + merging.deadline
             if now < self._deadline_at:
                 return None
-            self._miss_turn(f"it did not merge within {self._plan.merging.deadline:g} s")
+            self._miss_turn(f"it did not merge within {merging.deadline:g} s (mergeDeadlineSeconds)")
 
         if last and self._last_failure:
             self.abandon("the run is ending")

@@ -96,6 +96,6 @@ class Synchronous:
         failures = f" ({failed.failures})" if failed.failures else ""
         return (
             f"round {failed.number}: {len(done)} of {len(failed.participants)} learners delivered in "
-            f"{failed.attempt} attempts of {self.plan.round_deadline:g} s, {failed.quorum} are needed; "
-            f"missing: {', '.join(missing)}{failures}"
+            f"{failed.attempt} attempts of {self.plan.round_deadline:g} s (roundDeadlineSeconds), "
+            f"{failed.quorum} are needed; missing: {', '.join(missing)}{failures}"
         )

@@ -3,9 +3,9 @@
     t_max = λ · max_k (time of one epoch of learner k)    batches_k = max(1, ⌊t_max / time per batch of learner k⌋)
 
 (Stripelis, Thompson and Ambite 2022, arXiv 2102.02849). t_max and the number of batches for each learner are recomputed
-every `recomputeEveryRounds` rounds from the latest timings. t_max never exceeds the round's deadline, whatever speed a
-learner reports. A learner without timings trains for one epoch to measure them. This applies to all learners in the
-first round, and again after a restart of the controller.
+every `recomputeEveryRounds` rounds from the latest timings. t_max never exceeds the spec's deadline, or else a day,
+whatever speed a learner reports. A learner without timings trains for one epoch to measure them. This applies to all
+learners in the first round, and again after a restart of the controller.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from __future__ import annotations
 import math
 from collections.abc import Set
 
+from metisfl.time_limits import HANG_SECONDS
 from metisfl_controller.rounds.bookkeeping.participation import OpenRound
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.policies.parameters import Pacing
@@ -47,7 +48,7 @@ class SemiSynchronous(Synchronous):
         is_recomputation_due = opened.number - self._computed_in_round >= self._pacing.recompute_every
         if timed_learners and (self._training_seconds is None or is_recomputation_due):
             longest_epoch_seconds = max(map(self._epoch_seconds, timed_learners))
-            self._training_seconds = min(self._pacing.lambda_ * longest_epoch_seconds, self.plan.round_deadline)
+            self._training_seconds = min(self._pacing.lambda_ * longest_epoch_seconds, self._most_seconds)
             self._steps = {}
             self._computed_in_round = opened.number
 
@@ -67,6 +68,10 @@ class SemiSynchronous(Synchronous):
     def _pacing(self) -> Pacing:
         assert self.plan.pacing is not None
         return self.plan.pacing
+
+    @property
+    def _most_seconds(self) -> float:
+        return HANG_SECONDS if self.plan.waits_for_work else self.plan.round_deadline
 
     def _epoch_seconds(self, learner: str) -> float:
         return self._batch_seconds[learner] * self._epoch_batches[learner]

@@ -12,6 +12,7 @@ from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.training.interface import RoundStatus, SettledEvaluation, Step
 from metisfl_controller.rounds.training.synchronous.protocol import AskAgain, RoundProtocol
 from metisfl_controller.rounds.training.synchronous.site_wait import SiteWait
+from metisfl_controller.rounds.training.synchronous.work_wait import WorkWait
 from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 from metisfl_controller.rounds.values.training_report import TrainingReport
@@ -33,6 +34,7 @@ class RoundTraining:
         self._closed = True
         """Whether no more learners can take part in the round."""
         self._site_wait = SiteWait(learners)
+        self._work_wait = WorkWait(learners.progress)
         self._late_tasks: dict[str, TaskId] = {}
         """Tasks of the last round that were not finished when it closed. Their results count in the next round."""
 
@@ -50,7 +52,7 @@ class RoundTraining:
             quorum=self.round.quorum,
             started_at=self.round.started_at,
             deadline_at=self.round.deadline_at,
-            waited_until=self._site_wait.until,
+            waited_until=max(self._site_wait.until, self._work_wait.until),
         )
 
     @property
@@ -98,6 +100,7 @@ class RoundTraining:
         self.round = self._open_round(version, set(chosen), reports, now)
         self._closed = False
         self._site_wait = SiteWait(self._learners)
+        self._work_wait = WorkWait(self._learners.progress)
         self._emit(m.BeginRound(self.round.number))
         for learner in chosen:
             self._assign(self.round, learner)
@@ -122,6 +125,8 @@ class RoundTraining:
         self._site_wait.update(self._open, self._plan, now)
         if self._site_wait.awaited:
             step = self._step_without_sites(self._open, now)
+        elif self._work_wait.extend(self._open, self._plan, now):
+            step = self._step_while_working(self._open, now)
         else:
             step = self._protocol.next_step(self._open, self._eligible, now)
 
@@ -137,13 +142,20 @@ class RoundTraining:
 
         Replacements are allowed after the last attempt too, because absent sites do not make a round fail.
         """
-        if not self._site_wait.may_replace(open_round, now):
-            return None
-        idle = self._eligible - open_round.participants.keys()
-        done = open_round.having(Standing.DONE)
-        if idle and self._learners.selector.replacements(idle, open_round.number, 1, done):
+        if self._site_wait.may_replace(open_round, now) and self._has_replacement(open_round):
             return AskAgain()
         return None
+
+    def _step_while_working(self, open_round: OpenRound, now: float) -> AskAgain | None:
+        """Return AskAgain if too few participants are working, and others can replace the lost or stalled ones."""
+        expected_updates = open_round.done + len(self._work_wait.working(open_round, self._plan, now))
+        may_ask = expected_updates < open_round.quorum and open_round.attempt < self._plan.max_attempts
+        return AskAgain() if may_ask and self._has_replacement(open_round) else None
+
+    def _has_replacement(self, open_round: OpenRound) -> bool:
+        idle = self._eligible - open_round.participants.keys()
+        done = open_round.having(Standing.DONE)
+        return bool(idle and self._learners.selector.replacements(idle, open_round.number, 1, done))
 
     @property
     def _eligible(self) -> Set[str]:
@@ -159,9 +171,10 @@ class RoundTraining:
     def _next_attempt(self, open_round: OpenRound, staying: Collection[str], now: float) -> set[str]:
         """Start another attempt, and return the learners that need a task for it.
 
-        `staying` are the participants that need no replacement. Participants that have failed are asked again only if
-        there are too few replacements.
+        `staying` are the participants that need no replacement, besides those that are working. Participants that have
+        failed are asked again only if there are too few replacements.
         """
+        staying = list(dict.fromkeys([*staying, *self._work_wait.working(open_round, self._plan, now)]))
         eligible = self._eligible
         missing_count = open_round.wanted - len(staying)
         idle = eligible - open_round.participants.keys()
@@ -266,6 +279,7 @@ class RoundTraining:
         assert self._open is not None
         self._late_tasks.pop(task.learner, None)
         self._open.delivered(task.learner)
+        self._work_wait.delivered(self._open, now)
         self._protocol.delivered(task.learner, report)
         self._emit(self._adding_command(task, report))
 

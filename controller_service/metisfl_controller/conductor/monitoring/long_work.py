@@ -1,0 +1,109 @@
+"""Shows the work of learners that takes long, and reports work that has stalled."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from metisfl.api.documents import WorkDocument
+from metisfl.api.reasons import RunReason
+from metisfl.api.warnings import WarningReason
+from metisfl.display.work import advice, work_text
+from metisfl.text import shortened
+from metisfl.time_limits import LONG_WORK_SECONDS
+from metisfl_controller.conductor.learners.connections import Connections
+from metisfl_controller.metrics import ControllerMetrics
+from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.bookkeeping.progress import ANALYSING, IDLE, LOADING, Work
+from metisfl_controller.rounds.machine import Machine
+from metisfl_controller.rounds.phases import Phase
+from metisfl_controller.rounds.values.names import group_of
+from metisfl_controller.state.registry import MAX_CAUSES
+
+WATCH_SECONDS = 5.0
+
+
+@dataclass(eq=False)
+class LongWork:
+    """Turns the learners' progress into documents, gauges and the warning NoProgress."""
+
+    machine: Machine
+    connections: Connections
+    metrics: ControllerMetrics
+    _watched_at: float = 0.0
+
+    def document(self, learner: str) -> WorkDocument | None:
+        """Describe a learner's work. Returns None if it is short, or must not be shown."""
+        work = self.connections.progress.work_of(learner)
+        return None if work is None or self.machine.phase is Phase.ENDED else self._shown(learner, work)
+
+    def causes(self) -> str:
+        """Name the learners whose work has stalled, for the message of a failed run."""
+        stalled = (f"{name} is {work_text(work)}" for name, work in self.documents().items() if work.stalled)
+        return "; ".join(shortened(stalled, MAX_CAUSES))
+
+    def watch(self) -> None:
+        """Update the gauges and the warnings, and end a run that cannot begin. Call this at every tick."""
+        now = self.connections.clock()
+        if now - self._watched_at < WATCH_SECONDS:
+            return
+        self._watched_at = now
+        if self.machine.phase is Phase.ENDED:
+            self.metrics.long_work({})
+            return
+        self.metrics.long_work(self.documents())
+        self.update_warnings()
+        self._end_if_loading_hangs(now)
+
+    def update_warnings(self) -> None:
+        """Warn of each learner that has stalled, and withdraw the warnings of those that have recovered."""
+        warnings = self.connections.committed.warnings
+        stalled = {name: work for name, work in self.documents().items() if work.stalled}
+        for warning in warnings:
+            is_from_group = "/" in warning.learner
+            # A warning without a learner stands for those that the list has no room for.
+            is_current = warning.learner in stalled if warning.learner else bool(stalled)
+            if warning.reason == WarningReason.NO_PROGRESS and not is_current and not is_from_group:
+                warnings.withdraw(warning.reason, warning.learner)
+        for name, work in stalled.items():
+            parts = [f"it is {work_text(work)}", "if it hangs, restart it", advice(work)]
+            warnings.add(WarningReason.NO_PROGRESS, "; ".join(filter(None, parts)), learner=name)
+
+    def documents(self) -> dict[str, WorkDocument]:
+        """Describe all long work that may be shown, by learner."""
+        return {name: shown for name, work in self.connections.progress.busy() if (shown := self._shown(name, work))}
+
+    def _shown(self, learner: str, work: Work) -> WorkDocument | None:
+        now = self.connections.clock()
+        if work.activity == IDLE or now - work.began_at < LONG_WORK_SECONDS:
+            return None
+        # With secret participants, the times of any task would show how long rounds take.
+        if self.connections.hides_activity and work.activity != LOADING and self.machine.phase.has_training:
+            return None
+        if work.activity not in (LOADING, ANALYSING) and not self.connections.has_stream(learner):
+            return None
+        seconds_left = work.seconds_left(now)
+        return WorkDocument(
+            activity=work.activity,
+            fraction=work.fraction,
+            seconds=round(now - work.began_at),
+            silent_seconds=round(now - work.advanced_at),
+            seconds_left=None if seconds_left is None else round(seconds_left),
+            stalled=work.is_stalled(now),
+        )
+
+    def _end_if_loading_hangs(self, now: float) -> None:
+        """Fail a run that lacks a learner whose loading hangs. Sites are awaited for as long as they take."""
+        plan = self.machine.plan
+        if self.machine.phase not in (Phase.GATHERING, Phase.BETWEEN) or self.machine.paused or plan.on_request:
+            return
+        registry = self.connections.registry
+        spec = registry.sources.spec
+        groups = spec.training_groups or spec.evaluator_groups
+        own_groups = {group.name for group in groups if not group.external}
+        hanging = [
+            name
+            for name, work in self.connections.progress.busy()
+            if work.activity == LOADING and now >= work.hangs_at and group_of(name) in own_groups
+        ]
+        if hanging and sum(group.size for group in groups) - len(hanging) < plan.min_learners:
+            self.connections.handle(m.Concluded(False, RunReason.TOO_FEW_LEARNERS, "too few learners became ready"))

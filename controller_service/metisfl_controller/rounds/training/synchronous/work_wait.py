@@ -1,0 +1,55 @@
+"""Extends the default deadline of a round that needs participants that are still working."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from metisfl.time_limits import DEADLINE_SECONDS
+from metisfl_controller.rounds.bookkeeping.participation import OpenRound, Standing
+from metisfl_controller.rounds.bookkeeping.progress import Progress
+from metisfl_controller.rounds.plan import Plan
+
+
+@dataclass
+class WorkWait:
+    """Tracks the extensions of one round. Times are on the clock of the machine's `now`."""
+
+    progress: Progress
+    until: float = 0.0
+    """The last time at which the round was extended for work that had not stalled."""
+
+    def working(self, open_round: OpenRound, plan: Plan, now: float) -> list[str]:
+        """Return the participants that have not delivered, but need no replacement."""
+        if not plan.waits_for_work:
+            return []
+        return [name for name in _unfinished(open_round) if self.progress.is_working(name, now)]
+
+    def extend(self, open_round: OpenRound, plan: Plan, now: float) -> bool:
+        """Extend the round's deadline if it is due while a needed participant works. Returns whether it did."""
+        # The duration of a round with a secret sample must not depend on who was drawn.
+        if now < open_round.deadline_at or not plan.waits_for_work or plan.sampling_rate is not None:
+            return False
+
+        if plan.needs_all_work and self.working(open_round, plan, now):
+            is_needed = True
+        elif open_round.has_quorum or now < plan.overtime_until:
+            is_needed = False
+        else:
+            is_needed = any(self.progress.may_finish(name, now) for name in _unfinished(open_round))
+
+        if is_needed:
+            open_round.deadline_at = now + DEADLINE_SECONDS
+            if self.working(open_round, plan, now):
+                self.until = now
+        return is_needed
+
+    def delivered(self, open_round: OpenRound, now: float) -> None:
+        """Give the other participants a whole deadline once an extended round has its quorum."""
+        if self.until and open_round.done == open_round.quorum:
+            self.until = now
+            open_round.deadline_at = now + DEADLINE_SECONDS
+
+
+def _unfinished(open_round: OpenRound) -> tuple[str, ...]:
+    """A lost participant may be loading its data again."""
+    return open_round.having(Standing.PENDING, Standing.LOST)
