@@ -4,21 +4,27 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
+from typing import Protocol
 
-if TYPE_CHECKING:
-    from metisfl_learner.learner import Progress
+
+class TaskProgress(Protocol):
+    """The members of `metisfl_learner.learner.Progress` that reports need."""
+
+    @property
+    def cancelled(self) -> bool: ...
+
+    def record(self, fraction: float | None, *, hidden: bool = False) -> None: ...
 
 
 class Reporter:
     """Receives the reports of one learner. Outside a task, as in the constructor, they have no effect."""
 
     def __init__(self) -> None:
-        self._progress: Progress | None = None
+        self._progress: TaskProgress | None = None
         self._hides_fraction = False
 
     @contextmanager
-    def to(self, progress: Progress, *, hides_fraction: bool) -> Iterator[None]:
+    def to(self, progress: TaskProgress, *, hides_fraction: bool) -> Iterator[None]:
         """Pass reports on to `progress` during the block. With `hides_fraction`, they only say that work advances."""
         self._progress = progress
         self._hides_fraction = hides_fraction
