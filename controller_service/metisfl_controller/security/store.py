@@ -9,7 +9,7 @@ from __future__ import annotations
 import sqlite3
 import threading
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, fields
 from importlib.resources import files
 from pathlib import Path
@@ -36,8 +36,11 @@ class SecurityStore:
         self._lock = threading.Lock()
         self._directory = directory
         try:
-            self._database = connect(directory, isolation="DEFERRED", timeout=20)
-            self._database.executescript(files(__package__).joinpath("store.sql").read_text())
+            with ExitStack() as undo:
+                self._database = connect(directory, isolation="DEFERRED", timeout=20)
+                undo.callback(self._database.close)
+                self._database.executescript(files(__package__).joinpath("store.sql").read_text())
+                undo.pop_all()
         except sqlite3.Error as error:
             raise StateError(f"cannot use {directory / 'history.sqlite'}: {error}") from error
 

@@ -20,11 +20,15 @@ def connect(directory: Path, isolation: Isolation, timeout: float, durable: bool
     committed data survive a power failure. Raises sqlite3.Error."""
     database = sqlite3.connect(directory / HISTORY, timeout=timeout, isolation_level=isolation, check_same_thread=False)
     database.row_factory = sqlite3.Row
-    database.execute("PRAGMA trusted_schema = OFF")
-    # SQLite commits a transaction by removing its journal, and only EXTRA then syncs the directory. Otherwise, the
-    # journal may reappear after a power failure, and undo the transaction.
-    database.execute("PRAGMA journal_mode = DELETE")
-    database.execute(f"PRAGMA synchronous = {'EXTRA' if durable else 'OFF'}")
+    try:
+        database.execute("PRAGMA trusted_schema = OFF")
+        # SQLite commits a transaction by removing its journal, and only EXTRA then syncs the directory. Otherwise, the
+        # journal may reappear after a power failure, and undo the transaction.
+        database.execute("PRAGMA journal_mode = DELETE")
+        database.execute(f"PRAGMA synchronous = {'EXTRA' if durable else 'OFF'}")
+    except sqlite3.Error:
+        database.close()
+        raise
     return database
 
 
