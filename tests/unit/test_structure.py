@@ -15,8 +15,13 @@ from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 from packaging.version import Version
 
+from metisfl_site.confinement import system
+from tests.integration.released import release
+
 ROOT = Path(__file__).resolve().parents[2]
 PROTOS = [path.relative_to(ROOT) for path in (ROOT / "core").rglob("*.proto")]
+TOOLS = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]
+PACKAGES = [Path(package) for package in TOOLS["hatch"]["build"]["targets"]["wheel"]["packages"]]
 
 
 def test_operator_is_not_a_package() -> None:
@@ -64,3 +69,28 @@ def test_message_classes_load_with_every_protobuf_that_the_package_allows() -> N
         classes = (ROOT / proto).with_name(f"{proto.stem}_pb2.py").read_text()
         generator = Version(re.search(r"^# Protobuf Python Version: (\S+)$", classes, re.MULTILINE)[1])
         assert allowed == SpecifierSet(f">={generator},<{generator.major + 2}"), proto
+
+
+def test_images_and_checks_have_every_package_of_the_wheel() -> None:
+    names = {package.name for package in PACKAGES}
+    assert {init.parent.relative_to(ROOT) for init in ROOT.glob("*/metisfl*/__init__.py")} == set(PACKAGES)
+    assert names == set(TOOLS["importlinter"]["root_packages"])
+    assert names == set(TOOLS["ruff"]["lint"]["isort"]["known-first-party"])
+    assert names <= set(TOOLS["mypy"]["packages"])
+    in_sdist = TOOLS["hatch"]["build"]["targets"]["sdist"]["include"]
+    assert all(f"/{package}" in in_sdist or f"/{package.parent}" in in_sdist for package in PACKAGES)
+
+    folders = {str(package.parent) for package in PACKAGES}
+    assert folders <= set(re.search(r"^CODE .*", (ROOT / "Makefile").read_text(), re.MULTILINE)[0].split())
+    assert folders == set(release._PACKAGES)
+    for folder in folders - {"benchmarks"}:
+        assert f"\n!{folder}\n" in (ROOT / ".dockerignore").read_text()
+        for image in ("controller", "learner", "operator"):
+            assert f"\nCOPY {folder} {folder}\n" in (ROOT / f"Dockerfile.{image}").read_text()
+
+
+def test_a_confined_learner_may_read_every_package_that_it_may_import() -> None:
+    layers = TOOLS["importlinter"]["contracts"][0]["layers"]
+    level = next(number for number, layer in enumerate(layers) if "metisfl_learner" in layer)
+    names = {"metisfl_learner", *(layer.partition(".")[0] for layer in layers[level + 1 :])}
+    assert names <= {path.name for path in system.readable({})}
