@@ -29,15 +29,230 @@ MAIN_ADAPTER_TESTS := $(ADAPTER_TESTS) $(patsubst %,--ignore-glob '*/test_%*.py'
 OLDEST := $(abspath $(VENV))/oldest
 # Without cached bytecode, each of the tests' many processes would compile the project again.
 unexport PYTHONDONTWRITEBYTECODE
-CODE   := core analytics operator controller_service learner_image driver site_service simulation cli benchmarks tests examples hack/_cluster hack/cluster hack/images hack/release hack/docs_links.py hack/requirements hack/torch-index hack/check-python hack/_generate hack/manifests hack/dashboards hack/chart-readme hack/api-docs hack/settings-docs hack/site-docs hack/metrics-docs hack/image-packages hack/python-docs hack/compatibility-docs hack/screenshots
+CODE   := core analytics operator controller_service learner_image driver site_service simulation cli benchmarks tests examples hack/_cluster hack/cluster hack/images hack/release hack/docs_links.py hack/requirements hack/torch-index hack/check-python hack/_generate hack/manifests hack/dashboards hack/chart-readme hack/api-docs hack/settings-docs hack/site-docs hack/metrics-docs hack/image-packages hack/python-docs hack/compatibility-docs hack/screenshots hack/_coverage hack/line-coverage
 
 .DEFAULT_GOAL := help
-.PHONY: help venv run apiserver kernels test test-full lint lint-macos format unit adapters main-adapters jax-adapter keras-adapter flower-adapter tracking frameworks examples ray extended processes outcomes slow-outcomes slow slow-share earlier-xgboost oldest-kubernetes newest-python lowest-versions integration charts browser e2e kind images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
+.PHONY: help venv run apiserver kernels test before-tests quick-unit quick-processes test-full lint lint-macos format unit adapters main-adapters jax-adapter keras-adapter flower-adapter tracking frameworks examples ray extended processes outcomes slow-outcomes slow slow-share coverage earlier-xgboost oldest-kubernetes newest-python lowest-versions integration charts browser e2e e2e-together e2e-alone kind images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
+
+##@ Everyday
+
+run: $(if $(wildcard $(READY)),$(READY),$(RUNNABLE)) ## Train the digits federation on this machine, and install only what that needs
+	$(BIN)/metisfl run examples/digits/federation.yaml
+
+# EXTENDED=1 adds the tests of `make extended`, so that CI collects the unit tests only once.
+test: ## Lint, types, unit and chart tests, and one real run of each kind (about six minutes)
+	$(MAKE) --no-print-directory --jobs 1 before-tests quick-unit quick-processes
+
+# The steps are targets, so that `make --keep-going` runs all of them.
+before-tests: $(READY)
+	$(MAKE) --no-print-directory --jobs 2 kernels lint apiserver
+
+quick-unit: $(READY)
+	$(PYTEST) $(TWO_WORKERS) -m "$(if $(EXTENDED),,not extended and )not slow" $(UNIT_TESTS)
+
+quick-processes: $(READY) apiserver
+	$(PYTEST) $(TWO_WORKERS) -m "quick and not slow" $(WITH_QUICK_TESTS)
+
+lint: $(READY) ## ruff, mypy, import rules
+	$(BIN)/ruff format --check $(CODE)
+	$(BIN)/ruff check $(CODE)
+	$(BIN)/mypy
+	$(BIN)/lint-imports
+
+format: $(READY) ## Format the code
+	$(BIN)/ruff format $(CODE)
+	$(BIN)/ruff check --fix $(CODE)
+
+generate: $(READY) protos crd ## Write every generated file: stubs, CRD, reference pages, manifests, dashboards, the charts' pages
+	$(BIN)/python hack/dashboards
+	$(BIN)/python hack/manifests
+	$(BIN)/python hack/chart-readme
+	$(BIN)/python hack/settings-docs
+	$(BIN)/python hack/site-docs
+	$(BIN)/python hack/metrics-docs
+	$(BIN)/python hack/image-packages
+	$(BIN)/python hack/python-docs
+	$(BIN)/python hack/compatibility-docs
 
 help: ## Show the targets
-	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-18s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^##@ / {printf "\n%s\n", substr($$0, 5)} /^[a-z0-9-]+:.*## / {printf "  %-18s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+
+##@ Tests that CI also runs
+
+extended: $(READY) ## The costly unit tests that `make test` leaves out
+	$(PYTEST) $(TWO_WORKERS) -m "extended and not slow" $(UNIT_TESTS)
+
+processes: $(READY) apiserver ## The tests with real processes or an API server that `make test` leaves out
+	$(PYTEST) $(SIDE_BY_SIDE) -m "not quick and not slow" $(PROCESS_TESTS)
+
+adapters: main-adapters jax-adapter keras-adapter flower-adapter ## Test the adapters for PyTorch, JAX, Keras, Lightning, Transformers and Flower
+
+# Keras runs on PyTorch here, which is installed anyway: TensorFlow takes 1.4 GB.
+main-adapters: $(ADAPTERS)
+	KERAS_BACKEND=torch $(PYTEST) -m "not slow" $(MAIN_ADAPTER_TESTS)
+
+keras-adapter: $(ADAPTERS)
+	KERAS_BACKEND=torch $(PYTEST) -m "not slow" $(call tests_of,keras)
+
+# These tests would spend most of their time on optimising tiny programs.
+QUICK_XLA := --xla_backend_optimization_level=0 --xla_cpu_use_fusion_emitters=false
+
+jax-adapter: $(ADAPTERS)
+	XLA_FLAGS='$(QUICK_XLA)' $(PYTEST) -m "not slow" $(call tests_of,jax)
+
+flower-adapter: $(ADAPTERS)
+	$(FLOWER)/bin/python -m pytest $(call tests_of,flower)
+
+outcomes: $(READY) ## Check that federations learn as much as a plain training loop
+	$(PYTEST) $(TWO_WORKERS) -m "not slow" tests/outcomes
+
+browser: $(READY) ## The report in a real browser
+	$(BIN)/python -m pytest -m "not slow" tests/browser
+
+e2e: $(READY) ## Real pods: METISFL_TEST_KUBECONFIG's cluster, or hack/cluster
+	$(MAKE) --no-print-directory --jobs 1 e2e-together e2e-alone
+
+# These tests spend most of their time waiting for pods.
+e2e-together: $(READY)
+	$(PYTEST) --numprocesses 4 --dist worksteal -m "not slow and not alone" tests/cluster
+
+e2e-alone: $(READY)
+	$(PYTEST) -m "not slow and alone" tests/cluster
+
+COMMIT ?= $(shell git rev-parse HEAD)
+
+slow-share: $(READY) apiserver ## About five minutes of the slow tests, chosen by the hash of HEAD or of COMMIT=1a2b3c4
+	$(PYTEST) $(SIDE_BY_SIDE) -p tests.support.rotation --commit=$(COMMIT) --verbose -m slow tests
+
+##@ Parts of these tests
+
+unit: $(READY) kernels ## The unit and chart tests of `make test` and `make extended`, in one run
+	$(PYTEST) $(TWO_WORKERS) -m "not slow" $(UNIT_TESTS)
+
+charts: $(READY) ## The Helm chart and the plain manifests
+	$(BIN)/python -m pytest tests/charts
+
+integration: $(READY) ## Real processes on loopback
+	$(BIN)/python -m pytest -m "not slow" tests/integration
+
+##@ Further tests
+
+test-full: test lint-macos extended processes outcomes browser tracking frameworks examples slow-outcomes ray e2e slow earlier-xgboost oldest-kubernetes newest-python lowest-versions ## All tests (hours)
+
+slow: $(READY) apiserver ## Tests marked as slow, such as all pairs of features and 300 seeds of faults
+	$(PYTEST) -m slow $(addprefix --ignore ,$(ADAPTER_TESTS) tests/examples tests/integration/script tests/outcomes tests/tracking) tests
+
+slow-outcomes: $(ADAPTERS) ## `make outcomes` for more options, the other adapters and a pretrained model
+	$(PYTEST) -m slow tests/outcomes
+	$(FLOWER)/bin/python -m pytest -k flower tests/outcomes/test_adapters.py
+
+frameworks: $(TENSORFLOW) adapters ## `make adapters` with TensorFlow, bitsandbytes, TRL and a pretrained model
+	KERAS_BACKEND=torch $(PYTEST) -m slow $(MAIN_ADAPTER_TESTS)
+	KERAS_BACKEND=torch $(PYTEST) -m slow $(call tests_of,keras)
+	$(PYTEST) -m slow $(call tests_of,jax)
+	$(PYTEST) $(call tests_of,qlora) tests/integration/script
+	$(FLOWER)/bin/python -m pytest -k flwr tests/integration/confinement/test_confined_studies.py
+	for backend in tensorflow jax; do \
+		KERAS_BACKEND=$$backend $(PYTEST) $(call tests_of,keras) tests/frameworks/test_corrected_steps.py -k keras || exit 1; \
+	done
+
+examples: $(READY) ## Run each example in a new environment with only the extras that it names
+	$(PYTEST) tests/examples
+
+tracking: $(TRACKING)/.ready ## spec.tracking with a real MLflow server on loopback, and TensorBoard's reader
+	$(PYTEST) -m slow tests/tracking
+
+# Ray contacts outside addresses by default, so the test runs it in a network namespace with only loopback.
+ray: $(READY) ## Simulate on a Ray cluster of two nodes, one of which is killed (Linux)
+	$(BIN)/python -m pip install --quiet -c constraints.txt -e '.[ray]'
+	$(PYTEST) tests/ray
+
+kind: $(READY) ## `make e2e` on a kind cluster of two nodes, with Docker or Podman: KUBERNETES=1.34
+	hack/kind $(KUBERNETES)
+
+TARGETS ?= test extended processes
+
+coverage: $(READY) ## List the lines that no test reaches, also in child processes: TARGETS="unit processes" (Python 3.13+)
+	$(INSTALL) coverage==7.18.1
+	$(BIN)/python hack/line-coverage $(if $(TARGETS),make --keep-going $(TARGETS))
+
+##@ Other versions and platforms
+
+# mypy discards a cache that another platform wrote, so each has its own.
+lint-macos: $(READY) ## mypy with the standard library of macOS
+	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
+
+newest-python: $(READY) ## Run federations on the newest Python, with the newest packages
+	PATH="$(abspath $(BIN)):$$PATH" hack/try-versions newest 3.15
+
+lowest-versions: $(READY) ## Run federations with the lowest versions that pyproject.toml allows
+	PATH="$(abspath $(BIN)):$$PATH" hack/try-versions lowest 3.11
+
+# The tests of kubeconfigs use no API server. They compare with kubectl, which lacked several of their settings in 1.20.
+oldest-kubernetes: $(READY) ## The operator's tests with the API server of Kubernetes 1.20, and the chart with 1.29 and 1.30
+	METISFL_KUBERNETES_VERSION=1.20 hack/cluster api-server $(OLDEST)
+	KUBEBUILDER_ASSETS=$(OLDEST)/kubernetes/bin $(PYTEST) --ignore tests/integration/operator/test_kubeconfigs.py tests/integration/operator
+	for version in 1.29 1.30; do \
+		METISFL_KUBERNETES_VERSION=$$version hack/cluster api-server $(OLDEST)-$$version && \
+		KUBEBUILDER_ASSETS=$(OLDEST)-$$version/kubernetes/bin $(PYTEST) tests/integration/operator/test_helm.py || exit 1; \
+	done
+
+earlier-xgboost: $(READY) ## Exported trees in XGBoost 2.1 and 3.0 (Linux)
+	for version in 2.1.4 3.0.5; do \
+		folder=$(abspath $(VENV))/xgboost/$$version; \
+		[ -d $$folder ] || $(BIN)/python -m pip install --quiet --no-deps --target $$folder xgboost-cpu==$$version || exit 1; \
+		PYTHONPATH=$$folder $(BIN)/python -m pytest tests/unit/analyses/test_exported_trees.py || exit 1; \
+	done
+
+##@ Building
+
+images: ## Build the three images and load them into the cluster, or push them: PUSH=registry/prefix TAG=1.0 PLATFORM=linux/amd64
+	$(PYTHON) hack/images $(if $(PUSH),--push $(PUSH)) $(if $(TAG),--tag $(TAG)) $(if $(PLATFORM),--platform $(PLATFORM))
+
+docs: $(READY) ## Make a searchable site of the documentation in build/docs
+	$(BIN)/mkdocs build --strict
+
+release: $(READY) ## Build wheel, source distribution, charts and images of the last commit in dist/
+	$(BIN)/python hack/release $(if $(PLATFORM),--platform $(PLATFORM))
+
+protos: $(READY) ## Generate the protobuf stubs
+	hack/protos
+
+crd: $(READY) ## Write the CRD into manifests and chart
+	hack/crd
+
+##@ Benchmarks
+
+bench: $(READY) ## Measure this project for docs/measurements/benchmarks.md (long; nothing else may run)
+	$(BIN)/python -m benchmarks.suite; status=$$?; $(BIN)/python -m benchmarks.report; exit $$status
+
+bench-compare: $(READY) ## Compare with MetisFL 1.0, Flower and NVIDIA FLARE, from PyPI
+	$(BIN)/python -m benchmarks.compare.training
+	$(BIN)/python -m benchmarks.compare
+	$(BIN)/python -m benchmarks.report
+
+bench-report: $(READY) ## Write docs/measurements/benchmarks.md, its plot and the README's figures from benchmarks/results
+	$(BIN)/python -m benchmarks.report
+
+##@ Environment
 
 venv: $(READY) ## Create .venv with everything that run and test need
+
+# The operator's tests use the API server in KUBEBUILDER_ASSETS, or one from conda-forge.
+apiserver: $(READY)
+	@[ -n "$(KUBEBUILDER_ASSETS)" ] || hack/cluster api-server $(VENV) || echo "tests that need an API server will be skipped"
+
+kernels: $(READY) ## Compile the aggregation kernels, which the first test would otherwise do
+	$(BIN)/python -c "from tests.support.kernels import compile_once; compile_once()"
+
+cluster-up: ## Start a single-node Kubernetes (Debian, root, no Docker)
+	hack/cluster up
+
+cluster-down: ## Stop it
+	hack/cluster down
+
+clean: ## Remove the virtual environment and caches
+	rm -rf $(VENV) .pytest_cache .mypy_cache .ruff_cache .hypothesis .import_linter_cache dist build
 
 # torch goes first and by its exact version. hack/torch-index finds its CPU build; TORCH_INDEX names a mirror or a folder.
 TORCH := $$($(BIN)/python hack/torch-index) "$$(grep '^torch==' constraints.txt)"
@@ -76,183 +291,3 @@ $(TRACKING)/.ready: $(READY)
 	$(PYTHON) -m venv $(TRACKING)
 	$(TRACKING)/bin/python -m pip install --quiet mlflow==3.18.2 tensorboard==2.22.0
 	@touch $@
-
-run: $(if $(wildcard $(READY)),$(READY),$(RUNNABLE)) ## Train the digits federation on this machine, and install only what that needs
-	$(BIN)/metisfl run examples/digits/federation.yaml
-
-# The operator's tests use the API server in KUBEBUILDER_ASSETS, or one from conda-forge.
-apiserver: $(READY)
-	@[ -n "$(KUBEBUILDER_ASSETS)" ] || hack/cluster api-server $(VENV) || echo "tests that need an API server will be skipped"
-
-kernels: $(READY) ## Compile the aggregation kernels, which the first test would otherwise do
-	$(BIN)/python -c "from tests.support.kernels import compile_once; compile_once()"
-
-# EXTENDED=1 adds the tests of `make extended`, so that CI collects the unit tests only once.
-test: $(READY) ## Lint, types, unit and chart tests, and one real run of each kind (under ten minutes)
-	$(MAKE) --no-print-directory --jobs 2 kernels lint apiserver
-	$(PYTEST) $(TWO_WORKERS) -m "$(if $(EXTENDED),,not extended and )not slow" $(UNIT_TESTS)
-	$(PYTEST) $(TWO_WORKERS) -m "quick and not slow" $(WITH_QUICK_TESTS)
-
-test-full: test lint-macos extended processes outcomes browser tracking frameworks examples slow-outcomes ray e2e slow earlier-xgboost oldest-kubernetes newest-python lowest-versions ## All tests (hours)
-
-extended: $(READY) ## The costly unit tests that `make test` leaves out
-	$(PYTEST) $(TWO_WORKERS) -m "extended and not slow" $(UNIT_TESTS)
-
-processes: $(READY) apiserver ## The tests with real processes or an API server that `make test` leaves out
-	$(PYTEST) $(SIDE_BY_SIDE) -m "not quick and not slow" $(PROCESS_TESTS)
-
-outcomes: $(READY) ## Check that federations learn as much as a plain training loop
-	$(PYTEST) $(TWO_WORKERS) -m "not slow" tests/outcomes
-
-slow-outcomes: $(ADAPTERS) ## The same for more options, the other adapters and a pretrained model
-	$(PYTEST) -m slow tests/outcomes
-	$(FLOWER)/bin/python -m pytest -k flower tests/outcomes/test_adapters.py
-
-slow: $(READY) apiserver ## Tests marked as slow, such as all pairs of features and 300 seeds of faults
-	$(PYTEST) -m slow $(addprefix --ignore ,$(ADAPTER_TESTS) tests/examples tests/integration/script tests/outcomes tests/tracking) tests
-
-COMMIT ?= $(shell git rev-parse HEAD)
-
-slow-share: $(READY) apiserver ## About five minutes of the slow tests, chosen by the hash of HEAD or of COMMIT=1a2b3c4
-	$(PYTEST) $(SIDE_BY_SIDE) -p tests.support.rotation --commit=$(COMMIT) --verbose -m slow tests
-
-tracking: $(TRACKING)/.ready ## spec.tracking with a real MLflow server on loopback, and TensorBoard's reader
-	$(PYTEST) -m slow tests/tracking
-
-examples: $(READY) ## Run each example in a new environment with only the extras that it names
-	$(PYTEST) tests/examples
-
-earlier-xgboost: $(READY) ## Exported trees in XGBoost 2.1 and 3.0 (Linux)
-	for version in 2.1.4 3.0.5; do \
-		folder=$(abspath $(VENV))/xgboost/$$version; \
-		[ -d $$folder ] || $(BIN)/python -m pip install --quiet --no-deps --target $$folder xgboost-cpu==$$version || exit 1; \
-		PYTHONPATH=$$folder $(BIN)/python -m pytest tests/unit/analyses/test_exported_trees.py || exit 1; \
-	done
-
-# The tests of kubeconfigs use no API server. They compare with kubectl, which lacked several of their settings in 1.20.
-oldest-kubernetes: $(READY) ## The operator's tests with the API server of Kubernetes 1.20, and the chart with 1.29 and 1.30
-	METISFL_KUBERNETES_VERSION=1.20 hack/cluster api-server $(OLDEST)
-	KUBEBUILDER_ASSETS=$(OLDEST)/kubernetes/bin $(PYTEST) --ignore tests/integration/operator/test_kubeconfigs.py tests/integration/operator
-	for version in 1.29 1.30; do \
-		METISFL_KUBERNETES_VERSION=$$version hack/cluster api-server $(OLDEST)-$$version && \
-		KUBEBUILDER_ASSETS=$(OLDEST)-$$version/kubernetes/bin $(PYTEST) tests/integration/operator/test_helm.py || exit 1; \
-	done
-
-lint: $(READY) ## ruff, mypy, import rules
-	$(BIN)/ruff format --check $(CODE)
-	$(BIN)/ruff check $(CODE)
-	$(BIN)/mypy
-	$(BIN)/lint-imports
-
-# mypy discards a cache that another platform wrote, so each has its own.
-lint-macos: $(READY) ## mypy with the standard library of macOS
-	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
-
-format: $(READY) ## Format the code
-	$(BIN)/ruff format $(CODE)
-	$(BIN)/ruff check --fix $(CODE)
-
-unit: $(READY) kernels ## The unit and chart tests of `make test` and `make extended`, in one run
-	$(PYTEST) $(TWO_WORKERS) -m "not slow" $(UNIT_TESTS)
-
-adapters: main-adapters jax-adapter keras-adapter flower-adapter ## Test the adapters for PyTorch, JAX, Keras, Lightning, Transformers and Flower
-
-# Keras runs on PyTorch here, which is installed anyway: TensorFlow takes 1.4 GB.
-main-adapters: $(ADAPTERS)
-	KERAS_BACKEND=torch $(PYTEST) -m "not slow" $(MAIN_ADAPTER_TESTS)
-
-keras-adapter: $(ADAPTERS)
-	KERAS_BACKEND=torch $(PYTEST) -m "not slow" $(call tests_of,keras)
-
-# These tests would spend most of their time on optimising tiny programs.
-QUICK_XLA := --xla_backend_optimization_level=0 --xla_cpu_use_fusion_emitters=false
-
-jax-adapter: $(ADAPTERS)
-	XLA_FLAGS='$(QUICK_XLA)' $(PYTEST) -m "not slow" $(call tests_of,jax)
-
-flower-adapter: $(ADAPTERS)
-	$(FLOWER)/bin/python -m pytest $(call tests_of,flower)
-
-frameworks: $(TENSORFLOW) adapters ## The same with TensorFlow, bitsandbytes, TRL and a pretrained model
-	KERAS_BACKEND=torch $(PYTEST) -m slow $(MAIN_ADAPTER_TESTS)
-	KERAS_BACKEND=torch $(PYTEST) -m slow $(call tests_of,keras)
-	$(PYTEST) -m slow $(call tests_of,jax)
-	$(PYTEST) $(call tests_of,qlora) tests/integration/script
-	$(FLOWER)/bin/python -m pytest -k flwr tests/integration/confinement/test_confined_studies.py
-	for backend in tensorflow jax; do \
-		KERAS_BACKEND=$$backend $(PYTEST) $(call tests_of,keras) tests/frameworks/test_corrected_steps.py -k keras || exit 1; \
-	done
-
-# Ray contacts outside addresses by default, so the test runs it in a network namespace with only loopback.
-ray: $(READY) ## Simulate on a Ray cluster of two nodes, one of which is killed (Linux)
-	$(BIN)/python -m pip install --quiet -c constraints.txt -e '.[ray]'
-	$(PYTEST) tests/ray
-
-integration: $(READY) ## Real processes on loopback
-	$(BIN)/python -m pytest -m "not slow" tests/integration
-
-charts: $(READY) ## The Helm chart and the plain manifests
-	$(BIN)/python -m pytest tests/charts
-
-browser: $(READY) ## The report in a real browser
-	$(BIN)/python -m pytest -m "not slow" tests/browser
-
-# These tests spend most of their time waiting for pods.
-e2e: $(READY) ## Real pods: METISFL_TEST_KUBECONFIG's cluster, or hack/cluster
-	$(PYTEST) --numprocesses 4 --dist worksteal -m "not slow and not alone" tests/cluster
-	$(PYTEST) -m "not slow and alone" tests/cluster
-
-kind: $(READY) ## The same on a kind cluster of two nodes, with Docker or Podman: KUBERNETES=1.34
-	hack/kind $(KUBERNETES)
-
-newest-python: $(READY) ## Run federations on the newest Python, with the newest packages
-	PATH="$(abspath $(BIN)):$$PATH" hack/try-versions newest 3.15
-
-lowest-versions: $(READY) ## Run federations with the lowest versions that pyproject.toml allows
-	PATH="$(abspath $(BIN)):$$PATH" hack/try-versions lowest 3.11
-
-images: ## Build the three images and load them into the cluster, or push them: PUSH=registry/prefix TAG=1.0 PLATFORM=linux/amd64
-	$(PYTHON) hack/images $(if $(PUSH),--push $(PUSH)) $(if $(TAG),--tag $(TAG)) $(if $(PLATFORM),--platform $(PLATFORM))
-
-docs: $(READY) ## Make a searchable site of the documentation in build/docs
-	$(BIN)/mkdocs build --strict
-
-release: $(READY) ## Build wheel, source distribution, charts and images of the last commit in dist/
-	$(BIN)/python hack/release $(if $(PLATFORM),--platform $(PLATFORM))
-
-cluster-up: ## Start a single-node Kubernetes (Debian, root, no Docker)
-	hack/cluster up
-
-cluster-down: ## Stop it
-	hack/cluster down
-
-protos: $(READY) ## Generate the protobuf stubs
-	hack/protos
-
-bench: $(READY) ## Measure this project for docs/measurements/benchmarks.md (long; nothing else may run)
-	$(BIN)/python -m benchmarks.suite; status=$$?; $(BIN)/python -m benchmarks.report; exit $$status
-
-bench-compare: $(READY) ## Compare with MetisFL 1.0, Flower and NVIDIA FLARE, from PyPI
-	$(BIN)/python -m benchmarks.compare.training
-	$(BIN)/python -m benchmarks.compare
-	$(BIN)/python -m benchmarks.report
-
-bench-report: $(READY) ## Write docs/measurements/benchmarks.md, its plot and the README's figures from benchmarks/results
-	$(BIN)/python -m benchmarks.report
-
-crd: $(READY) ## Write the CRD into manifests and chart
-	hack/crd
-
-generate: $(READY) protos crd ## Write every generated file: stubs, CRD, reference pages, manifests, dashboards, the charts' pages
-	$(BIN)/python hack/dashboards
-	$(BIN)/python hack/manifests
-	$(BIN)/python hack/chart-readme
-	$(BIN)/python hack/settings-docs
-	$(BIN)/python hack/site-docs
-	$(BIN)/python hack/metrics-docs
-	$(BIN)/python hack/image-packages
-	$(BIN)/python hack/python-docs
-	$(BIN)/python hack/compatibility-docs
-
-clean: ## Remove the virtual environment and caches
-	rm -rf $(VENV) .pytest_cache .mypy_cache .ruff_cache .hypothesis .import_linter_cache dist build

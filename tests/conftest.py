@@ -18,6 +18,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from tests.support.clocks import stopped_clock, without_pauses  # noqa: F401 - fixtures
+from tests.support.folder_times import pytest_terminal_summary  # noqa: F401 - a hook
 from tests.support.ordering import long_first
 from tests.support.sharing import Shared
 

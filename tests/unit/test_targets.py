@@ -3,6 +3,7 @@
 import os
 import re
 import shlex
+import shutil
 import subprocess
 from argparse import ArgumentParser
 from collections import defaultdict
@@ -109,3 +110,20 @@ def test_a_file_or_a_marker_without_a_target_is_noticed():
 def test_nothing_imports_from_a_test():
     imports = re.compile(r"^\s*(?:from|import) tests[\w.]*(?:\.| import )test_", re.MULTILINE)
     assert [file for file in ROOT.glob("tests/**/*.py") if imports.search(file.read_text())] == []
+
+
+@pytest.mark.parametrize("failing", ["nothing", "processes", "hack/images"])
+def test_continuous_integration_finishes_all_steps_and_fails_if_one_has_failed(failing, tmp_path):
+    for name in ("bin/make", "bin/git", "bin/id", "hack/cluster", "hack/images", ".venv/.ready"):
+        program = tmp_path / name
+        program.parent.mkdir(exist_ok=True)
+        program.write_text(f'#!/bin/sh\n[ "$0" != {failing} ] && [ "$1" != {failing} ]\n')
+        program.chmod(0o755)
+    script = shutil.copytree(ROOT / ".ci", tmp_path / ".ci") / "run"
+    environment = {"PATH": f"{tmp_path / 'bin'}:{os.environ['PATH']}", "PYTHON": "python3"}
+
+    done = subprocess.run([script], env=environment, capture_output=True, text=True, check=False)
+
+    summary = done.stdout.partition("Minutes and seconds")[2]
+    assert "make slow-share\n" in summary
+    assert done.returncode == summary.count("FAILED") == (0 if failing == "nothing" else 1)
