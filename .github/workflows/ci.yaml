@@ -36,7 +36,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.12", "3.13"]
+        python: ["3.11", "3.12", "3.13", "3.14"]
     env:
       METISFL_REQUIRE_HISTORY: "1"
       METISFL_REQUIRE_CLUSTER: "1"
