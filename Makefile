@@ -3,6 +3,7 @@ PYTHON ?= python3
 VENV   := .venv
 BIN    := $(VENV)/bin
 READY  := $(VENV)/.ready
+CONTROLLER := $(VENV)/.controller
 RUNNABLE := $(VENV)/.runnable
 ADAPTERS := $(VENV)/.adapters
 TENSORFLOW := $(VENV)/.tensorflow
@@ -32,7 +33,7 @@ unexport PYTHONDONTWRITEBYTECODE
 CODE   := core analytics operator controller_service learner_image driver site_service simulation cli benchmarks tests examples hack/_cluster hack/cluster hack/images hack/release hack/docs_links.py hack/requirements hack/torch-index hack/check-python hack/_generate hack/manifests hack/dashboards hack/chart-readme hack/api-docs hack/settings-docs hack/site-docs hack/metrics-docs hack/image-packages hack/python-docs hack/compatibility-docs hack/screenshots hack/_coverage hack/line-coverage
 
 .DEFAULT_GOAL := help
-.PHONY: help venv run apiserver kernels test before-tests quick-unit quick-processes test-full lint lint-macos format unit adapters main-adapters jax-adapter keras-adapter flower-adapter tracking frameworks examples ray extended processes outcomes slow-outcomes slow slow-share coverage earlier-xgboost oldest-kubernetes newest-python lowest-versions integration charts browser e2e e2e-together e2e-alone kind images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
+.PHONY: help venv run apiserver kernels test first-checks quick-unit quick-processes test-full lint lint-macos format unit adapters main-adapters jax-adapter keras-adapter flower-adapter tracking frameworks examples ray extended processes outcomes slow-outcomes slow slow-share coverage earlier-xgboost oldest-kubernetes newest-python lowest-versions integration charts browser e2e e2e-together e2e-alone kind images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
 
 ##@ Everyday
 
@@ -41,23 +42,24 @@ run: $(if $(wildcard $(READY)),$(READY),$(RUNNABLE)) ## Train the digits federat
 
 # EXTENDED=1 adds the tests of `make extended`, so that CI collects the unit tests only once.
 test: ## Lint, types, unit and chart tests, and one real run of each kind (about six minutes)
-	$(MAKE) --no-print-directory --jobs 1 before-tests quick-unit quick-processes
+	$(MAKE) --no-print-directory --jobs 2 venv apiserver kernels
+	$(MAKE) --no-print-directory --jobs 1 first-checks quick-unit
 
-# The steps are targets, so that `make --keep-going` runs all of them.
-before-tests: $(READY)
-	$(MAKE) --no-print-directory --jobs 2 kernels lint apiserver
+# The steps are targets, so that `make --keep-going` runs all of them. mypy works while the real runs wait.
+first-checks: $(READY)
+	$(MAKE) --no-print-directory --jobs 2 lint quick-processes
 
 quick-unit: $(READY)
 	$(PYTEST) $(TWO_WORKERS) -m "$(if $(EXTENDED),,not extended and )not slow" $(UNIT_TESTS)
 
-quick-processes: $(READY) apiserver
+quick-processes: $(READY)
 	$(PYTEST) $(TWO_WORKERS) -m "quick and not slow" $(WITH_QUICK_TESTS)
 
 lint: $(READY) ## ruff, mypy, import rules
 	$(BIN)/ruff format --check $(CODE)
 	$(BIN)/ruff check $(CODE)
-	$(BIN)/mypy
 	$(BIN)/lint-imports
+	$(BIN)/mypy
 
 format: $(READY) ## Format the code
 	$(BIN)/ruff format $(CODE)
@@ -239,10 +241,10 @@ bench-report: $(READY) ## Write docs/measurements/benchmarks.md, its plot and th
 venv: $(READY) ## Create .venv with everything that run and test need
 
 # The operator's tests use the API server in KUBEBUILDER_ASSETS, or one from conda-forge.
-apiserver: $(READY)
-	@[ -n "$(KUBEBUILDER_ASSETS)" ] || hack/cluster api-server $(VENV) || echo "tests that need an API server will be skipped"
+apiserver:
+	@[ -n "$(KUBEBUILDER_ASSETS)" ] || $(PYTHON) hack/cluster api-server $(VENV) || echo "tests that need an API server will be skipped"
 
-kernels: $(READY) ## Compile the aggregation kernels, which the first test would otherwise do
+kernels: $(if $(wildcard $(READY)),$(READY),$(CONTROLLER)) ## Compile the aggregation kernels, which the first test would otherwise do
 	$(BIN)/python -c "from tests.support.kernels import compile_once; compile_once()"
 
 cluster-up: ## Start a single-node Kubernetes (Debian, root, no Docker)
@@ -257,13 +259,21 @@ clean: ## Remove the virtual environment and caches
 # torch goes first and by its exact version. hack/torch-index finds its CPU build; TORCH_INDEX names a mirror or a folder.
 TORCH := $$($(BIN)/python hack/torch-index) "$$(grep '^torch==' constraints.txt)"
 
-$(READY): pyproject.toml constraints.txt
+# The controller's packages come first, so that `make test` can compile the kernels while it installs the others.
+.SECONDARY: $(CONTROLLER)
+$(CONTROLLER): pyproject.toml constraints.txt
 	@$(PYTHON) hack/check-python
 	$(PYTHON) -m venv $(VENV)
 	$(BIN)/python -m pip install --quiet --upgrade pip
 	@echo "installing the pinned packages, a minute or two …"
-	$(INSTALL) $(TORCH)
-	$(INSTALL) -c constraints.txt -e '.[dev]'
+	$(INSTALL) -c constraints.txt -e '.[controller]'
+	@touch $(CONTROLLER)
+
+# Installing the project again would remove it for a moment, so this installs only its requirements.
+$(READY): $(CONTROLLER)
+	$(INSTALL) --no-deps $(TORCH)
+	$(BIN)/python hack/requirements dev > $(VENV)/requirements.txt
+	$(INSTALL) -c constraints.txt -r $(VENV)/requirements.txt
 	@touch $(READY)
 
 $(RUNNABLE): pyproject.toml constraints.txt
