@@ -21,7 +21,8 @@ TWO_WORKERS := --numprocesses 2 --dist worksteal
 # Targets select tests by folder and marker. tests/unit/test_targets.py fails if a test belongs to none.
 UNIT_TESTS := tests/unit tests/charts
 PROCESS_TESTS := tests/integration tests/combinations tests/promises tests/faults tests/tracking
-WITH_QUICK_TESTS := tests/integration/local tests/integration/operator tests/combinations tests/promises
+# Naming the files saves importing all others.
+WITH_QUICK_TESTS = $(sort $(shell grep -rlF --include='test_*.py' mark.quick $(PROCESS_TESTS)))
 ADAPTER_TESTS := tests/frameworks tests/conformance
 # Files that are named after JAX, Keras, Flower or QLoRA need a process or packages of their own.
 tests_of = $(wildcard $(ADAPTER_TESTS:%=%/test_$(1)*.py))
