@@ -8,6 +8,7 @@ from pathlib import Path
 
 from metisfl.archive import Manifest
 from metisfl.federation.names import PLAN_ANNOTATION, controller_name
+from metisfl.time_limits import HANG_SECONDS
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
 from metisfl_driver.cluster.federations import federation
 from metisfl_driver.cluster.formatting import state_loss
@@ -24,7 +25,7 @@ from metisfl_driver.cluster.volume_pods import (
 
 _PORT = 8080
 _POLL_SECONDS = 1.0
-_POD_SECONDS = 6 * 3600
+_POD_SECONDS = int(HANG_SECONDS)
 """Lifetime of the pod, so that it does not stay if the command was killed."""
 _LABELS = {"app.kubernetes.io/name": "metisfl-restore", "app.kubernetes.io/managed-by": "metisfl"}
 _ADVICE = {409: "choose another name with --claim, or delete it if its data is lost"}
@@ -123,5 +124,7 @@ def _wait_until_ready(cluster: Cluster, path: str, seconds: float) -> None:
         if pod.get("status", {}).get("phase") in ("Failed", "Succeeded"):
             raise ClusterError(f"pod '{name}' ended: {why_not_ready(pod)}")
         if time.monotonic() > deadline:
-            raise ClusterError(f"pod '{name}' was not ready within {seconds:g} s: {why_not_ready(pod)}")
+            raise ClusterError(
+                f"pod '{name}' was not ready within {seconds:g} s: {why_not_ready(pod)}; to wait longer, set --timeout"
+            )
         time.sleep(_POLL_SECONDS)

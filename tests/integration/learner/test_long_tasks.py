@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import threading
 import time
 from functools import partial, partialmethod
@@ -15,6 +16,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.outcome import FINISHING_FILE
 from metisfl_learner import Evaluation, Learner, TrainingResult
 from metisfl_learner.connection import retry
+from metisfl_learner.connection.client import GrpcClient
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.session import loop
 from tests.support.waiting import until
@@ -90,6 +92,20 @@ async def test_a_training_survives_hours_without_a_controller(controller, attach
         await controller.stop()
         await until(lambda: caplog.text.count("not connected") > 3, 30)
         await controller.start()
+        assert (await controller.next_ready()).running_task == "t"
+        held.go_on.release()
+        assert (await controller.next_receipted()).header.task_id == "t"
+
+
+async def test_a_training_survives_an_urgent_renewal_of_the_certificate(controller, attach, held, monkeypatch):
+    due = asyncio.Semaphore(0)
+    monkeypatch.setattr(GrpcClient, "renewal_due", lambda _: due.acquire())
+    monkeypatch.setattr(GrpcClient, "renewal_urgent", True)
+    async with attach(controller.address, held):
+        await controller.next_ready()
+        controller.tasks.put_nowait(training())
+        await controller.activities(pb.ACTIVITY_TRAINING)
+        due.release()
         assert (await controller.next_ready()).running_task == "t"
         held.go_on.release()
         assert (await controller.next_receipted()).header.task_id == "t"

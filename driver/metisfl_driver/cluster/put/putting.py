@@ -141,7 +141,10 @@ def _running_pod(cluster: Cluster, claim: str, job_uid: str, deadline: float) ->
                 "controller image with --image, or a Secret for its registry with --pull-secret"
             )
         if time.monotonic() > deadline:
-            raise ClusterError(f"the pod that receives the files did not start in time: {_delay(cluster, claim, pod)}")
+            raise ClusterError(
+                f"the pod that receives the files did not start in time: {_delay(cluster, claim, pod)}; "
+                "to wait longer, raise --timeout"
+            )
         time.sleep(_POLL_SECONDS)
 
 
