@@ -36,6 +36,8 @@ ADDED = {
     "metisfl_learner.images.image_reader": "0.7.0",
     "rounds(version=)": "0.7.0",
     "federate(version=)": "0.7.0",
+    "context.report": "0.8.0",
+    "metisfl_learner.script.report": "0.8.0",
 }
 """The first release with each name that a learner's code may use. Descriptions exist since 0.4.0.
 
@@ -91,8 +93,10 @@ def _used_names(source: bytes) -> set[str]:
                 continue
             case ast.Attribute(value=ast.Name(id="context") | ast.Attribute(attr="context"), attr=name):
                 used.add(f"context.{name}")
+            case ast.Attribute(value=ast.Name(id="script"), attr=name):
+                used.add(f"metisfl_learner.script.{name}")
             case ast.Call(func=ast.Name(id="hasattr"), args=[_, ast.Constant(value=str(name))]):
-                tested.add(f"context.{name}")
+                tested.update([f"context.{name}", f"metisfl_learner.script.{name}"])
             case ast.Call(func=ast.Name(id=name) | ast.Attribute(attr=name), keywords=keywords):
                 used.update(f"{name}({keyword.arg}=)" for keyword in keywords)
             case ast.Import(names=aliases):

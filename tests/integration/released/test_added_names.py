@@ -55,6 +55,8 @@ def test_all_that_the_reference_has_gained_since_the_last_release_is_listed():
     ("code", "lacking"),
     [
         ("self.context.state['n'] = 1", "context.state"),
+        ("script.report(0.5)", "metisfl_learner.script.report"),
+        ("if hasattr(script, 'report'): script.report()", None),
         ("for epoch in script.rounds(model, version='result'): pass", "rounds(version=)"),
         ("from metisfl_learner import Learner, Predictor", "metisfl_learner.Predictor"),
         ("def create_predictor(cls, trained):\n    from metisfl_learner import Predictor", None),
