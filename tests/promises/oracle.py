@@ -32,7 +32,7 @@ FIELDS = {
     "LearnerMessage": "ready heartbeat evaluation failure masking warnings delayed hasPersonalTensors",
     "Ready": "leaseId trainExamples testExamples layout heldTasks runningTask unsent inputNames offersEarlierLayout "
     "usableRows partitions fingerprints",
-    "Heartbeat": "activity taskId progress",
+    "Heartbeat": "activity taskId progress advanced",
     "DelayedHeartbeat": "heartbeat ageMilliseconds",
     "Evaluation": "taskId modelVersion examples metrics undefinedMetrics onlyForMeans localBaseline sums",
     "TaskFailure": "taskId message budgetSpent refusedUpdate",

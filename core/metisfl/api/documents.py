@@ -47,6 +47,21 @@ class LearnerState(StrEnum):
     LOST = "Lost"
 
 
+class LearnerActivity(StrEnum):
+    """What a learner that is present is doing. Loading and Analysing only occur in a WorkDocument."""
+
+    IDLE = "Idle"
+    LOADING = "Loading"
+    INITIALISING = "Initialising"
+    DOWNLOADING = "Downloading"
+    EVALUATING = "Evaluating"
+    TRAINING = "Training"
+    UPLOADING = "Uploading"
+    MERGING = "Merging"
+    ANALYSING = "Analysing"
+    UNRESPONSIVE = "Unresponsive"
+
+
 def _is_unset(value: object) -> bool:
     """Return whether an optional field is None.
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from datetime import timedelta
 
-from metisfl.api.documents import FederationDocument, WorkDocument
+from metisfl.api.documents import FederationDocument, LearnerActivity, WorkDocument
 from metisfl.display.formatting import activity_name, duration
 from metisfl.text import shortened
 
@@ -13,14 +13,14 @@ _MOST_LEARNERS = 5
 _ADVICE_SECONDS = 600
 """How long code may run without reporting progress before users are told how it can."""
 
-_DOING = {
-    "Loading": "loading its data",
-    "Analysing": "answering a query",
-    "Unresponsive": "running a cancelled task",
+_DOING: dict[str, str] = {
+    LearnerActivity.LOADING: "loading its data",
+    LearnerActivity.ANALYSING: "answering a query",
+    LearnerActivity.UNRESPONSIVE: "running a cancelled task",
 }
-_HOW_TO_REPORT = {
-    "Training": "call task.report(fraction) in train(), or script.report() in a script",
-    "Evaluating": "call self.context.report(fraction) in evaluate(), or script.report() in a script",
+_HOW_TO_REPORT: dict[str, str] = {
+    LearnerActivity.TRAINING: "call task.report(fraction) in train(), or script.report() in a script",
+    LearnerActivity.EVALUATING: "call self.context.report(fraction) in evaluate(), or script.report() in a script",
 }
 
 

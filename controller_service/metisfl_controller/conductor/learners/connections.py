@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 
-from metisfl.api.documents import LearnerState
+from metisfl.api.documents import LearnerActivity, LearnerState
 from metisfl.exits import POLICY_REFUSAL
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
@@ -32,7 +32,7 @@ from metisfl_controller.conductor.learners.activities import Activities
 from metisfl_controller.conductor.learners.key_check import adopt_key, key_refusal
 from metisfl_controller.conductor.learners.task_messages import stop_message
 from metisfl_controller.rounds import messages as m
-from metisfl_controller.rounds.bookkeeping.progress import IDLE, LOADING, Progress
+from metisfl_controller.rounds.bookkeeping.progress import Progress
 from metisfl_controller.rounds.values.tasks import Kind
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.data_sizes import ReportedSize
@@ -40,14 +40,14 @@ from metisfl_controller.state.registry import Learner, Registry
 
 _MAX_FRAMEWORK_CHARACTERS = 63
 _ACTIVITIES = {
-    pb.ACTIVITY_IDLE: "Idle",
-    pb.ACTIVITY_DOWNLOADING: "Downloading",
-    pb.ACTIVITY_EVALUATING: "Evaluating",
-    pb.ACTIVITY_TRAINING: "Training",
-    pb.ACTIVITY_UPLOADING: "Uploading",
-    pb.ACTIVITY_INITIALISING: "Initialising",
-    pb.ACTIVITY_MERGING: "Merging",
-    pb.ACTIVITY_UNRESPONSIVE: "Unresponsive",
+    pb.ACTIVITY_IDLE: LearnerActivity.IDLE,
+    pb.ACTIVITY_DOWNLOADING: LearnerActivity.DOWNLOADING,
+    pb.ACTIVITY_EVALUATING: LearnerActivity.EVALUATING,
+    pb.ACTIVITY_TRAINING: LearnerActivity.TRAINING,
+    pb.ACTIVITY_UPLOADING: LearnerActivity.UPLOADING,
+    pb.ACTIVITY_INITIALISING: LearnerActivity.INITIALISING,
+    pb.ACTIVITY_MERGING: LearnerActivity.MERGING,
+    pb.ACTIVITY_UNRESPONSIVE: LearnerActivity.UNRESPONSIVE,
 }
 _DEPARTURES: dict[int, LearnerState] = {
     pb.LEAVE_REASON_PAUSED: LearnerState.PAUSED,
@@ -273,15 +273,15 @@ class Connections:
         if self.hides_activity and not learner.evaluator:
             is_secret = f"/{Kind.TRAIN}/" in beat.task_id or beat.activity == pb.ACTIVITY_UNRESPONSIVE
             shown = pb.Heartbeat() if is_secret else beat
-            self._note_progress(learner, _ACTIVITIES.get(shown.activity, IDLE), shown, age)
+            self._note_progress(learner, _ACTIVITIES.get(shown.activity, LearnerActivity.IDLE), shown, age)
             return
-        learner.activity = _ACTIVITIES.get(beat.activity, "Idle")
+        learner.activity = _ACTIVITIES.get(beat.activity, LearnerActivity.IDLE)
         learner.progress = min(1.0, max(0.0, beat.progress))
 
         was_unresponsive = learner.unresponsive
         learner.unresponsive = self._is_unresponsive(learner, beat)
         if learner.unresponsive:
-            learner.activity = "Unresponsive"
+            learner.activity = LearnerActivity.UNRESPONSIVE
             learner.progress = 0.0
         self._note_progress(learner, learner.activity, beat, age)
 
@@ -371,7 +371,7 @@ class Connections:
     def end_expired(self) -> None:
         for learner in self.registry.expired(self.clock()):
             # A learner that has restarted is silent while it loads its data, and joins again afterwards.
-            is_loading = self.progress.is_doing(learner.id, LOADING)
+            is_loading = self.progress.is_doing(learner.id, LearnerActivity.LOADING)
             why = f"no message for more than {self.registry.patience(learner):g} s"
             self._mark_lost(learner, why, keeps_working=is_loading)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from metisfl.api.documents import WorkDocument
+from metisfl.api.documents import LearnerActivity, WorkDocument
 from metisfl.api.reasons import RunReason
 from metisfl.api.warnings import WarningReason
 from metisfl.display.work import advice, work_text
@@ -13,7 +13,7 @@ from metisfl.time_limits import LONG_WORK_SECONDS
 from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.metrics import ControllerMetrics
 from metisfl_controller.rounds import messages as m
-from metisfl_controller.rounds.bookkeeping.progress import ANALYSING, IDLE, LOADING, Work
+from metisfl_controller.rounds.bookkeeping.progress import Work
 from metisfl_controller.rounds.machine import Machine
 from metisfl_controller.rounds.phases import Phase
 from metisfl_controller.rounds.values.names import group_of
@@ -74,12 +74,19 @@ class LongWork:
 
     def _shown(self, learner: str, work: Work) -> WorkDocument | None:
         now = self.connections.clock()
-        if work.activity == IDLE or now - work.began_at < LONG_WORK_SECONDS:
+        if work.activity == LearnerActivity.IDLE or now - work.began_at < LONG_WORK_SECONDS:
             return None
         # With secret participants, the times of any task would show how long rounds take.
-        if self.connections.hides_activity and work.activity != LOADING and self.machine.phase.has_training:
+        if (
+            self.connections.hides_activity
+            and work.activity != LearnerActivity.LOADING
+            and self.machine.phase.has_training
+        ):
             return None
-        if work.activity not in (LOADING, ANALYSING) and not self.connections.has_stream(learner):
+        if work.activity not in (
+            LearnerActivity.LOADING,
+            LearnerActivity.ANALYSING,
+        ) and not self.connections.has_stream(learner):
             return None
         seconds_left = work.seconds_left(now)
         return WorkDocument(
@@ -103,7 +110,7 @@ class LongWork:
         hanging = [
             name
             for name, work in self.connections.progress.busy()
-            if work.activity == LOADING and now >= work.hangs_at and group_of(name) in own_groups
+            if work.activity == LearnerActivity.LOADING and now >= work.hangs_at and group_of(name) in own_groups
         ]
         if hanging and sum(group.size for group in groups) - len(hanging) < plan.min_learners:
             self.connections.handle(m.Concluded(False, RunReason.TOO_FEW_LEARNERS, "too few learners became ready"))

@@ -19,12 +19,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
+from metisfl.api.documents import LearnerActivity
 from metisfl.time_limits import HANG_SECONDS, RECONNECT_SECONDS, STALLED_SECONDS
-
-IDLE = "Idle"
-LOADING = "Loading"
-ANALYSING = "Analysing"
-UNRESPONSIVE = "Unresponsive"
 
 SILENT_SECONDS = 6 * 3600.0
 PAUSE_FACTOR = 3
@@ -35,11 +31,11 @@ MAX_CRASHES = 3
 RESTART_SECONDS = 120.0
 """How long a learner that was lost during its work may take to start again, before a deadline can pass."""
 
-_OWN_LIMITS = {
-    IDLE: 10.0,  # A learner is idle for a moment between two tasks.
-    "Downloading": RECONNECT_SECONDS,
-    "Uploading": RECONNECT_SECONDS,
-    "Merging": RECONNECT_SECONDS,
+_OWN_LIMITS: dict[str, float] = {
+    LearnerActivity.IDLE: 10.0,  # A learner is idle for a moment between two tasks.
+    LearnerActivity.DOWNLOADING: RECONNECT_SECONDS,
+    LearnerActivity.UPLOADING: RECONNECT_SECONDS,
+    LearnerActivity.MERGING: RECONNECT_SECONDS,
 }
 """How long the activities of our own code may pause. They often wait for others, so they are not reported."""
 
@@ -112,7 +108,7 @@ class _Record:
 
     @property
     def is_busy(self) -> bool:
-        return self.work is not None and self.work.activity != IDLE
+        return self.work is not None and self.work.activity != LearnerActivity.IDLE
 
 
 class Progress:
@@ -128,7 +124,7 @@ class Progress:
         record = self._records[learner]
         if record.loading is not None:
             record.crashes += 1
-        record.loading = Work(LOADING, "", began_at=now, advanced_at=now)
+        record.loading = Work(LearnerActivity.LOADING, "", began_at=now, advanced_at=now)
         record.lost_at = math.inf
 
     def ready(self, learner: str, now: float, *, continues: bool = False) -> None:
@@ -139,7 +135,7 @@ class Progress:
         if record.is_busy and continues:
             return
         record.crashes = record.crashes + 1 if record.is_busy else 0
-        record.work = Work(IDLE, "", began_at=now, advanced_at=now)
+        record.work = Work(LearnerActivity.IDLE, "", began_at=now, advanced_at=now)
 
     def note(self, learner: str, activity: str, now: float, task: str = "", fraction: float = 0.0) -> None:
         """Record what a learner is doing, and for which task."""
@@ -151,9 +147,9 @@ class Progress:
                 work.advance(now)
             return
 
-        if work is None or work.task != task or work.activity == IDLE:
+        if work is None or work.task != task or work.activity == LearnerActivity.IDLE:
             record.task_began_at = now
-        if record.is_busy and activity == IDLE:
+        if record.is_busy and activity == LearnerActivity.IDLE:
             record.crashes = 0
         if work is not None:
             work.advance(now)
@@ -168,7 +164,7 @@ class Progress:
     def advanced(self, learner: str, now: float) -> None:
         """Note that a learner's work has advanced, although its fraction may not show that."""
         work = self.work_of(learner)
-        if work is not None and work.activity != IDLE and now > work.began_at:
+        if work is not None and work.activity != LearnerActivity.IDLE and now > work.began_at:
             work.advance(now)
 
     def lost(self, learner: str, now: float) -> None:
@@ -194,7 +190,7 @@ class Progress:
         """Yield the learners that are not idle, with their work."""
         for learner in self._records:
             work = self.work_of(learner)
-            if work is not None and work.activity != IDLE:
+            if work is not None and work.activity != LearnerActivity.IDLE:
                 yield learner, work
 
     def task_seconds(self, learner: str, now: float) -> float:

@@ -6,9 +6,9 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass, field, replace
 
+from metisfl.api.documents import LearnerActivity
 from metisfl.api.reasons import RunReason
 from metisfl_controller.rounds.bookkeeping.learners import Learners
-from metisfl_controller.rounds.bookkeeping.progress import LOADING
 from metisfl_controller.rounds.evaluation.evaluators import Evaluators
 from metisfl_controller.rounds.messages import Dispatch
 from metisfl_controller.rounds.plan import Plan
@@ -99,7 +99,7 @@ class EvaluatorsPart:
         progress = self.evaluators.progress
         awaited = self.evaluators.still_expected(self.version)
         if self.deadline.waits_for_work:
-            awaited += [name for name in self.missing if progress.is_doing(name, LOADING)]
+            awaited += [name for name in self.missing if progress.is_doing(name, LearnerActivity.LOADING)]
         if self.deadline.has_passed(now, lambda: progress.any_working(awaited, now)):
             return True
         waits_for_absent = now < self.complete_at and bool(self.missing)

@@ -7,9 +7,10 @@ from collections.abc import Callable, Mapping, Set
 from contextlib import suppress
 from dataclasses import dataclass, field
 
+from metisfl.api.documents import LearnerActivity
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_controller.clock import Clock
-from metisfl_controller.rounds.bookkeeping.progress import ANALYSING, IDLE, Progress
+from metisfl_controller.rounds.bookkeeping.progress import Progress
 
 
 @dataclass(eq=False)
@@ -59,7 +60,7 @@ class SumStreams:
 
     def receive(self, stream: SumStream, message: pb.SumMessage) -> None:
         """Take a learner's reply to the current step. Replies to earlier steps are ignored."""
-        self._progress.note(stream.learner, IDLE, self._clock())
+        self._progress.note(stream.learner, LearnerActivity.IDLE, self._clock())
         step = self._step
         if step is None or stream not in step.awaited or message.task_id != step.task_id:
             return
@@ -92,7 +93,7 @@ class SumStreams:
         for stream, task in tasks.items():
             stream.outbox.put_nowait(task)
             if task.question and self.is_open(stream):
-                self._progress.note(stream.learner, ANALYSING, self._clock())
+                self._progress.note(stream.learner, LearnerActivity.ANALYSING, self._clock())
 
         await self._wait_for_replies(step, seconds)
         while len(step.accepted) < needed and any(
@@ -116,7 +117,7 @@ class SumStreams:
                     await self.changed()
 
     def _may_answer(self, stream: SumStream) -> bool:
-        is_computing = self.is_open(stream) and self._progress.is_doing(stream.learner, ANALYSING)
+        is_computing = self.is_open(stream) and self._progress.is_doing(stream.learner, LearnerActivity.ANALYSING)
         return is_computing and self._progress.may_finish(stream.learner, self._clock())
 
     async def changed(self) -> None:

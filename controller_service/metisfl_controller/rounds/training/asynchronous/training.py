@@ -22,13 +22,13 @@ from collections.abc import Callable, Mapping, Sequence, Set
 from dataclasses import replace
 from itertools import takewhile
 
+from metisfl.api.documents import LearnerActivity
 from metisfl.api.reasons import RunReason
 from metisfl.api.warnings import WarningReason
 from metisfl.text import plural
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.learners import Learners, by_number
 from metisfl_controller.rounds.bookkeeping.participation import Participant
-from metisfl_controller.rounds.bookkeeping.progress import UNRESPONSIVE
 from metisfl_controller.rounds.evaluation.rolling import RollingEvaluation
 from metisfl_controller.rounds.phases import Resumed
 from metisfl_controller.rounds.plan import Plan
@@ -321,7 +321,7 @@ class BufferTraining:
         arrive."""
         self._evaluations.lost(learner)
         # Code that still runs a cancelled task, such as an earlier controller's evaluation, trains afterwards.
-        if not (self._plan.waits_for_work and self._learners.progress.is_doing(learner, UNRESPONSIVE)):
+        if not (self._plan.waits_for_work and self._learners.progress.is_doing(learner, LearnerActivity.UNRESPONSIVE)):
             self._balance.release(learner)
         if learner in self._running.learners:
             self._lost_at.setdefault(learner, self._waiting_since)
