@@ -14,6 +14,7 @@ from metisfl.api.client import ControllerClient
 from metisfl.api.requests import EndRequest, RequestedRoundDocument, RoundRequest
 from metisfl.api.transport import ControllerApiError, Response, StatusError
 from metisfl.backoff import Backoff
+from metisfl.time_limits import RECONNECT_SECONDS
 from metisfl_learner.aggregator.group_controller import as_file, read_model
 from metisfl_learner.aggregator.warnings import forward_warnings
 from metisfl_learner.learner import LearnerContext, Progress, TaskCancelled, Weights
@@ -24,7 +25,7 @@ T = TypeVar("T")
 POLLING = Backoff(0.01, 0.25, factor=1.2)
 """The intervals between requests. They are short at first, so that short rounds are not prolonged."""
 
-SILENT_SECONDS = 300.0
+SILENT_SECONDS = RECONNECT_SECONDS
 """How long the group's controller may not respond before a task fails."""
 
 GATHER_SECONDS = 15.0

@@ -310,6 +310,37 @@ async def test_a_group_waits_for_its_learners_and_tells_its_aggregator(served, t
         await slow.delivers(task)
 
 
+async def test_secret_rounds_show_no_work_and_say_if_their_deadline_is_too_short(training, time):
+    spec = {
+        "privacy": {"differentialPrivacy": {"unit": "Learner", "epsilon": "3", "clipNorm": "0.5"}},
+        "selection": {"type": "Poisson", "poisson": {"probability": "1"}},
+        "aggregation": {"weighting": "Participants"},
+    }
+    async with training("a-0", "a-1", arrays={"w": MODEL["w"]}, **spec, **LEASE) as (table, players, tasks):
+        await time.passes(5, *map(works, players, tasks))
+        assert not any("work" in learner for learner in (await table.status())["learners"])
+        assert "metisfl_work_seconds" not in await gauges(table)
+        await time.passes(5, *map(works, players, tasks))
+        status = await table.until_status(lambda status: status["committedRounds"])
+        assert [warning["learner"] for warning in status["warnings"] if "only noise" in warning["message"]] == [""]
+
+
+async def test_a_validation_waits_for_its_evaluator(served, time, tmp_path):
+    safetensors.numpy.save_file(dict(MODEL), tmp_path / "given.safetensors")
+    spec = {
+        "initialModel": {"from": "File", "file": str(tmp_path / "given.safetensors")},
+        "learnerGroups": [{"name": "judge", "role": "Evaluator"}],
+        "termination": {},
+    }
+    async with served(**spec, **LEASE) as table:
+        judge = table.player("judge-0")
+        await judge.enter()
+        task = await judge.task("EVALUATE")
+        await time.passes(180, works(judge, task))
+        await judge.evaluate(task, loss=1)
+        assert (await ended(table))["reason"] == "ModelEvaluated"
+
+
 async def test_masked_updates_are_uploaded_once_in_a_round_of_three_hours(time, tmp_path, monkeypatch):
     monkeypatch.setattr(Registry, "expired", lambda *_: [])  # These learners send heartbeats in real time.
     release = threading.Event()

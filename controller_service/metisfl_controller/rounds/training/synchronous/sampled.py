@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Set
 from dataclasses import replace
 
+from metisfl.api.warnings import WarningReason
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.participation import OpenRound
 from metisfl_controller.rounds.training.interface import Close, RoundStatus, Step
@@ -41,6 +42,21 @@ class SampledTraining(RoundTraining):
     ) -> OpenRound:
         """Open a round without an evaluation, whose metrics would name the participants."""
         return self._protocol.open(version, chosen, now)
+
+    def commit(self) -> None:
+        """Close the round, and warn if the default deadline has cut off all of its training.
+
+        The warning names no learner or round. It is left out if the duration of rounds must show nothing.
+        """
+        assert self.round is not None
+        has_only_late_work = not self.round.done and not self.round.all_reported
+        if has_only_late_work and self._plan.waits_for_work and not self._plan.waits_for_deadline:
+            message = (
+                f"no training of a round finished within {self._plan.round_deadline:g} s, so that it added only noise; "
+                "with secret participants, set roundDeadlineSeconds above the time that learners need"
+            )
+            self._emit(m.Warn(WarningReason.UPDATE_REFUSED, message))
+        super().commit()
 
     def _closing_command(self, closed: OpenRound) -> m.Command:
         return replace(self._commit_round(closed), participants=(), contributors=(), lost=(), secret=True)
