@@ -22,10 +22,7 @@ from tests.combinations.journal import Journal
 from tests.combinations.plan import DECRYPTED, KEY_FILE, Plan
 from tests.combinations.schedule import Schedule
 from tests.support.processes import Process
-from tests.support.waiting import eventually
-
-LIMIT_SECONDS = 100
-"""For each wait, on a busy machine."""
+from tests.support.waiting import HANG_SECONDS, eventually
 
 
 class CommandError(AssertionError):
@@ -119,14 +116,14 @@ def _wait(commands: list[Process], condition: Callable[[], bool], what: str) -> 
                 raise CommandError(f"{command.log.stem} ended with exit status {command.exit_status}:\n{output}")
         return condition()
 
-    eventually(holds, what, LIMIT_SECONDS)
+    eventually(holds, what)
 
 
 def _export(output: Path) -> bytes:
     """The request of `metisfl export`, which itself needs a cluster."""
     address = json.loads((output / "endpoints.json").read_text())["http"]
     headers = {"X-Metisfl-Token": (output / "api-token").read_text()}
-    response = httpx.get(f"http://{address}/v1/archive", headers=headers, timeout=LIMIT_SECONDS, trust_env=False)
+    response = httpx.get(f"http://{address}/v1/archive", headers=headers, timeout=HANG_SECONDS, trust_env=False)
     return response.raise_for_status().content
 
 

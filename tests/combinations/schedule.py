@@ -24,7 +24,7 @@ class Schedule:
         def joined() -> set[str]:
             return {entry.learner for entry in self.journal.read("joined", continued=self.journal.continued)}
 
-        eventually(lambda: len(joined()) == expected, "all learners have joined", seconds=300)
+        eventually(lambda: len(joined()) == expected, "all learners have joined")
 
     def before_training(self, learner: str, task: TrainingTask) -> None:
         """Returns when the learner may train. Raises TaskCancelled, or the error of a failing learner."""
@@ -87,5 +87,5 @@ class Schedule:
 
 
 def _wait(task: TrainingTask, condition: Callable[[], object]) -> None:
-    eventually(lambda: task.cancelled or condition(), "the learner's turn", seconds=300)
+    eventually(lambda: task.cancelled or condition(), "the learner's turn")
     task.report(0)

@@ -22,15 +22,14 @@ from tests.faults.disk import Disk
 from tests.faults.learner import JOURNAL, Journal, run_learner
 from tests.faults.network import Link
 from tests.faults.scenario import Scenario
-from tests.integration.controller.conftest import START_SECONDS, federation
+from tests.integration.controller.conftest import federation
 from tests.support.controller_rest import plain_client
 from tests.support.processes import Process
+from tests.support.waiting import HANG_SECONDS
 
 UID = "6a3c2f5e-0000-4000-8000-000000000000"
 LEASE_SECONDS = 2
 """The shortest there is."""
-LIMIT_SECONDS = 60.0
-"""For any one wait, on a machine that has other work."""
 
 
 Proxy = Callable[[str], str]
@@ -101,7 +100,7 @@ class RunningFederation:
         """Whether its model file has its name, which is before it is committed."""
         return (self.state / "models" / f"v{version:06}.safetensors").exists()
 
-    async def until(self, condition: Callable[[], bool], what: str, seconds: float = LIMIT_SECONDS) -> None:
+    async def until(self, condition: Callable[[], bool], what: str, seconds: float = HANG_SECONDS) -> None:
         """Raises FederationError when it does not come true, or when a process ends that should not."""
         deadline = asyncio.get_running_loop().time() + seconds
         while not condition():
@@ -132,7 +131,7 @@ class RunningFederation:
             **({"METISFL_TLS_DIR": str(self.folder / "tls" / "controller")} if self.scenario.tls else {}),
         }
         self.controller = self._start(run_controller, environment, self.log)
-        await self.until(endpoints.exists, "the controller listened", START_SECONDS)
+        await self.until(endpoints.exists, "the controller listened")
         self._endpoints = json.loads(endpoints.read_text())
 
     async def end_controller(self) -> None:

@@ -14,7 +14,6 @@ from metisfl.host.disks import DiskError, disk_errors
 from metisfl_driver.display.interface import Snapshot
 from metisfl_driver.local.session import Limits
 from tests.faults.disk import Disk
-from tests.integration.controller.conftest import START_SECONDS
 from tests.integration.local import line_learner
 from tests.support.limited_runs import Notes, run_with
 from tests.support.local_runs import REAL_FEDERATION, Starter
@@ -33,7 +32,7 @@ def start(tmp_path: Path) -> Iterator[Starter]:
 def test_a_disk_that_fails_in_mid_run(disk: Disk, start: Starter, fault: str) -> None:
     output = str(disk.root / "out")
     run = start("--no-progress", output=output)
-    eventually((run.output / "models" / "v000001.safetensors").exists, "a first round", START_SECONDS)
+    eventually((run.output / "models" / "v000001.safetensors").exists, "a first round")
     getattr(disk, fault)()
     status, out, err = run.finish()
     why = "is full" if fault == "fill" else "is read-only"

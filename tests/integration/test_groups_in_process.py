@@ -13,7 +13,7 @@ from metisfl_controller.state.frozen_replacement import finish_replacement, repl
 from metisfl_controller.state.store import Store
 from tests.support.kernels import compile_once
 from tests.support.steppers import Pretrained, Stepper, never_finish, running, stepper
-from tests.support.waiting import eventually, until
+from tests.support.waiting import HANG_SECONDS, eventually, until
 
 compile_once()
 
@@ -84,7 +84,7 @@ async def test_a_group_with_a_quorum_counts_although_one_member_never_trains_or_
 @pytest.mark.usefixtures("without_pauses")
 async def test_a_group_without_a_quorum_continues_in_its_parents_next_attempt(tmp_path):
     go = threading.Event()
-    slow = stepper(step=4, before_training=lambda *_: go.wait(60))
+    slow = stepper(step=4, before_training=lambda *_: go.wait(HANG_SECONDS))
     protocol = {"synchronous": {"roundDeadlineSeconds": 4}}
     async with running(tmp_path, [Stepper, slow], rounds=1, protocol=protocol) as (root, _, tasks):
         await until(lambda: root.get("/v1/federation"), accept=lambda r: (r.json()["round"] or {}).get("attempt") == 2)

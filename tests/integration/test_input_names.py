@@ -13,7 +13,7 @@ from metisfl_learner.exits import FatalError
 from tests.support.controller_rest import plain_client
 from tests.support.in_process import controller, federation, learn
 from tests.support.steppers import Pretrained, Stepper, never_finish, running
-from tests.support.waiting import until
+from tests.support.waiting import HANG_SECONDS, until
 
 NAMES = {"columns": ["age", "weight"], "vocabulary": ["a", "b"]}
 REORDERED = {"columns": ["weight", "age"]}
@@ -25,7 +25,7 @@ def named(names, base=Stepper, **attributes):
 
 
 def client(address):
-    return plain_client(base_url=f"http://{address['http']}", trust_env=False, timeout=60)
+    return plain_client(base_url=f"http://{address['http']}", trust_env=False, timeout=HANG_SECONDS)
 
 
 async def published(api, file):

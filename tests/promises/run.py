@@ -22,9 +22,7 @@ from tests.promises.controller import controller
 from tests.promises.draws import LISTED, UNLISTED
 from tests.promises.transcript import Transcript
 from tests.support import commands
-
-LIMIT_SECONDS = 90
-"""For one start, on a busy machine."""
+from tests.support.waiting import HANG_SECONDS
 
 _OWN_PARAMETERS = {"data": "data.csv", "journal": "journal.jsonl"}
 _MODULES = [entrypoint.partition(":")[0] for entrypoint in (LISTED, UNLISTED)]
@@ -48,7 +46,7 @@ async def _run_start(start, folder, key_fingerprint, confined):
     (folder / "policy.yaml").write_text(json.dumps(policy))
     files = [folder / "journal.jsonl", folder / start.state_dir / "ledger.jsonl"]
     known = [len(_entries(file)) for file in files]
-    async with controller(start.offers, key_fingerprint) as scripted, asyncio.timeout(LIMIT_SECONDS):
+    async with controller(start.offers, key_fingerprint) as scripted, asyncio.timeout(HANG_SECONDS):
         site = asyncio.create_task((_join if start.members or confined else _learner)(start, folder, scripted.address))
         finished = asyncio.create_task(scripted.finished.wait())
         try:

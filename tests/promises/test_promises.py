@@ -91,7 +91,6 @@ async def test_a_site_with_a_budget_and_without_identity_keys_shares_no_noise(tm
     assert (COLLUDERS in reached) == bool(allowed)
 
 
-@pytest.mark.timeout(600)
 async def test_promises_hold_and_each_limit_is_reached(tmp_path):
     reached, stories = await check_seeds(QUICK, tmp_path)
     reached_by_analyses, analysed = await check_seeds(range(1001, 1008), tmp_path, draw_analyses)
@@ -114,7 +113,6 @@ async def test_promises_hold_and_each_limit_is_reached(tmp_path):
     assert any(sent.terms["evaluator"] for start in starts for sent in start.of_kind("evaluation"))
 
 
-@pytest.mark.timeout(300)
 async def test_no_study_leaves_out_a_few_rows(tmp_path):
     reached, stories = await check_seeds([2002, 2003], tmp_path, draw_row_sets)
     assert reached == {"rowSets", "rowSetExceptions", "parameters", "table.columns"}

@@ -30,7 +30,7 @@ from typing import Any, NoReturn
 
 from metisfl_controller.libraries import allow_scipy
 from tests.support.processes import Process
-from tests.support.waiting import eventually
+from tests.support.waiting import HANG_SECONDS, eventually
 
 _PYTHON_M = [sys.executable, "-P", "-m"]
 
@@ -54,15 +54,13 @@ def start(
         return subprocess.Popen([*_PYTHON_M, "metisfl", *words], cwd=folder, env=variables, stdout=out, stderr=err)
 
 
-def run(
-    arguments: Sequence[object], folder: Path, *, seconds: float = 110, **options: Any
-) -> subprocess.CompletedProcess[str]:
+def run(arguments: Sequence[object], folder: Path, **options: Any) -> subprocess.CompletedProcess[str]:
     """Run `metisfl` to its end. `options` are those of `start`."""
     with tempfile.TemporaryDirectory() as streams:
         output, errors = Path(streams, "output"), Path(streams, "errors")
         process = start(arguments, folder, output, errors, **options)
         try:
-            process.wait(seconds)
+            process.wait(HANG_SECONDS)
         finally:
             process.kill()
             process.wait()
@@ -83,7 +81,7 @@ class Forked:
     def poll(self) -> int | None:
         return self.returncode
 
-    def wait(self, timeout: float = 60) -> int | None:
+    def wait(self, timeout: float = HANG_SECONDS) -> int | None:
         log = self._process.log
         eventually(lambda: self.poll() is not None, "the command ends", timeout, pause=0.02, state=log.read_text)
         return self.returncode

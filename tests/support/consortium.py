@@ -16,7 +16,7 @@ from click.testing import CliRunner
 
 from metisfl_cli.main import main
 from metisfl_site.offers.folder import SiteFolder
-from tests.support.waiting import eventually
+from tests.support.waiting import HANG_SECONDS, eventually
 
 LEARNER = '''
 import os
@@ -83,7 +83,7 @@ class Consortium:
             process.terminate()
         for process in self.processes:
             try:
-                process.wait(60)
+                process.wait(HANG_SECONDS)
             finally:
                 process.kill()
 
@@ -122,7 +122,7 @@ class Consortium:
         return "\n".join(f"--- {file}\n{file.read_text()[-1500:]}" for file in files)
 
     def until(self, condition, what):
-        return eventually(condition, what, 180, pause=0.2, state=self.logs)
+        return eventually(condition, what, pause=0.2, state=self.logs)
 
     # ---- the coordinator
 

@@ -6,6 +6,8 @@ import ssl
 
 import httpx
 
+from tests.support.waiting import HANG_SECONDS
+
 MASKS = {"privacy": {"secureAggregation": {"type": "Masks"}}}
 
 
@@ -15,5 +17,5 @@ def plain_client(**options) -> httpx.AsyncClient:
 
 
 async def get(addresses, path):
-    async with plain_client(base_url=f"http://{addresses['http']}", timeout=30) as client:
+    async with plain_client(base_url=f"http://{addresses['http']}", timeout=HANG_SECONDS) as client:
         return (await client.get(path)).raise_for_status()

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from tests.support import commands
+from tests.support.waiting import HANG_SECONDS
 
 LEARNER = """\
 import time
@@ -85,7 +86,9 @@ class Study:
         assert address.startswith("127.0.0.1:")
         headers = {"Authorization": f"Bearer {(self.output / 'api-token').read_text()}"}
         request = urllib.request.Request(f"http://{address}/v1/federation", headers=headers)
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=30) as response:
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
+            request, timeout=HANG_SECONDS
+        ) as response:
             return json.load(response)
 
     def states(self) -> dict[str, str]:
@@ -109,4 +112,4 @@ def study(tmp_path: Path) -> Iterator[Study]:
     for process in study.processes:
         process.terminate()
     for process in study.processes:
-        process.wait(60)
+        process.wait(HANG_SECONDS)

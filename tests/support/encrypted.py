@@ -20,7 +20,8 @@ from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.privacy.safeguards import Safeguards
 from tests.faults.network import Link
 from tests.support.controller_rest import plain_client
-from tests.support.in_process import SECONDS, learn
+from tests.support.in_process import learn
+from tests.support.waiting import HANG_SECONDS
 
 KEY = ModelKey(bytes(range(100, 132)))
 SWARM = {"topology": {"type": "Swarm"}}
@@ -96,7 +97,7 @@ async def get(addresses: dict[str, str], path: str) -> httpx.Response:
 
 async def until(addresses: dict[str, str], condition) -> dict[str, Any]:
     """The first status that meets the condition."""
-    async with asyncio.timeout(SECONDS):
+    async with asyncio.timeout(HANG_SECONDS):
         while not condition(status := (await get(addresses, "federation")).json()):  # noqa: ASYNC110 - polls REST
             await asyncio.sleep(0.02)
     return status

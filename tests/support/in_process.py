@@ -25,8 +25,8 @@ from metisfl_learner.session.loop import Session
 from metisfl_learner.tables.access import TableAccess
 from metisfl_learner.tasks.execution import context_of, prepare
 from metisfl_learner.user_code.worker import Worker
+from tests.support.waiting import HANG_SECONDS
 
-SECONDS = 100.0
 EARLIER = ControllerVariable.EARLIER_CONTROLLER
 
 
@@ -67,7 +67,7 @@ async def controller(folder: Path, document: Mapping[str, Any]) -> AsyncIterator
         }
     )
     service = asyncio.create_task(serve(settings, logger("controller"), stop))
-    async with asyncio.timeout(SECONDS):
+    async with asyncio.timeout(HANG_SECONDS):
         while not endpoints.exists():
             assert not service.done(), service.result()
             await asyncio.sleep(0.01)
@@ -75,7 +75,7 @@ async def controller(folder: Path, document: Mapping[str, Any]) -> AsyncIterator
         yield json.loads(endpoints.read_text())
     finally:
         stop.set()
-        await asyncio.wait_for(service, SECONDS)
+        await asyncio.wait_for(service, HANG_SECONDS)
 
 
 async def learn(
@@ -115,5 +115,5 @@ async def learn(
             capabilities=pb.Capability.values() if capabilities is None else capabilities,
             reads_source_partitions=True,
         )
-        session = Session(client, request, make, worker, SECONDS, log, gate=gate, share_errors=share_errors)
-        await asyncio.wait_for(session.run(), SECONDS)
+        session = Session(client, request, make, worker, HANG_SECONDS, log, gate=gate, share_errors=share_errors)
+        await asyncio.wait_for(session.run(), HANG_SECONDS)

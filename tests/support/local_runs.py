@@ -15,7 +15,7 @@ from typing import Any
 
 from metisfl.api.changes import ChangesDocument
 from tests.support import commands
-from tests.support.waiting import eventually
+from tests.support.waiting import HANG_SECONDS, eventually
 
 FAKES = Path(__file__).parents[1] / "integration/local/fakes"
 
@@ -88,7 +88,7 @@ class Run:
     streams: tuple[Path, ...] = ()
     """The files of standard output and standard error, unless they are pipes."""
 
-    def finish(self, seconds: float = 60.0) -> tuple[int, str, str]:
+    def finish(self, seconds: float = HANG_SECONDS) -> tuple[int, str, str]:
         """Exit status, standard output and standard error."""
         if self.streams:
             self.process.wait(seconds)
@@ -110,10 +110,10 @@ class Run:
         file = self.output / "fake-rounds.json"
         return len(json.loads(file.read_text())) if file.exists() else 0
 
-    def assert_nothing_runs(self, seconds: float = 5.0) -> None:
+    def assert_nothing_runs(self) -> None:
         everything = [pid for pids in self.pids().values() for pid in pids]
         assert everything, "no process was started at all"
-        eventually(lambda: not any(map(alive, everything)), "every process of the run has ended", seconds)
+        eventually(lambda: not any(map(alive, everything)), "every process of the run has ended")
 
 
 class Starter:

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from metisfl.tls.pem import KeyPair
+from tests.support.waiting import HANG_SECONDS
 
 CA, KEY_USAGE = "basicConstraints=critical,CA:TRUE", "keyUsage=critical,keyCertSign,cRLSign"
 KEY_IDENTIFIERS = ("subjectKeyIdentifier=hash", "authorityKeyIdentifier=keyid")
@@ -33,4 +34,6 @@ class Maker:
         return b"".join((self.folder / f"{name}.crt").read_bytes() for name in names)
 
     def _openssl(self, arguments: str) -> None:
-        subprocess.run(["openssl", *arguments.split()], cwd=self.folder, capture_output=True, check=True, timeout=30)
+        subprocess.run(
+            ["openssl", *arguments.split()], cwd=self.folder, capture_output=True, check=True, timeout=HANG_SECONDS
+        )

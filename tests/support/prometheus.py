@@ -18,10 +18,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from benchmarks.compare.children import free_ports
-from tests.support.waiting import eventually
-
-START_SECONDS = 30
-STOP_SECONDS = 10
+from tests.support.waiting import HANG_SECONDS, eventually
 
 
 def require(program: str) -> str:
@@ -43,7 +40,7 @@ class Prometheus:
         """The series that an instant query finds at a time; empty also while the server starts."""
         url = f"http://{self.address}/api/v1/query?{urllib.parse.urlencode({'query': expression, 'time': time})}"
         try:
-            with urllib.request.urlopen(url, timeout=10) as answer:
+            with urllib.request.urlopen(url, timeout=HANG_SECONDS) as answer:
                 return json.load(answer)["data"]["result"]
         except urllib.error.HTTPError as error:
             if error.code == 503:
@@ -68,7 +65,7 @@ def prometheus(folder: Path, scrapes: Iterable[tuple[float, str, Mapping[str, st
             lines.append(f"{sample.name}{{{labels}}} {sample.value} {time}\n")
     (folder / "scrapes.txt").write_text("".join([*lines, "# EOF\n"]))
     backfill = [require("promtool"), "tsdb", "create-blocks-from", "openmetrics", "scrapes.txt", "series"]
-    subprocess.run(backfill, cwd=folder, check=True, timeout=60)
+    subprocess.run(backfill, cwd=folder, check=True, timeout=HANG_SECONDS)
     (folder / "prometheus.yaml").write_text("{}")
     address = f"127.0.0.1:{free_ports(1)[0]}"
     command = [program, f"--config.file={folder / 'prometheus.yaml'}", f"--web.listen-address={address}"]
@@ -76,8 +73,8 @@ def prometheus(folder: Path, scrapes: Iterable[tuple[float, str, Mapping[str, st
         process = subprocess.Popen([*command, f"--storage.tsdb.path={folder / 'series'}"], stdout=log, stderr=log)
     try:
         server = Prometheus(address)
-        eventually(lambda: server.query("vector(1)", 0), "Prometheus answers", START_SECONDS)
+        eventually(lambda: server.query("vector(1)", 0), "Prometheus answers")
         yield server
     finally:
         process.terminate()
-        process.wait(STOP_SECONDS)
+        process.wait(HANG_SECONDS)

@@ -10,6 +10,7 @@ import yaml
 
 from metisfl_coordinator.folder import CoordinatorFolder
 from tests.support.consortium import Consortium
+from tests.support.waiting import HANG_SECONDS
 
 
 def free_address():
@@ -44,7 +45,7 @@ class ServedConsortium(Consortium):
 
     def kill_coordinator(self):
         self.service.kill()
-        self.service.wait(60)
+        self.service.wait(HANG_SECONDS)
 
     def start_study(self, study, *options, status=0, **spec):
         (self.project / f"{study}.yaml").write_text(yaml.safe_dump(self.federation(study, **spec)))

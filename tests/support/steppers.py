@@ -13,7 +13,7 @@ from metisfl_learner import Evaluation, Learner, TrainingResult
 from metisfl_learner.aggregator import Aggregator
 from tests.support.controller_rest import plain_client
 from tests.support.in_process import controller, federation, learn
-from tests.support.waiting import eventually
+from tests.support.waiting import HANG_SECONDS, eventually
 
 
 class Stepper(Learner):
@@ -62,8 +62,8 @@ async def running(folder, members, direct=Stepper, rounds=2, root="root", **spec
     async with (
         controller(folder / root, document) as above,
         controller(folder / "group", group.model_dump(mode="json", by_alias=True, exclude_none=True)) as below,
-        plain_client(base_url=f"http://{above['http']}", trust_env=False, timeout=60) as root_api,
-        plain_client(base_url=f"http://{below['http']}", trust_env=False, timeout=60) as group_api,
+        plain_client(base_url=f"http://{above['http']}", trust_env=False, timeout=HANG_SECONDS) as root_api,
+        plain_client(base_url=f"http://{below['http']}", trust_env=False, timeout=HANG_SECONDS) as group_api,
         asyncio.TaskGroup() as sessions,
     ):
         tasks = [

@@ -3,28 +3,38 @@
 import asyncio
 import inspect
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Any
+
+HANG_SECONDS = 300
+"""The limit of every wait that is expected to succeed. Only a hang reaches it, even on a busy machine. It is half of
+pytest's timeout, so that the wait fails first and says what it has waited for."""
 
 
 def eventually(
     condition: Callable[[], Any],
     what: str,
-    seconds: float = 30.0,
+    seconds: float = HANG_SECONDS,
     *,
     pause: float = 0.05,
     state: Callable[[], str] | None = None,
+    needs: Collection[Any] = (),
 ) -> Any:
-    """The first true value of `condition`. Fails after `seconds`, with what `state` returns then."""
+    """The first true value of `condition`. Fails after `seconds`, or as soon as one of the processes in `needs` has
+    ended. The failure shows what `state` returns then, such as a log."""
     deadline = time.monotonic() + seconds
-    while not (value := condition()):
-        if time.monotonic() > deadline:
-            raise AssertionError(f"not within {seconds:g} s: {what}\n{state() if state else f'last value: {value!r}'}")
+    while True:
+        # The processes come first, because one of them may fulfil the condition just before it ends.
+        ended = [process for process in needs if process.poll() is not None]
+        if value := condition():
+            return value
+        if ended or time.monotonic() > deadline:
+            why = f"a process ended with status {ended[0].poll()} before" if ended else f"not within {seconds:g} s"
+            raise AssertionError(f"{why}: {what}\n{state() if state else f'last value: {value!r}'}")
         time.sleep(pause)
-    return value
 
 
-async def until(probe: Callable[[], Any], seconds: float = 30.0, *, accept: Callable[[Any], Any] = bool) -> Any:
+async def until(probe: Callable[[], Any], seconds: float = HANG_SECONDS, *, accept: Callable[[Any], Any] = bool) -> Any:
     """`eventually` on an event loop: the first accepted value of `probe`, which may be async. Raises TimeoutError."""
     async with asyncio.timeout(seconds):
         while True:

@@ -15,7 +15,7 @@ import httpx
 import pytest
 
 from tests.support.local_runs import processes_of
-from tests.support.waiting import eventually
+from tests.support.waiting import HANG_SECONDS, eventually
 
 TOOLS = Path(sys.prefix) / "tracking" / "bin"
 OFFLINE = {
@@ -29,7 +29,6 @@ ROUNDS = 9
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.timeout(600),
     pytest.mark.skipif(not TOOLS.exists(), reason="run make tracking"),
 ]
 
@@ -76,7 +75,7 @@ def started(command, folder, log, **variables):
     finally:
         with suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
-        process.wait(60)
+        process.wait(HANG_SECONDS)
 
 
 @contextmanager
@@ -93,14 +92,16 @@ def mlflow_server(folder, port):
     ]
     with (
         started([TOOLS / "mlflow", "server", *options], folder, "mlflow.log", **OFFLINE),
-        httpx.Client(base_url=f"http://127.0.0.1:{port}/api/2.0/mlflow/", trust_env=False, timeout=60) as client,
+        httpx.Client(
+            base_url=f"http://127.0.0.1:{port}/api/2.0/mlflow/", trust_env=False, timeout=HANG_SECONDS
+        ) as client,
     ):
 
         def answers():
             with suppress(httpx.TransportError):
                 return client.get(f"http://127.0.0.1:{port}/health").is_success
 
-        eventually(answers, "MLflow starts", 240, pause=0.5, state=(folder / "mlflow.log").read_text)
+        eventually(answers, "MLflow starts", pause=0.5, state=(folder / "mlflow.log").read_text)
         yield client
 
 
@@ -140,7 +141,7 @@ def test_one_run_has_each_point_once_after_killed_controllers_and_an_unreachable
     output, log = tmp_path / "out", tmp_path / "run.log"
 
     def wait_for_round(number):
-        eventually((tmp_path / f"round-{number}").exists, f"round {number}", 120, state=log.read_text)
+        eventually((tmp_path / f"round-{number}").exists, f"round {number}", state=log.read_text)
 
     def kill_controller_and_continue(number):
         os.kill(processes_of(output)["controller"], signal.SIGKILL)
@@ -150,17 +151,17 @@ def test_one_run_has_each_point_once_after_killed_controllers_and_an_unreachable
     with started(command, tmp_path, "run.log") as run:
         with mlflow_server(tmp_path, port) as client:
             wait_for_round(3)
-            eventually(lambda: len(history(client, "w")) == 2, "the first points", 90, pause=0.5, state=log.read_text)
+            eventually(lambda: len(history(client, "w")) == 2, "the first points", pause=0.5, state=log.read_text)
             kill_controller_and_continue(3)
         wait_for_round(6)
         kill_controller_and_continue(6)
         wait_for_round(ROUNDS)
         with mlflow_server(tmp_path, port) as client:
             (tmp_path / f"continue-{ROUNDS}").touch()
-            assert run.wait(120) == 0, log.read_text()
+            assert run.wait(HANG_SECONDS) == 0, log.read_text()
             (found,) = runs(client)
             (folder,) = (output / "board").iterdir()
-            board = json.loads(subprocess.check_output([TOOLS / "python", "-c", READER, folder], timeout=120))
+            board = json.loads(subprocess.check_output([TOOLS / "python", "-c", READER, folder], timeout=HANG_SECONDS))
             assert history(client, "w") == board["w"] == [[n, n] for n in range(ROUNDS + 1)]
             assert history(client, "training/loss") == [[n, 1 / n] for n in range(1, ROUNDS + 1)]
             assert history(client, "evaluators/w") == board["evaluators/w"]

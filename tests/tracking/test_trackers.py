@@ -24,7 +24,7 @@ from tests.support.trackers import (
     in_mlflow,
     server,  # noqa: F401 - fixture
 )
-from tests.support.waiting import until
+from tests.support.waiting import HANG_SECONDS, until
 from tests.support.written_runs import write_run
 
 
@@ -42,7 +42,7 @@ async def test_each_point_arrives_once_despite_lost_answers_a_torn_file_and_a_re
     server.lose_answers_to = {"experiments/create", "runs/create", "runs/log-batch"}
     document = federation(1, 4, tracking=TRACKING, controller={"env": [{"name": "KEY", "value": "hunter2"}]})
     released = threading.Event()
-    waiting = stepper(before_training=lambda _, task: task.round == 3 and released.wait(60))
+    waiting = stepper(before_training=lambda _, task: task.round == 3 and released.wait(HANG_SECONDS))
     async with controller(tmp_path, document) as addresses:
         session = asyncio.create_task(learn(addresses["grpc"], 0, waiting, tmp_path))
         await until(lambda: len(in_mlflow(server, "w")) == 2 and len(in_file(tmp_path, "w")) == 2)

@@ -8,8 +8,9 @@ import sys
 from pathlib import Path
 from typing import Any
 
+from tests.support.waiting import HANG_SECONDS
+
 METISFL = Path(sys.executable).with_name("metisfl")
-SECONDS = 110
 
 
 def bench(*arguments: str) -> dict[str, Any]:
@@ -24,4 +25,4 @@ def bench(*arguments: str) -> dict[str, Any]:
 
 def run(*arguments: str) -> subprocess.CompletedProcess[str]:
     command = [str(METISFL), "bench", *arguments]
-    return subprocess.run(command, capture_output=True, text=True, timeout=SECONDS, check=False)
+    return subprocess.run(command, capture_output=True, text=True, timeout=HANG_SECONDS, check=False)

@@ -10,6 +10,7 @@ import pytest
 
 from metisfl_bench import relay
 from tests.integration.bench.running import bench, run
+from tests.support.waiting import HANG_SECONDS
 
 
 def test_a_round_takes_at_least_what_the_slowest_line_needs() -> None:
@@ -66,7 +67,7 @@ async def test_connections_share_their_line_and_keep_their_bytes_in_order() -> N
 
     ended = asyncio.Semaphore(0)
     async with (
-        asyncio.timeout(30),
+        asyncio.timeout(HANG_SECONDS),
         await asyncio.start_server(echo, relay.HOST, 0) as target,
         await relay.listen(relay.Line(80, 100), target.sockets[0].getsockname()[1]) as line,
     ):

@@ -11,7 +11,8 @@ import pytest
 
 from metisfl_bench.isolation import memory_cgroup
 from metisfl_bench.processes import BenchError
-from tests.integration.bench.running import METISFL, SECONDS, bench, run
+from tests.integration.bench.running import METISFL, bench, run
+from tests.support.waiting import HANG_SECONDS
 
 SMALL = ["--learners", "3", "--parameters", "10000", "--rounds", "2"]
 
@@ -128,5 +129,5 @@ def test_told_to_end_it_takes_its_processes_along(tmp_path: Path) -> None:
 
         running.terminate()
 
-        assert running.wait(SECONDS) == 128 + signal.SIGTERM
+        assert running.wait(HANG_SECONDS) == 128 + signal.SIGTERM
     assert not [path for path in tmp_path.iterdir() if path.name.startswith("metisfl-bench-")]

@@ -12,6 +12,7 @@ from click.testing import CliRunner
 from benchmarks.report import page
 from benchmarks.suite import __main__ as suite
 from benchmarks.suite.records import RESULTS, current_commit, read
+from tests.support.waiting import HANG_SECONDS
 
 ROOT = RESULTS.parents[1]
 QUICK = "lines-2x10M"
@@ -20,7 +21,7 @@ QUICK = "lines-2x10M"
 @pytest.mark.slow
 def test_what_was_measured_stands_on_the_page(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "benchmarks.suite", "--only", QUICK, "--output", str(tmp_path)]
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=110, check=False)
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=HANG_SECONDS, check=False)
     assert done.returncode == 0, done.stderr
 
     text = page.render(tmp_path, tmp_path / "images")

@@ -15,7 +15,6 @@ from benchmarks.report import page
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(600)  # It starts a benchmark for each part and set-up.
 def test_this_project_is_compared_with_itself(tmp_path: Path) -> None:
     outcome = CliRunner().invoke(main, ["--quick", "--only", "metisfl", "--output", str(tmp_path)])
     assert outcome.exit_code == 0, outcome.output
@@ -44,7 +43,6 @@ def test_this_project_is_compared_with_itself(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(600)
 def test_the_deployment_and_the_simulator_train_the_same_model(tmp_path: Path) -> None:
     systems = ["--system", "run", "--system", "simulate"]
     outcome = CliRunner().invoke(training.main, ["--case", "2x100k", *systems, "--repeats=1", f"--output={tmp_path}"])

@@ -25,9 +25,9 @@ from benchmarks.compare.environments import python_of
 from benchmarks.compare.results import file_of, read_runs
 from benchmarks.compare.systems import metisfl_cpp_learners as learners
 from benchmarks.compare.work import Work
+from tests.support.waiting import HANG_SECONDS
 
 WORK = Work(3, 20, "uniform16", ((4, 3), (5,), ()), repetitions=4)
-WAIT_SECONDS = 30.0
 
 # The learners get to know the messages from their controller. Of these they know names, and that tasks come first.
 MESSAGES = """
@@ -115,7 +115,7 @@ class StandIn:
         request = self._messages["metisfl.TrainRequest"](model=self._model)
         request.task.id = task
         ask = learner.unary_unary(f"/metisfl.LearnerService/{name}")
-        await ask(request.SerializeToString(), timeout=WAIT_SECONDS)
+        await ask(request.SerializeToString(), timeout=HANG_SECONDS)
 
     async def _train_done(self, update: Any, context: object) -> bytes:
         assert update.results.metadata["num_training_examples"] > 0
@@ -132,7 +132,7 @@ def measure(descriptors: bytes, mean: Mean) -> dict[str, Any]:
     async def run() -> dict[str, Any]:
         controller = StandIn(descriptors, mean)
         try:
-            return await asyncio.wait_for(learners.rounds(WORK, await controller.serve(), descriptors), WAIT_SECONDS)
+            return await asyncio.wait_for(learners.rounds(WORK, await controller.serve(), descriptors), HANG_SECONDS)
         finally:
             await controller.stop()
 

@@ -23,10 +23,11 @@ from tests.integration.confinement import unprivileged
 from tests.integration.confinement.targets import open_with, targets
 from tests.support.consortium import Consortium
 from tests.support.tutorial_sites import SITES, with_tutorial
+from tests.support.waiting import HANG_SECONDS
 
 TEMPLATES = unprivileged.ROOT / "cli" / "metisfl_cli" / "templates"
 
-pytestmark = [pytest.mark.timeout(600), pytest.mark.skipif(sys.platform != "linux", reason="only Linux confines")]
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux confines")
 
 
 class Confining(Consortium):
@@ -48,7 +49,7 @@ class Confining(Consortium):
         command = self.start(
             log.stem, "site", *arguments, "--dir", self.root / name, user=name, prefix=self.prefix[name]
         )
-        assert command.wait(120) == status, log.read_text()
+        assert command.wait(HANG_SECONDS) == status, log.read_text()
         return log.read_text()
 
     def change_dataset(self, **changes):
@@ -60,7 +61,7 @@ class Confining(Consortium):
         return run
 
     def finish(self, run):
-        assert run.wait(400) == 0, self.logs()
+        assert run.wait(HANG_SECONDS) == 0, self.logs()
         self.assert_all_have_the_model("one", self.root / "one" / "model.safetensors")
 
     def learner_log(self):
@@ -286,7 +287,7 @@ def test_an_analysis_adds_its_rows_to_the_record(consortium):
     group.serve("site-a")
     federation = {"learner": {"dataset": "values"}, "analyses": [{"name": "first", "type": "Table"}]}
     group.federation = lambda study, original=group.federation, **_: _without_rounds(original(study, **federation))
-    assert group.started().wait(300) == 0, group.logs()
+    assert group.started().wait(HANG_SECONDS) == 0, group.logs()
     record = Record(group.root / "site-a-home" / "metisfl" / "budgets", "values")
     assert [each.analysis for each in RowHistory.read(record).sets] == ["first"]
     assert record.counts()["sums"] == len(group.ledger("site-a", "one", "analysis")) > 0
@@ -311,7 +312,7 @@ def test_the_steward_sees_similar_rows_before_approval_and_grants_the_exception(
     group.serve("site-a")
     group.until(lambda: group.ledger("site-a", "one", "similarRows"), "the rows are judged")
     assert {entry["outcome"] for entry in group.ledger("site-a", "one", "similarRows")} == {"allowed"}
-    assert run.wait(300) == 0, group.logs()
+    assert run.wait(HANG_SECONDS) == 0, group.logs()
 
 
 READS_ALL = """

@@ -33,11 +33,7 @@ from metisfl_controller.__main__ import main as run_controller
 from tests.support.commands import Command, Forked
 from tests.support.controller_rest import plain_client
 from tests.support.processes import Process
-from tests.support.waiting import until
-
-WAIT_SECONDS = 30.0
-START_SECONDS = 100.0
-"""The first controller of a new machine compiles the kernels."""
+from tests.support.waiting import HANG_SECONDS, until
 
 Arrays = Mapping[str, np.ndarray]
 
@@ -71,11 +67,11 @@ class Uploading:
         """What cannot be written any more is left: why is in the reply, or in the call's code."""
         with suppress(grpc.aio.AioRpcError, asyncio.InvalidStateError):
             for message in messages:
-                await asyncio.wait_for(self.call.write(message), WAIT_SECONDS)
+                await asyncio.wait_for(self.call.write(message), HANG_SECONDS)
 
     async def reply(self) -> pb.UploadResponse:
         """Raises AioRpcError when the call failed."""
-        reply = await asyncio.wait_for(self.call.read(), WAIT_SECONDS)
+        reply = await asyncio.wait_for(self.call.read(), HANG_SECONDS)
         assert reply is not grpc.aio.EOF, "the call ended without a reply"
         return reply
 
@@ -89,7 +85,7 @@ class Uploading:
         await self.send(pb.UploadRequest(finish=model_pb2.Finish(section_checksums=checksums)))
 
     async def code(self) -> grpc.StatusCode:
-        return await asyncio.wait_for(self.call.code(), WAIT_SECONDS)
+        return await asyncio.wait_for(self.call.code(), HANG_SECONDS)
 
     def break_off(self) -> None:
         self.call.cancel()
@@ -135,7 +131,7 @@ class Player:
             "capabilities": [n for n in pb.Capability.values() if self.attachments or n != pb.CAPABILITY_ATTACHMENTS],
             **changes,
         }
-        response = await rpc.JOIN.stub(self.channel)(pb.JoinRequest(**values), timeout=WAIT_SECONDS)
+        response = await rpc.JOIN.stub(self.channel)(pb.JoinRequest(**values), timeout=HANG_SECONDS)
         self.lease, self.transport = response.lease.id, Transport.of(response)
         return response
 
@@ -158,11 +154,11 @@ class Player:
         await self.open(held, running)
 
     async def tell(self, message: pb.LearnerMessage) -> None:
-        await asyncio.wait_for(self.tasks.write(message), WAIT_SECONDS)
+        await asyncio.wait_for(self.tasks.write(message), HANG_SECONDS)
 
     async def receive(self) -> pb.Task:
         """The next task. Raises AioRpcError when the stream failed, StopAsyncIteration when it ended."""
-        task = await asyncio.wait_for(self.tasks.read(), WAIT_SECONDS)
+        task = await asyncio.wait_for(self.tasks.read(), HANG_SECONDS)
         if task is grpc.aio.EOF:
             raise StopAsyncIteration
         return task
@@ -272,7 +268,7 @@ class Player:
         )
         buffer, positions = aligned_zeros(sections.nbytes), [offset, *[0] * (len(sections.names) - 1)]
         parts = [part for _, _, part in sections.split(buffer)]
-        call = rpc.DOWNLOAD.stub(self.channel)(timeout=WAIT_SECONDS)
+        call = rpc.DOWNLOAD.stub(self.channel)(timeout=HANG_SECONDS)
         await call.write(request)
         await call.done_writing()
         async for part in call:
@@ -298,7 +294,7 @@ class Player:
         return self.layout.views(self.received)
 
     async def leave(self, error: str = "") -> None:
-        await rpc.LEAVE.stub(self.channel)(pb.LeaveRequest(lease_id=self.lease, error=error), timeout=WAIT_SECONDS)
+        await rpc.LEAVE.stub(self.channel)(pb.LeaveRequest(lease_id=self.lease, error=error), timeout=HANG_SECONDS)
 
     def hang_up(self) -> None:
         self.tasks.cancel()
@@ -326,22 +322,22 @@ class Table:
         return Player(channel, group, int(ordinal), arrays, frozen)
 
     async def get(self, path: str) -> httpx.Response:
-        async with plain_client(base_url=f"http://{self.http}", timeout=WAIT_SECONDS) as client:
+        async with plain_client(base_url=f"http://{self.http}", timeout=HANG_SECONDS) as client:
             return await client.get(path)
 
     async def put(self, path: str, document: Any, headers: Mapping[str, str] | None = None) -> httpx.Response:
-        async with plain_client(base_url=f"http://{self.http}", timeout=WAIT_SECONDS) as client:
+        async with plain_client(base_url=f"http://{self.http}", timeout=HANG_SECONDS) as client:
             return await client.put(path, json=document, headers=headers)
 
     async def post(self, path: str, content: bytes | None = None, document: Any = None, **query: Any) -> httpx.Response:
-        async with plain_client(base_url=f"http://{self.http}", timeout=WAIT_SECONDS) as client:
+        async with plain_client(base_url=f"http://{self.http}", timeout=HANG_SECONDS) as client:
             return await client.post(path, content=content, json=document, params=query)
 
     async def status(self) -> dict[str, Any]:
         return (await self.get("/v1/federation")).json()
 
     async def until_status(self, condition: Callable[[dict[str, Any]], Any]) -> dict[str, Any]:
-        return await until(self.status, WAIT_SECONDS, accept=condition)
+        return await until(self.status, accept=condition)
 
     async def close(self) -> None:
         for channel in self.channels:
@@ -380,7 +376,7 @@ def served(tmp_path: Path) -> Callable[..., Any]:
         stop, endpoints = asyncio.Event(), tmp_path / "endpoints.json"
         endpoints.unlink(missing_ok=True)
         service = asyncio.create_task(serve(parsed, logger("metisfl.controller"), stop))
-        await until(lambda: endpoints.exists() or service.done(), START_SECONDS)
+        await until(lambda: endpoints.exists() or service.done())
         if service.done():
             service.result()
         table = Table(**json.loads(endpoints.read_text()))
@@ -389,7 +385,7 @@ def served(tmp_path: Path) -> Callable[..., Any]:
         finally:
             await table.close()
             stop.set()
-            await asyncio.wait_for(service, WAIT_SECONDS)
+            await asyncio.wait_for(service, HANG_SECONDS)
 
     return run
 
@@ -431,7 +427,7 @@ class ControllerProcess:
         endpoints = self.folder / "endpoints.json"
         endpoints.unlink(missing_ok=True)
         self.process = self._new_process()
-        await until(lambda: endpoints.exists() or self.process.poll() is not None, START_SECONDS)
+        await until(lambda: endpoints.exists() or self.process.poll() is not None)
         assert self.process.poll() is None, self.log
         self.tables.append(table := Table(**json.loads(endpoints.read_text())))
         return table

@@ -16,6 +16,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.waiting import HANG_SECONDS
+
 ACKNOWLEDGED = "acknowledged: "
 """Begins a line of output by which the program says that something is durable."""
 
@@ -73,7 +75,7 @@ def losses(program: Path, root: Path, log: Path) -> dict[str, list[str]]:
     if strace is None or subprocess.run([strace, "true"], capture_output=True, check=False).returncode:
         pytest.skip("strace is not installed, or may not trace here")
     command = [strace, "-f", "-y", "-s", "64", "-o", str(log), "-e", f"trace={_CALLS}", sys.executable, str(program)]
-    done = subprocess.run([*command, str(root)], capture_output=True, text=True, timeout=60, check=False)
+    done = subprocess.run([*command, str(root)], capture_output=True, text=True, timeout=HANG_SECONDS, check=False)
     assert done.returncode == 0, done.stderr
     disk, found = Disk(root), {}
     for call in whole_calls(log.read_text(errors="replace")):

@@ -21,9 +21,9 @@ from metisfl.tls.requests import make_request
 from metisfl.wire import rpc
 from metisfl_driver.local.folder.certificates import LIFETIMES, CertificateFolder
 from tests.integration.controller.conftest import MODEL, Player, Table
+from tests.support.waiting import HANG_SECONDS
 
 UID = "0b0c2c33-3b3a-4e6f-9f0a-111111111111"
-SECONDS = 10
 
 
 @dataclass
@@ -52,7 +52,7 @@ class Site:
         key = key or new_key()
         request = pb.EnrollRequest(certificate_request=make_request(key), ordinal=ordinal, instance=instance)
         channel = self.channel(by or self.bootstrap)
-        response = await rpc.ENROLL.stub(channel)(request, timeout=SECONDS)
+        response = await rpc.ENROLL.stub(channel)(request, timeout=HANG_SECONDS)
         return KeyPair(response.certificate_chain, key_pem(key))
 
     def player(self, name: str, pair: KeyPair) -> Player:

@@ -12,7 +12,8 @@ from metisfl.api import FederationDocument
 from metisfl_driver.cluster.sites import site_states
 from metisfl_learner import Evaluation, Learner, TrainingResult
 from tests.support.controller_rest import get
-from tests.support.in_process import SECONDS, controller, federation, learn
+from tests.support.in_process import controller, federation, learn
+from tests.support.waiting import HANG_SECONDS
 
 EXAMPLES = (600, 300, 100)
 FIELDS = ("id", "trainExamples", "exampleShare", "weightShare", "lastVersion")
@@ -120,7 +121,7 @@ async def test_after_a_restart_only_a_new_site_has_not_yet_joined(tmp_path):
     groups = [{"name": "site", "external": True, "maxLearners": 1}]
     async with controller(tmp_path, federation(1, 100_000, learnerGroups=groups)) as addresses:
         learner = asyncio.create_task(learn(addresses["grpc"], 0, site(0), tmp_path))
-        async with asyncio.timeout(SECONDS):
+        async with asyncio.timeout(HANG_SECONDS):
             while not (await get(addresses, "/v1/rounds")).json():
                 assert not learner.done()
     learner.cancel()

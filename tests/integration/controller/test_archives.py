@@ -21,6 +21,7 @@ from metisfl_controller.state.records import StateError
 from metisfl_controller.state.store import Store
 from tests.integration.controller.rule_rounds import go_on
 from tests.integration.controller.stored_weights import weights
+from tests.support.waiting import HANG_SECONDS
 
 UID = "1f3c9a02-0000-4000-8000-000000000001"
 
@@ -144,7 +145,10 @@ async def test_keys_and_certificates_stay_behind(training: Callable[..., Any], t
     """Issued certificates are in the same file as the history; not even their deleted pages are in the archive."""
     async with training("a-0") as (table, _, _):
         secret = "a certificate's serial"
-        with closing(sqlite3.connect(tmp_path / "state" / "history.sqlite", timeout=20)) as database, database:
+        with (
+            closing(sqlite3.connect(tmp_path / "state" / "history.sqlite", timeout=HANG_SECONDS)) as database,
+            database,
+        ):
             database.execute("INSERT INTO certificates VALUES (?, 'a', 0, '', 'key', 1, 1e12, '', NULL)", (secret,))
             database.execute("INSERT INTO audit VALUES (NULL, 1, 'Enrolled', 'a-0', 'ipv4:10.0.0.1', '')")
         content = (await table.get("/v1/archive")).content

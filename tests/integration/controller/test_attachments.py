@@ -29,6 +29,7 @@ from metisfl_learner.connection import transfers
 from metisfl_learner.session import handlers
 from tests.support import in_process
 from tests.support.controller_rest import plain_client
+from tests.support.waiting import HANG_SECONDS
 
 SMALL = {"w": np.arange(1000, dtype=np.float32)}
 LARGE = {"w": np.arange(600_000, dtype=np.float32)}
@@ -119,7 +120,7 @@ async def test_a_complete_upload_does_not_count_once_a_granted_one_may_overwrite
         del unfinished.attached[-1]
         for call, request in ((old, whole_upload(player, task, SMALL["w"] + 1)), (broken, unfinished)):
             await call.send(request)
-            await asyncio.wait_for(waiting.get(), in_process.SECONDS)
+            await asyncio.wait_for(waiting.get(), HANG_SECONDS)
         written.set()
         await old.reply()
         assert await broken.code() is grpc.StatusCode.DATA_LOSS

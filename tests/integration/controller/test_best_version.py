@@ -17,8 +17,9 @@ from metisfl_controller.conductor.learner_calls import LearnerCalls
 from metisfl_learner import Evaluation
 from metisfl_learner.pooling import PooledMetrics
 from tests.support.controller_rest import get
-from tests.support.in_process import SECONDS, controller, federation, learn
+from tests.support.in_process import controller, federation, learn
 from tests.support.steppers import Stepper, stepper
+from tests.support.waiting import HANG_SECONDS
 
 # The model's values are the number of its version.
 OVERFITS = stepper(evaluate=lambda _, weights: Evaluation(10, {"loss": abs(float(weights["w"][0]) - 2)}))
@@ -161,7 +162,7 @@ async def test_a_best_version_that_was_deleted_before_it_was_asked_for_gives_a_w
 async def test_a_metric_that_nobody_reports_is_named_while_the_run_goes_on(tmp_path):
     async with controller(tmp_path, document(100_000, evaluation={"best": {**LOSS, "metric": "los"}})) as addresses:
         learner = asyncio.create_task(learn(addresses["grpc"], 0, OVERFITS, tmp_path))
-        async with asyncio.timeout(SECONDS):
+        async with asyncio.timeout(HANG_SECONDS):
             while not (warnings := (await get(addresses, "/v1/federation")).json()["warnings"]):
                 assert not learner.done()
     learner.cancel()

@@ -9,6 +9,7 @@ from grpc._cython.cygrpc import ExecuteBatchError
 
 from metisfl_controller.security.authorization import OpenAuthorizer
 from metisfl_controller.server.call_limits import CallLimits
+from tests.support.waiting import HANG_SECONDS
 
 
 async def test_a_failed_write_ends_the_call_without_a_traceback(caplog):
@@ -22,7 +23,7 @@ async def test_a_failed_write_ends_the_call_without_a_traceback(caplog):
     await server.start()
     try:
         with caplog.at_level(logging.DEBUG, "grpc"):
-            async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel, asyncio.timeout(60):
+            async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel, asyncio.timeout(HANG_SECONDS):
                 call = channel.stream_stream("/test/Download")()
                 while "servicer method" not in caplog.text.lower():  # noqa: ASYNC110 - only the log shows the end
                     await asyncio.sleep(0.01)

@@ -100,7 +100,7 @@ async def scrape(table, *lines):
         text = (await table.get("/metrics")).text
         return all(re.search(f"^{line}$", text, re.MULTILINE) for line in lines) and text
 
-    return await until(answer, 30)
+    return await until(answer)
 
 
 async def test_every_panel_shows_the_numbers_of_the_history(tmp_path, training, stopped_clock):

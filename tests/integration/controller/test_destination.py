@@ -114,7 +114,6 @@ async def test_the_same_trouble_has_the_same_words(store: object_store.ObjectSto
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 async def test_a_slow_uplink_and_a_slow_store_are_waited_for(monkeypatch: pytest.MonkeyPatch, model: Path) -> None:
     """In real time: four parts at once take 80 s to arrive, and another object as long to be made of its parts."""
     with ExitStack() as running:

@@ -11,6 +11,7 @@ import grpc.aio
 from metisfl_controller.security.authorization import OpenAuthorizer
 from metisfl_controller.server.call_limits import CallLimits, Messages
 from metisfl_controller.server.calls import Context
+from tests.support.waiting import HANG_SECONDS
 
 
 @dataclass
@@ -31,7 +32,7 @@ async def test_a_message_is_freed_before_the_next_one_arrives() -> None:
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
     try:
-        async with asyncio.timeout(60), grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel:
+        async with asyncio.timeout(HANG_SECONDS), grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel:
             call = channel.stream_stream("/test.Idle/Call")(iter([b"one", b"two", b"three"]))
             assert [answer async for answer in call] == [b"freed", b"two three"]
     finally:

@@ -33,13 +33,12 @@ from metisfl_learner.exits import FatalError
 from tests.integration.controller.edits import edit
 from tests.integration.controller.secured import (
     DENIED,
-    SECONDS,
     UID,
     UNAUTHENTICATED,
     refused,
     secured,  # noqa: F401 - a fixture
 )
-from tests.support.waiting import until
+from tests.support.waiting import HANG_SECONDS, until
 
 DAY, HOUR = timedelta(days=1), timedelta(hours=1)
 
@@ -103,10 +102,10 @@ async def test_a_connection_that_was_opened_in_time_enrols_nobody_later(
     async with secured(lifetimes=Lifetimes(DAY, HOUR)) as site:
         enroll = rpc.ENROLL.stub(site.channel(site.bootstrap))
         async with refused(grpc.StatusCode.INVALID_ARGUMENT, "not a certificate request"):
-            await enroll(pb.EnrollRequest(), timeout=SECONDS)
+            await enroll(pb.EnrollRequest(), timeout=HANG_SECONDS)
         clock.ahead = HOUR
         async with refused(DENIED, "the bootstrap certificate expired"):
-            await enroll(pb.EnrollRequest(certificate_request=make_request(new_key())), timeout=SECONDS)
+            await enroll(pb.EnrollRequest(certificate_request=make_request(new_key())), timeout=HANG_SECONDS)
 
 
 async def test_a_task_stream_ends_with_the_certificate(
@@ -157,7 +156,7 @@ async def test_a_revocation_that_cannot_be_kept_stops_the_controller(
                 await until(site.table.status, accept=lambda status: not status)
 
     with pytest.raises(StateError, match="no such table"):
-        await asyncio.wait_for(runs(), SECONDS)
+        await asyncio.wait_for(runs(), HANG_SECONDS)
 
 
 async def test_a_clock_that_is_behind_is_told_of(served: Callable[..., Any], tmp_path: Path) -> None:

@@ -31,8 +31,8 @@ from metisfl_bench.isolation import memory_cgroup
 from metisfl_bench.processes import BenchError
 from metisfl_controller.server.call_limits import MAX_CALLS, MAX_ENROLMENTS
 from metisfl_driver.local.folder.certificates import CertificateFolder
-from tests.integration.controller.conftest import MODEL, WAIT_SECONDS, ControllerProcess, Player, Table
-from tests.support.waiting import until
+from tests.integration.controller.conftest import MODEL, ControllerProcess, Player, Table
+from tests.support.waiting import HANG_SECONDS, until
 
 ALONE = {"learnerGroups": [{"name": "a", "replicas": 1}], "termination": {"maxRounds": 3}}
 FILES = 256
@@ -94,7 +94,7 @@ class Thief:
         context.set_alpn_protocols(["h2"])
         host, _, port = address.rpartition(":")
         self.socket = context.wrap_socket(
-            socket.create_connection((host, int(port)), WAIT_SECONDS), server_hostname=server_name(UID)
+            socket.create_connection((host, int(port)), HANG_SECONDS), server_hostname=server_name(UID)
         )
         self.h2 = h2.connection.H2Connection()
         self.h2.initiate_connection()
@@ -169,13 +169,13 @@ async def test_a_learner_has_so_many_calls_at_a_time(secured: tuple[ControllerPr
     table = await process.start()
     async with await enrolled_channel(table.grpc, bundle, 0, rpc.CHANNEL_OPTIONS) as channel:
         calls = [rpc.TASKS.stub(channel)() for _ in range(MAX_CALLS + 1)]
-        refused, _ = await asyncio.wait([asyncio.create_task(call.code()) for call in calls], timeout=20,
+        refused, _ = await asyncio.wait([asyncio.create_task(call.code()) for call in calls], timeout=HANG_SECONDS,
                                         return_when=asyncio.FIRST_COMPLETED)  # fmt: skip
         assert [task.result() for task in refused] == [grpc.StatusCode.RESOURCE_EXHAUSTED]
         for call in calls:
             call.cancel()
         player = Player(channel, "a", 0, MODEL)
-        async with asyncio.timeout(20):
+        async with asyncio.timeout(HANG_SECONDS):
             while not await joined(player):
                 pass
 

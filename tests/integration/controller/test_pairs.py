@@ -23,8 +23,9 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import SpecError, parse_federation
 from metisfl.spec.aggregation import AggregationRule
 from metisfl.spec.server_optimizer import ServerOptimizerType
-from tests.integration.controller.conftest import WAIT_SECONDS, Arrays, Player, federation
+from tests.integration.controller.conftest import Arrays, Player, federation
 from tests.support import formulas
+from tests.support.waiting import HANG_SECONDS
 
 T = TypeVar("T")
 
@@ -87,7 +88,7 @@ DIAGONAL = [
 async def persistently(attempt: Callable[[], Awaitable[T]]) -> T:
     """As learners do with transfers: a version may have to be read back from its file in mid-download, and the verdict
     may come while an upload is still being written, which gRPC takes for an error of its own."""
-    async with asyncio.timeout(WAIT_SECONDS):
+    async with asyncio.timeout(HANG_SECONDS):
         while True:
             try:
                 return await attempt()

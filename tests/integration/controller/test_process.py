@@ -16,6 +16,7 @@ import pytest
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.settings import SettingsError
+from tests.support.waiting import HANG_SECONDS
 
 Environments = Callable[..., dict[str, str]]
 
@@ -26,7 +27,7 @@ def run(environment: dict[str, str]) -> tuple[int, str]:
         env={"PATH": os.environ["PATH"], **environment},
         stderr=subprocess.PIPE,
         text=True,
-        timeout=60,
+        timeout=HANG_SECONDS,
         check=False,
     )
     return done.returncode, done.stderr

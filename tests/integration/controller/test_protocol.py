@@ -20,6 +20,7 @@ from metisfl.wire.capabilities import Need, ProtocolCapability
 from metisfl.wire.limits import CHUNK_BYTES, MAX_MESSAGE_BYTES
 from metisfl.wire.transport import Transport
 from metisfl_controller.conductor import assembly
+from tests.support.waiting import HANG_SECONDS
 
 ALONE = {"learnerGroups": [{"name": "a", "replicas": 1}]}
 LARGE = {"w": np.arange(1_000_000, dtype=np.float32)}
@@ -199,7 +200,7 @@ async def test_bytes_that_are_no_message_end_the_stream(training: Any) -> None:
     async with training() as (_, (player,), (task,)):
         raw = player.channel.stream_stream(rpc.TASKS.path)()
         await raw.write(b"\xff\xff\xff")
-        assert await asyncio.wait_for(raw.code(), 20) is grpc.StatusCode.INVALID_ARGUMENT
+        assert await asyncio.wait_for(raw.code(), HANG_SECONDS) is grpc.StatusCode.INVALID_ARGUMENT
         await player.delivers(task)
 
 
@@ -223,7 +224,7 @@ async def test_garbage_in_mid_stream_is_not_the_end_of_the_controller(
             await raw.write(pb.LearnerMessage(ready=ready).SerializeToString())
             assert pb.Task.FromString(await raw.read()).task_id == task.task_id
             await raw.write(garbage)
-            assert await asyncio.wait_for(raw.code(), 20) is code
+            assert await asyncio.wait_for(raw.code(), HANG_SECONDS) is code
         await table.until_status(lambda status: not status["learners"][0]["connected"])
         await player.enter()
         await player.delivers(await player.task("TRAIN"))
@@ -379,13 +380,13 @@ async def test_a_stream_carries_one_model_after_the_other(training: Any) -> None
         for version in range(3):
             request = pb.DownloadRequest(lease_id=player.lease, model_version=version, codec=model_pb2.CODEC_FLOAT32)
             await downloads.write(request)
-            parts = [await asyncio.wait_for(downloads.read(), 20) for _ in range(3)]
+            parts = [await asyncio.wait_for(downloads.read(), HANG_SECONDS) for _ in range(3)]
             assert [type(part).__name__ for part in parts] == ["DownloadResponse", "ChunkFrame", "DownloadResponse"]
             assert parts[0].header.model_version == version
             assert (await send_whole(uploads, player, task)).outcome == pb.OUTCOME_ACCEPTED
             task = await player.task("TRAIN")
         await downloads.done_writing()
-        assert await asyncio.wait_for(downloads.read(), 20) is grpc.aio.EOF
+        assert await asyncio.wait_for(downloads.read(), HANG_SECONDS) is grpc.aio.EOF
         assert await downloads.code() is grpc.StatusCode.OK
 
 
@@ -395,12 +396,12 @@ async def test_a_stream_is_asked_for_its_lease_again_with_every_model(training: 
         request = pb.DownloadRequest(lease_id=player.lease, model_version=0, codec=model_pb2.CODEC_FLOAT32)
         await downloads.write(request)
         for _ in range(3):
-            await asyncio.wait_for(downloads.read(), 20)
+            await asyncio.wait_for(downloads.read(), HANG_SECONDS)
         assert (await send_whole(uploads, player, task)).outcome == pb.OUTCOME_ACCEPTED
         await table.player("a-0").join()
         await downloads.write(request)
         with pytest.raises(grpc.aio.AioRpcError) as error:
-            await asyncio.wait_for(downloads.read(), 20)
+            await asyncio.wait_for(downloads.read(), HANG_SECONDS)
         assert error.value.code() is grpc.StatusCode.UNAUTHENTICATED
         await uploads.send(player.header(task))
         with pytest.raises(grpc.aio.AioRpcError) as error:
@@ -604,7 +605,7 @@ async def test_a_message_beyond_the_limit_is_refused(training: Any) -> None:
         async with grpc.aio.insecure_channel(table.grpc, options=options) as channel:
             call = channel.stream_stream(rpc.UPLOAD.path)()
             await call.write(player.header(task).SerializeToString() + b"\x00" * (5 << 20))
-            assert await asyncio.wait_for(call.code(), 20) is grpc.StatusCode.RESOURCE_EXHAUSTED
+            assert await asyncio.wait_for(call.code(), HANG_SECONDS) is grpc.StatusCode.RESOURCE_EXHAUSTED
         await player.delivers(task)
 
 

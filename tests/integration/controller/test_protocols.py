@@ -16,7 +16,7 @@ from metisfl.wire import frames
 from metisfl.wire.limits import CHUNK_BYTES
 from metisfl_controller.conductor.versions.served_versions import ServedVersions
 from metisfl_controller.state.store import Store
-from tests.support.waiting import until
+from tests.support.waiting import HANG_SECONDS, until
 
 Scenes = Callable[..., Any]
 
@@ -62,7 +62,7 @@ def commits(monkeypatch: pytest.MonkeyPatch) -> Iterator[threading.Event]:
     go_on, write = threading.Event(), Store.write_model
 
     def wait_and_write(store: Store, *arguments: Any) -> Any:
-        assert go_on.wait(30)
+        assert go_on.wait(HANG_SECONDS)
         return write(store, *arguments)
 
     monkeypatch.setattr(Store, "write_model", wait_and_write)

@@ -21,9 +21,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from tests.faults.federation import Proxy
 from tests.faults.run import play
 from tests.faults.scenario import Fault, Kind, Moment, Scenario
-from tests.support.waiting import eventually
-
-START_SECONDS = 20.0
+from tests.support.waiting import HANG_SECONDS, eventually
 
 NGINX = """
 daemon off;
@@ -118,7 +116,7 @@ def start(tmp_path: Path) -> Iterator[Callable[[Callable[[Path, int, str], list[
             [port] = free_ports(1)
             with (folder / "log").open("wb") as log:
                 started.append(subprocess.Popen(prepared(folder, port, target), stdout=log, stderr=log))
-            eventually(lambda: started[0].poll() is not None or _answers(port), "the proxy listens", START_SECONDS)
+            eventually(lambda: started[0].poll() is not None or _answers(port), "the proxy listens")
             assert started[0].poll() is None, (folder / "log").read_text()
             return f"127.0.0.1:{port}"
 
@@ -127,7 +125,7 @@ def start(tmp_path: Path) -> Iterator[Callable[[Callable[[Path, int, str], list[
     yield starting
     for process in started:
         process.terminate()
-        process.wait(START_SECONDS)
+        process.wait(HANG_SECONDS)
 
 
 def _answers(port: int) -> bool:
@@ -196,7 +194,7 @@ async def test_events_and_buttons_work_behind_nginx_with_default_settings(
     settings = {"METISFL_API_TOKEN_FILE": str(tmp_path / "token"), "METISFL_USER_ACTIONS": "true"}
     async with served(settings=settings) as table:
         origin = f"http://{start(nginx(NGINX_PAGE))(table.http)}"
-        async with httpx.AsyncClient(base_url=f"{origin}/fl", timeout=START_SECONDS, trust_env=False) as client:
+        async with httpx.AsyncClient(base_url=f"{origin}/fl", timeout=HANG_SECONDS, trust_env=False) as client:
             client.headers["X-Metisfl-Token"] = "a-token-of-this-test"
             async with client.stream("GET", "/v1/events") as events:
                 lines = events.aiter_lines()

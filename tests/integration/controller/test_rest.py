@@ -14,6 +14,7 @@ import pytest
 
 from tests.integration.controller.event_stream import events
 from tests.support.controller_rest import plain_client
+from tests.support.waiting import HANG_SECONDS
 
 TOKEN = "a-token-of-some-length"
 HEADERS = {"X-Metisfl-Token": TOKEN}
@@ -29,7 +30,7 @@ def local(served: Callable[..., Any], tmp_path: Path) -> Callable[..., Any]:
         settings = {"METISFL_API_TOKEN_FILE": str(tmp_path / "token"), "METISFL_USER_ACTIONS": actions}
         async with (
             served(settings=settings, **spec) as table,
-            plain_client(base_url=f"http://{table.http}", headers=HEADERS, timeout=30) as client,
+            plain_client(base_url=f"http://{table.http}", headers=HEADERS, timeout=HANG_SECONDS) as client,
         ):
             yield table, client
 

@@ -24,11 +24,10 @@ from metisfl_controller.security.credentials import CredentialsError
 from metisfl_driver.local.folder.certificates import CertificateFolder
 from metisfl_learner.connection.certificates import CertificateStore
 from metisfl_learner.connection.client import GrpcClient
-from tests.integration.controller.conftest import MODEL, WAIT_SECONDS, Player
+from tests.integration.controller.conftest import MODEL, Player
 from tests.integration.controller.edits import edit
 from tests.integration.controller.secured import (
     DENIED,
-    SECONDS,
     UID,
     Site,
     refused,
@@ -36,6 +35,7 @@ from tests.integration.controller.secured import (
 )
 from tests.support.controller_rest import plain_client
 from tests.support.openssl import AUTHORITY, CA, Maker
+from tests.support.waiting import HANG_SECONDS
 
 
 async def test_a_learner_enrols_joins_and_trains(secured: Callable[..., Any]) -> None:  # noqa: F811
@@ -62,7 +62,7 @@ async def test_a_bootstrap_certificate_opens_enroll_alone(secured: Callable[...,
         # A stream is refused before its first message. If a write failed, gRPC would replace the status with INTERNAL.
         for method in (rpc.DOWNLOAD, rpc.TASKS, rpc.UPLOAD):
             async with refused(DENIED, "only allows the Enroll call"):
-                await method.stub(thief.channel)(timeout=WAIT_SECONDS).read()
+                await method.stub(thief.channel)(timeout=HANG_SECONDS).read()
 
 
 async def test_a_learner_cannot_speak_for_another(secured: Callable[..., Any]) -> None:  # noqa: F811
@@ -278,7 +278,7 @@ async def test_a_learner_without_tls_does_not_get_in(secured: Callable[..., Any]
 
 async def test_without_tls_there_is_nothing_to_enrol_for(served: Callable[..., Any]) -> None:
     async with served() as table, refused(grpc.StatusCode.FAILED_PRECONDITION, "TLS is disabled"):
-        await rpc.ENROLL.stub(table.player("a-0").channel)(pb.EnrollRequest(), timeout=SECONDS)
+        await rpc.ENROLL.stub(table.player("a-0").channel)(pb.EnrollRequest(), timeout=HANG_SECONDS)
 
 
 def _identity(pair: KeyPair) -> Any:

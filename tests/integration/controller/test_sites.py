@@ -14,7 +14,7 @@ import pytest
 
 from metisfl_driver.bundle import BundleSpec, make_bundle, write_bundle
 from tests.support.proxy import Proxy, proxying
-from tests.support.waiting import until
+from tests.support.waiting import HANG_SECONDS, until
 
 SITE: dict[str, Any] = {
     "learner": {"entrypoint": "metisfl_learner.examples.breast_cancer:BreastCancerLearner"},
@@ -73,7 +73,7 @@ async def test_sites_join_through_a_proxy_and_stay_while_nothing_happens(
             assert not kept.cut
             async with joining(tmp_path, table.grpc, 1, proxy) as second:
                 status = await table.until_status(lambda s: s["state"] == "Complete")
-                assert await asyncio.wait_for(asyncio.gather(first.wait(), second.wait()), 30) == [0, 0]
+                assert await asyncio.wait_for(asyncio.gather(first.wait(), second.wait()), HANG_SECONDS) == [0, 0]
     assert {learner["id"]: learner["contributions"] for learner in status["learners"]} == {
         "hospital-0": 2,
         "hospital-1": 2,
@@ -84,4 +84,4 @@ async def test_sites_join_through_a_proxy_and_stay_while_nothing_happens(
 
 async def test_a_learner_with_a_place_that_is_not_there_is_refused(served: Callable[..., Any], tmp_path: Path) -> None:
     async with served(**SITE) as table, proxying() as proxy, joining(tmp_path, table.grpc, 2, proxy) as process:
-        assert await asyncio.wait_for(process.wait(), 30) == 5
+        assert await asyncio.wait_for(process.wait(), HANG_SECONDS) == 5

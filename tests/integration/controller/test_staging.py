@@ -24,6 +24,7 @@ from metisfl_controller.server import upload_call
 from metisfl_controller.transfers import admission
 from metisfl_controller.transfers.load import LoadMeter
 from metisfl_controller.transfers.uploads import Uploads
+from tests.support.waiting import HANG_SECONDS
 
 LARGE = {"w": np.arange(1_000_000, dtype=np.float32)}
 """Four chunks. Sums and models take 20 MB of a budget, each slot 4 MB."""
@@ -111,7 +112,7 @@ async def test_what_fails_on_an_old_stream_is_not_the_new_ones(training: Any, mo
         if bytes(chunk.data) != b"damaged":
             return really_unpacked(chunk)
         begun_to.set()
-        go_on.wait(30)
+        go_on.wait(HANG_SECONDS)
         raise FrameError("damaged")
 
     monkeypatch.setattr(PackedChunk, "unpacked", unpacked)
@@ -121,7 +122,7 @@ async def test_what_fails_on_an_old_stream_is_not_the_new_ones(training: Any, mo
         await old.send(player.header(task))
         assert (await old.reply()).HasField("grant")
         await old.send(frames.chunk_head(0, 0, 0, len(b"damaged"), packed=True) + b"damaged")
-        assert await asyncio.to_thread(begun_to.wait, 30)
+        assert await asyncio.to_thread(begun_to.wait, HANG_SECONDS)
         await new.send(player.header(task))
         assert (await new.reply()).grant.offsets == [0]
         before = (await table.status())["bytesReceived"]

@@ -15,7 +15,7 @@ from metisfl.wire import frames, rpc
 from metisfl.wire.codecs import Codec
 from metisfl.wire.limits import CHUNK_BYTES
 from tests.integration.controller.conftest import Player
-from tests.support.waiting import until
+from tests.support.waiting import HANG_SECONDS, until
 
 ELEMENTS = 400_000
 NOISE = np.random.default_rng(5).normal(size=(2, ELEMENTS)).astype(np.float32)
@@ -79,7 +79,7 @@ async def test_offsets_of_another_step_of_int4_are_ignored(training: Any) -> Non
     async with training(arrays=MODEL, transport={"codec": "Int4"}) as (_, (player,), _):
 
         async def first_offset(**fields: Any) -> tuple[pb.HeldStep, int]:
-            call = rpc.DOWNLOAD.stub(player.channel)(timeout=30)
+            call = rpc.DOWNLOAD.stub(player.channel)(timeout=HANG_SECONDS)
             await call.write(pb.DownloadRequest(lease_id=player.lease, codec=Codec.FLOAT32.number, held=b"", **fields))
             await call.done_writing()
             header, chunk, *_ = [message async for message in call]

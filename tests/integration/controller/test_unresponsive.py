@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from metisfl.proto.v1 import controller_pb2 as pb
+from tests.support.waiting import HANG_SECONDS
 
 Scenes = Callable[..., Any]
 
@@ -28,7 +29,7 @@ async def tell(player: Any, **beat: Any) -> None:
 
 async def hangs(table: Any, player: Any, others: Sequence[Any], group: str = "learners", **beat: Any) -> dict[str, Any]:
     """Heartbeats like this come until the controller shows the learner as unresponsive."""
-    async with asyncio.timeout(30):
+    async with asyncio.timeout(HANG_SECONDS):
         while True:
             await tell(player, **beat)
             for each in others:

@@ -13,7 +13,8 @@ from metisfl_learner import TrainingResult
 from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy import ckks
 from tests.support.encrypted import CKKS, Site, expected, get, site, sites, until, version
-from tests.support.in_process import SECONDS, controller, federation
+from tests.support.in_process import controller, federation
+from tests.support.waiting import HANG_SECONDS
 
 THREE_OF_FOUR = {
     "protocol": {"synchronous": {"quorumPercent": 75}},
@@ -94,7 +95,7 @@ async def test_a_late_joiner_needs_only_the_key(tmp_path):
 
     class Waiting(Site):
         def train(self, weights, task):
-            assert task.round == 1 or joined.wait(SECONDS)
+            assert task.round == 1 or joined.wait(HANG_SECONDS)
             return super().train(weights, task)
 
     groups = [{"name": "site", "external": True, "maxLearners": 4}]

@@ -25,8 +25,7 @@ from metisfl.wire.capabilities import Need
 from metisfl.wire.frames import Chunk, PackedChunk
 from metisfl.wire.layout import Buffer, Layout
 from metisfl.wire.transport import LOSSLESS, Transport
-
-WAIT_SECONDS = 40.0
+from tests.support.waiting import HANG_SECONDS
 
 
 @dataclass
@@ -131,28 +130,28 @@ class FakeController:
         self.models[version] = self.layout.pack(arrays)
 
     async def next_ready(self) -> pb.Ready:
-        return await asyncio.wait_for(self.readies.get(), WAIT_SECONDS)
+        return await asyncio.wait_for(self.readies.get(), HANG_SECONDS)
 
     async def next_message(self) -> pb.LearnerMessage:
         """The next evaluation or failure."""
-        return await asyncio.wait_for(self.messages.get(), WAIT_SECONDS)
+        return await asyncio.wait_for(self.messages.get(), HANG_SECONDS)
 
     async def next_receipted(self) -> Received:
-        return await asyncio.wait_for(self.receipted.get(), WAIT_SECONDS)
+        return await asyncio.wait_for(self.receipted.get(), HANG_SECONDS)
 
     async def next_leave(self) -> pb.LeaveRequest:
-        return await asyncio.wait_for(self.leaves.get(), WAIT_SECONDS)
+        return await asyncio.wait_for(self.leaves.get(), HANG_SECONDS)
 
     async def heartbeat(self, wanted: Callable[[pb.Heartbeat], bool]) -> None:
         """Wait until a heartbeat like this has come."""
-        async with asyncio.timeout(WAIT_SECONDS):
+        async with asyncio.timeout(HANG_SECONDS):
             while not any(map(wanted, self.heartbeats)):
                 self._heartbeat_came.clear()
                 await self._heartbeat_came.wait()
 
     async def activities(self, *wanted: pb.Activity.ValueType) -> None:
         """Wait until heartbeats have shown these activities one after the other, others between them or not."""
-        async with asyncio.timeout(WAIT_SECONDS):
+        async with asyncio.timeout(HANG_SECONDS):
             while True:
                 seen = iter([beat.activity for beat in self.heartbeats])
                 if all(activity in seen for activity in wanted):
@@ -297,7 +296,7 @@ class LearnerProcess:
 
     async def finish(self) -> tuple[int, str]:
         """Exit status and everything it wrote."""
-        output, _ = await asyncio.to_thread(self.process.communicate, timeout=WAIT_SECONDS)
+        output, _ = await asyncio.to_thread(self.process.communicate, timeout=HANG_SECONDS)
         return self.process.returncode, output
 
 
@@ -352,7 +351,7 @@ def attach() -> Callable[..., Any]:
     async def run(
         address: str,
         learner_class: Any,
-        connect_deadline_seconds: float = WAIT_SECONDS,
+        connect_deadline_seconds: float = HANG_SECONDS,
         state_dir: Path | None = None,
         needs: Sequence[Need] = (),
     ) -> AsyncIterator[asyncio.Task[None]]:

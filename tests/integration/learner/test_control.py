@@ -15,7 +15,7 @@ from metisfl.wire.control_variates import STAMP, Stamp, control_layout
 from metisfl.wire.limits import CHUNK_BYTES
 from metisfl.wire.transport import Transport
 from metisfl_learner import Capability, Evaluation, Learner, TrainingResult
-from tests.integration.learner.conftest import WAIT_SECONDS
+from tests.support.waiting import HANG_SECONDS
 
 # Two chunks in each section.
 MODEL = {"w": np.linspace(-1, 1, CHUNK_BYTES // 4 + 10, dtype=np.float32)}
@@ -139,7 +139,7 @@ async def test_a_session_ends_although_a_result_is_to_be_remembered_behind_code_
     class Stuck(Slope):
         def train(self, weights: Any, task: Any) -> TrainingResult:
             if task.round == 2:
-                go_on.wait(WAIT_SECONDS)
+                go_on.wait()
             return super().train(weights, task)
 
     serve(controller, 1.0)
@@ -154,6 +154,6 @@ async def test_a_session_ends_although_a_result_is_to_be_remembered_behind_code_
             await controller.heartbeat(lambda beat: (beat.task_id, beat.activity) == ("t2", pb.ACTIVITY_TRAINING))
             controller.tasks.put_nowait(third)
             controller.tasks.put_nowait(pb.Task(kind=pb.TASK_KIND_STOP, reason="done"))
-            await asyncio.wait_for(session, WAIT_SECONDS / 4)
+            await asyncio.wait_for(session, HANG_SECONDS)
     finally:
         go_on.set()

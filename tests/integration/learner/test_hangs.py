@@ -15,7 +15,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_learner import Evaluation, Learner, TrainingResult
 from metisfl_learner.exits import ExitCode, FatalError
 from tests.support import pauses
-from tests.support.waiting import until
+from tests.support.waiting import HANG_SECONDS, until
 
 HANGING = """
 import ctypes, pathlib, threading
@@ -76,7 +76,7 @@ async def test_code_that_ignores_its_cancellation_ends_the_learner_with_the_loca
     controller.serve(0, {"w": np.zeros(4, np.float32)})
     process = launch(controller.address, "mine:Mine", WITHOUT_PAUSES + HANGING)
     controller.tasks.put_nowait(order(kind))
-    await until(lambda: (tmp_path / "hanging").exists(), 30)
+    await until(lambda: (tmp_path / "hanging").exists())
     assert all(beat.activity != pb.ACTIVITY_UNRESPONSIVE for beat in controller.heartbeats)
     controller.tasks.put_nowait(order(pb.TASK_KIND_DISCARD))
     controller.tasks.put_nowait(order(pb.TASK_KIND_TRAIN, "next"))
@@ -106,7 +106,7 @@ class Patient(Learner):
     def train(self, weights: Any, task: Any) -> TrainingResult:
         if task.round == 1:
             self.begun.set()
-            assert self.go_on.wait(30)
+            assert self.go_on.wait(HANG_SECONDS)
         return TrainingResult({"w": weights["w"] + 1}, examples=10)
 
     def evaluate(self, weights: Any) -> Evaluation:
@@ -123,11 +123,11 @@ def patient() -> Any:
 
 
 async def test_code_that_returns_in_time_takes_the_next_task(controller: Any, attach: Any, patient: Any) -> None:
-    controller.terms = {"parameters": {"cancelSeconds": "20"}, "lease": pb.Lease(seconds=1)}
+    controller.terms = {"parameters": {"cancelSeconds": str(HANG_SECONDS)}, "lease": pb.Lease(seconds=1)}
     controller.serve(0, {"w": np.zeros(4, np.float32)})
     async with attach(controller.address, patient) as session:
         controller.tasks.put_nowait(order(pb.TASK_KIND_TRAIN))
-        assert await asyncio.to_thread(patient.begun.wait, 10)
+        assert await asyncio.to_thread(patient.begun.wait, HANG_SECONDS)
         controller.tasks.put_nowait(order(pb.TASK_KIND_DISCARD))
         await controller.heartbeat(lambda beat: beat.activity == pb.ACTIVITY_UNRESPONSIVE)
         following = order(pb.TASK_KIND_TRAIN, "next")
@@ -147,11 +147,11 @@ async def test_code_that_hangs_while_the_learner_starts_over_ends_it_as_well(
     controller.serve(0, {"w": np.zeros(4, np.float32)})
     async with attach(controller.address, patient) as session:
         controller.tasks.put_nowait(order(pb.TASK_KIND_TRAIN))
-        assert await asyncio.to_thread(patient.begun.wait, 10)
+        assert await asyncio.to_thread(patient.begun.wait, HANG_SECONDS)
         await controller.stop()
         controller.terms = {**HASTE, "partition": pb.Partition(index=1, count=2)}
         controller.tasks_refusals = [(grpc.StatusCode.UNAUTHENTICATED, "unknown lease")]
         await controller.start()
         with pytest.raises(FatalError, match=r"Fresh.train\(\) hangs") as error:
-            await asyncio.wait_for(session, 30)
+            await asyncio.wait_for(session, HANG_SECONDS)
         assert error.value.code is ExitCode.UNRESPONSIVE

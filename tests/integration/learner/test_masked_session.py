@@ -14,8 +14,8 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_learner import Evaluation, Learner, LearnerContext, TrainingResult
 from metisfl_learner.exits import FatalError
 from metisfl_learner.tasks import execution
-from tests.integration.learner.conftest import WAIT_SECONDS
 from tests.integration.learner.session_tasks import contents, train
+from tests.support.waiting import HANG_SECONDS
 
 
 class InPlace(Learner):
@@ -70,13 +70,13 @@ async def test_a_result_belongs_to_the_task_that_continued_it_at_the_last_moment
     def encode_and_wait(*arguments: Any, **options: Any) -> execution.Result:
         result = real(*arguments, **options)
         trained.set()
-        continued.wait(WAIT_SECONDS)
+        continued.wait(HANG_SECONDS)
         return result
 
     monkeypatch.setattr(execution, "encode", encode_and_wait)
     async with attach(controller.address, InPlace):
         controller.tasks.put_nowait(train("old", 0))
-        assert await asyncio.to_thread(trained.wait, WAIT_SECONDS)
+        assert await asyncio.to_thread(trained.wait, HANG_SECONDS)
         controller.tasks.put_nowait(train("new", 0, continues="old"))
         while (await controller.next_message()).masking.task_id != "new":
             pass
@@ -97,7 +97,7 @@ async def test_a_learner_ends_if_its_controller_returns_without_masks(controller
         await controller.next_ready()
         await restart(controller)
         with pytest.raises(FatalError, match="masked before"):
-            await asyncio.wait_for(session, WAIT_SECONDS)
+            await asyncio.wait_for(session, HANG_SECONDS)
 
 
 async def test_a_model_in_a_global_variable_is_not_sent_trained_to_a_new_federation(

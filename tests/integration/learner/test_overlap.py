@@ -13,7 +13,7 @@ import pytest
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_learner import Evaluation, Learner, TrainingResult
 from metisfl_learner.adapters.kept_arrays import KeptArrays
-from tests.support.waiting import until
+from tests.support.waiting import HANG_SECONDS, until
 
 
 class Recording:
@@ -186,7 +186,7 @@ async def test_an_early_training_is_cancelled(controller, attach, site, end):
             assert await evaluated(controller) == (1, 10, 1)
         else:
             controller.tasks.put_nowait(pb.Task(kind=pb.TASK_KIND_STOP))
-            await asyncio.wait_for(session, 40)
+            await asyncio.wait_for(session, HANG_SECONDS)
         await until(lambda: site.cancelled == [2])
     assert len(controller.uploads) == 1
 

@@ -16,7 +16,7 @@ from metisfl_learner import Evaluation, Learner, TrainingResult
 from metisfl_learner.connection.client import GrpcClient
 from metisfl_learner.exits import ExitCode, FatalError
 from tests.integration.learner.session_tasks import contents, train
-from tests.support.waiting import until
+from tests.support.waiting import HANG_SECONDS, until
 
 # More than two chunks.
 ELEMENTS = 700_000
@@ -76,7 +76,7 @@ async def test_initialise_train_evaluate_stop(controller: Any, attach: Any) -> N
         assert (message.evaluation.task_id, message.evaluation.examples) == ("e", 5)
 
         controller.tasks.put_nowait(STOP)
-        await asyncio.wait_for(session, 10)
+        await asyncio.wait_for(session, HANG_SECONDS)
     assert {b.activity for b in controller.heartbeats} >= {
         pb.ACTIVITY_INITIALISING,
         pb.ACTIVITY_DOWNLOADING,
@@ -164,7 +164,7 @@ async def test_training_goes_on_while_the_controller_is_away(controller: Any, at
     class Slow(AddOne):
         def train(self, weights: Any, task: Any) -> TrainingResult:
             begun.set()
-            assert go_on.wait(20)
+            assert go_on.wait(HANG_SECONDS)
             return super().train(weights, task)
 
     controller.serve(0, model(2))
@@ -172,7 +172,7 @@ async def test_training_goes_on_while_the_controller_is_away(controller: Any, at
         await controller.next_ready()
         controller.tasks.put_nowait(train("t", 0, evaluate=True))
         await controller.next_message()
-        assert await asyncio.to_thread(begun.wait, 10)
+        assert await asyncio.to_thread(begun.wait, HANG_SECONDS)
         await controller.stop()
         # The restarted controller does not know the old lease.
         controller.tasks_refusals = [(grpc.StatusCode.UNAUTHENTICATED, "unknown lease")]
@@ -216,14 +216,14 @@ async def test_what_is_finished_while_the_controller_is_away_waits_to_be_asked_f
     class Slow(AddOne):
         def train(self, weights: Any, task: Any) -> TrainingResult:
             begun.set()
-            assert go_on.wait(20)
+            assert go_on.wait(HANG_SECONDS)
             return super().train(weights, task)
 
     controller.serve(0, model(0))
     async with attach(controller.address, Slow):
         await controller.next_ready()
         controller.tasks.put_nowait(train("t", 0))
-        assert await asyncio.to_thread(begun.wait, 10)
+        assert await asyncio.to_thread(begun.wait, HANG_SECONDS)
         await controller.stop()
         go_on.set()
         while not list((ready := await restarted(controller)).held_tasks):
@@ -260,7 +260,7 @@ async def test_a_learner_does_not_work_for_a_controller_that_lacks_what_it_needs
     need = Need(made_up, "this learner trains in the past", "use another class")
     async with attach(controller.address, AddOne, needs=[need]) as session:
         with pytest.raises(FatalError) as error:
-            await asyncio.wait_for(session, 10)
+            await asyncio.wait_for(session, HANG_SECONDS)
     assert error.value.code is ExitCode.REFUSED
     assert error.value.message == (
         "this learner trains in the past, and this controller's release does not wait for yesterday's updates "
@@ -287,7 +287,7 @@ async def test_discard_cancels_training(controller: Any, attach: Any) -> None:
     controller.serve(1, model(5))
     async with attach(controller.address, Endless):
         controller.tasks.put_nowait(train("old", 0))
-        assert await asyncio.to_thread(begun.wait, 10)
+        assert await asyncio.to_thread(begun.wait, HANG_SECONDS)
         controller.tasks.put_nowait(pb.Task(task_id="old", kind=pb.TASK_KIND_DISCARD))
         controller.tasks.put_nowait(train("new", 1))
         received = await controller.next_receipted()
@@ -306,13 +306,13 @@ async def test_a_learner_that_is_stopped_cancels_its_training(controller: Any, a
         def train(self, weights: Any, task: Any) -> TrainingResult:
             tasks.append(task)
             begun.set()
-            stopped.wait(60)
+            stopped.wait(HANG_SECONDS)
             return super().train(weights, task)
 
     controller.serve(0, model(0))
     async with attach(controller.address, Waiting):
         controller.tasks.put_nowait(train("t", 0))
-        assert await asyncio.to_thread(begun.wait, 60)
+        assert await asyncio.to_thread(begun.wait, HANG_SECONDS)
     stopped.set()
     assert [task.cancelled for task in tasks] == [True]
 
@@ -340,7 +340,7 @@ async def test_heartbeats_go_on_during_training(controller: Any, attach: Any) ->
     class Waiting(AddOne):
         def train(self, weights: Any, task: Any) -> TrainingResult:
             task.report(0.25)
-            assert enough.wait(20)
+            assert enough.wait(HANG_SECONDS)
             return super().train(weights, task)
 
     controller.serve(0, model(0))
@@ -360,7 +360,7 @@ async def test_refusal_of_the_stream_is_final(controller: Any, attach: Any, code
     controller.tasks_refusals = [(code, "tensor 'w' is float32[5], expected float32[4]")]
     async with attach(controller.address, AddOne) as session:
         with pytest.raises(FatalError, match="expected float32") as caught:
-            await asyncio.wait_for(session, 10)
+            await asyncio.wait_for(session, HANG_SECONDS)
     assert caught.value.code == ExitCode.REFUSED
 
 
@@ -369,7 +369,7 @@ async def test_model_of_another_layout_is_refused(controller: Any, attach: Any) 
     async with attach(controller.address, AddOne) as session:
         controller.tasks.put_nowait(train("t", 0))
         with pytest.raises(FatalError, match="another layout") as caught:
-            await asyncio.wait_for(session, 10)
+            await asyncio.wait_for(session, HANG_SECONDS)
     assert caught.value.code == ExitCode.REFUSED
 
 
@@ -377,7 +377,7 @@ async def test_unreachable_controller_is_given_up(attach: Any, controller: Any) 
     await controller.stop()
     async with attach(controller.address, AddOne, connect_deadline_seconds=1.0) as session:
         with pytest.raises(FatalError, match="could not be reached") as caught:
-            await asyncio.wait_for(session, 15)
+            await asyncio.wait_for(session, HANG_SECONDS)
     assert caught.value.code == ExitCode.UNREACHABLE
 
 
@@ -397,7 +397,7 @@ async def test_what_a_proxy_takes_is_no_sign_of_the_controller(controller: Any, 
         await controller.stop()
         await controller.start()
         with pytest.raises(FatalError, match="could not be reached"):
-            await asyncio.wait_for(session, 20)
+            await asyncio.wait_for(session, HANG_SECONDS)
 
 
 @pytest.mark.parametrize("again", [{"task_id": "t"}, {"task_id": "new", "continues": "t"}])
@@ -407,7 +407,7 @@ async def test_a_running_task_gets_the_deadline_of_the_next_attempt(controller: 
     class Slow(AddOne):
         def train(self, weights: Any, task: Any) -> TrainingResult:
             tasks.append(task)
-            done.wait(40)
+            done.wait(HANG_SECONDS)
             return super().train(weights, task)
 
     controller.serve(0, model(2))

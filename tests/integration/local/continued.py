@@ -11,7 +11,7 @@ DETERMINISTIC = ("--set", "aggregation.deterministic=true")
 
 
 def result(start: Starter, *options: str, output: str = "out") -> dict[str, Any]:
-    _, out, err = start("--no-progress", "--json", *DETERMINISTIC, *options, output=output).finish(140)
+    _, out, err = start("--no-progress", "--json", *DETERMINISTIC, *options, output=output).finish()
     assert out, err
     found: dict[str, Any] = json.loads(out.splitlines()[-1])
     return found

@@ -4,5 +4,5 @@ from tests.support.waiting import eventually
 
 
 def finish(process):
-    eventually(lambda: process.exit_status is not None, "the command ends", 280)
+    eventually(lambda: process.exit_status is not None, "the command ends")
     return process.exit_status

@@ -24,8 +24,6 @@ from tests.support.waiting import eventually
 
 Arrays = Mapping[str, np.ndarray]
 
-pytestmark = pytest.mark.timeout(300)
-
 
 def version(folder: Path, number: int) -> Arrays:
     return load_file(folder / "models" / f"v{number:06}.safetensors")
@@ -48,7 +46,7 @@ def test_groups_make_the_model_that_one_federation_makes(
     models = {}
     for name, (fields, masks) in runs.items():
         start_real.file.write_text(federation({"name": "a", **fields}, rounds=1, privacy=masks, width="100"))
-        code, _, err = start_real("--no-progress", output=name).finish(140)
+        code, _, err = start_real("--no-progress", output=name).finish()
         assert code == 0, err
         models[name] = version(start_real.folder / name, 1)
     if privacy:
@@ -106,12 +104,12 @@ def test_any_process_may_be_killed(start_real: Starter, seed: int) -> None:
     run = start_real("--json")
     names = ["north-0", "north-0-controller", "south-0-learners-1", "controller"]
     for count, name in enumerate(draw.sample(names, 3), 1):
-        eventually(lambda count=count: committed(run.output) >= 2 * count, f"round {2 * count}", 100)
+        eventually(lambda count=count: committed(run.output) >= 2 * count, f"round {2 * count}")
         time_of_day = draw.random() * 0.5
         eventually(lambda: name in processes_of(run.output), f"{name} runs")  # noqa: B023 - called at once
         subprocess.run(["sleep", f"{time_of_day:.3f}"], check=True)
         os.kill(processes_of(run.output)[name], signal.SIGKILL)
-    code, _, err = run.finish(150)
+    code, _, err = run.finish()
     assert code == 0, err
     assert max(contributions(run.output)) == 8
     assert_books_agree(run.output)
@@ -128,7 +126,7 @@ def test_a_site_joins_with_an_aggregator(start_real: Starter) -> None:
     start_real.file.write_text(federation(*groups, rounds=2))
     run = start_real("--json")
     bundle = run.output / "bundles" / "site.yaml"
-    eventually(bundle.exists, "the bundle", 100)
+    eventually(bundle.exists, "the bundle")
     site = commands.run(("join", bundle, "--aggregate", "2"), start_real.folder)
     assert site.returncode == 0, site.stderr
     code, _, err = run.finish()

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from metisfl_driver.local.results.record import RunRecord
+from tests.support.waiting import HANG_SECONDS
 
 DIGITS = Path(__file__).parents[3] / "examples" / "digits" / "federation.yaml"
 ROUNDS = 25
@@ -32,7 +33,7 @@ class Runs:
             capture_output=True,
             text=True,
             check=False,
-            timeout=200,
+            timeout=HANG_SECONDS,
         )
         assert done.returncode == 0, done.stderr
         return RunRecord.model_validate_json((output / "summary.json").read_text())
@@ -54,7 +55,6 @@ def bytes_moved(record: RunRecord) -> tuple[int, int]:
 
 
 # The first run of all may have to compile the kernels.
-@pytest.mark.timeout(450)
 @pytest.mark.parametrize(
     ("settings", "down", "up"),
     [
@@ -77,7 +77,6 @@ def test_a_codec_costs_little_accuracy_and_saves_its_bytes(
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(450)
 def test_int4_needs_a_seventh_of_the_bytes_after_the_first_round(run: Runs) -> None:
     plain, coded = run(), run("transport.codec=Int4")
     assert best_accuracy(coded) >= best_accuracy(plain) - 0.01

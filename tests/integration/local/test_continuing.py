@@ -14,8 +14,6 @@ from tests.integration.local.aggregated import federation
 from tests.integration.local.continued import DETERMINISTIC, result
 from tests.support.local_runs import Starter
 
-pytestmark = pytest.mark.timeout(300)
-
 
 @pytest.mark.parametrize(
     "group",

@@ -17,6 +17,7 @@ from tests.support.coordinator import (
     LEARNER,
     Study,
 )
+from tests.support.waiting import HANG_SECONDS
 
 FROZEN = """
     def frozen_weights(self):
@@ -58,7 +59,7 @@ def test_every_site_stores_the_coordinators_model(study: Study, spec: dict, code
     names = "abc" if spec is CKKS else "ab"
     run = study.run(names, code=code, **spec)
     sites = {site: study.join(site, *options, code=code) for site in names}
-    assert run.wait(180) == 0, study.log()
+    assert run.wait(HANG_SECONDS) == 0, study.log()
     expected = study.output / "model.safetensors"
     assert load_file(expected)["mean"][0] == pytest.approx(2.74, abs=0.05)
     assert ("base" in load_file(expected)) == (spec is LOSSY)
@@ -66,7 +67,7 @@ def test_every_site_stores_the_coordinators_model(study: Study, spec: dict, code
     digests = {learner["codeSha256"] for learner in study.read("out/summary.json")["document"]["learners"]}
     assert digests == {code_of("learner:Mean", [study.root]).sha256}
     for site, process in sites.items():
-        assert process.wait(90) == 0, study.log(site)
+        assert process.wait(HANG_SECONDS) == 0, study.log(site)
         stored = {file.name: sha256(file) for file in (study.root / site / "results").iterdir()}
         # A target metric also selects the best version, which is then the last one.
         files = ["model.safetensors", "best.safetensors"] if spec is LOSSY else ["model.safetensors"]
@@ -79,7 +80,7 @@ def test_a_site_also_stores_the_best_version(study: Study) -> None:
     # The loss falls, so an early version has its largest value.
     run = study.run("a", evaluation={"best": {"metric": "loss", "goal": "Maximise"}})
     site = study.join("a")
-    assert [process.wait(120) for process in (run, site)] == [0, 0], study.log()
+    assert [process.wait(HANG_SECONDS) for process in (run, site)] == [0, 0], study.log()
     stored = {file.name: sha256(file) for file in (study.root / "a" / "results").iterdir()}
     assert stored == {name: sha256(study.output / name) for name in ("model.safetensors", "best.safetensors")}
     assert len(set(stored.values())) == 2
@@ -88,7 +89,7 @@ def test_a_site_also_stores_the_best_version(study: Study) -> None:
 def test_other_code_is_a_warning_and_the_model_can_be_withheld(study: Study) -> None:
     run = study.run("ab", learner={"withholdModel": True}, output={"url": f"file://{study.root}/models"})
     sites = [study.join("a"), study.join("b", code=STALE)]
-    assert [process.wait(120) for process in (run, *sites)] == [0, 0, 0], study.log()
+    assert [process.wait(HANG_SECONDS) for process in (run, *sites)] == [0, 0, 0], study.log()
     digests = {f"{site}-0": study.ledger(site, "code")[0]["sha256"] for site in "ab"}
     for learner, digest in digests.items():
         assert f"{digest[:10]} at {learner}" in study.warnings()["CodeDiffers"]
@@ -115,11 +116,11 @@ def test_the_coordinator_sees_the_state_of_each_site(study: Study) -> None:
         "e": study.join("e", "--policy", "../policy.yaml", code=broken),
         "f": study.join("f", code=None),
     }
-    assert [process.wait(120) for process in ending.values()] == [0, 5, 3, 8, 3]
+    assert [process.wait(HANG_SECONDS) for process in ending.values()] == [0, 5, 3, 8, 3]
     study.until(lambda: study.states().get("a") == "Waiting")
     (study.root / "a" / "state" / "leaving").write_text("Paused\n")
     paused.terminate()
-    assert paused.wait(60) == 0
+    assert paused.wait(HANG_SECONDS) == 0
 
     states = ["Paused", "Declined", "Refused", "Failed", "Refused", "Failed"]
     assert study.states() == dict(zip("abcdef", states, strict=True))
@@ -149,7 +150,7 @@ def test_a_resumed_run_keeps_its_address_and_notices_changed_code(study: Study) 
     site = study.join("a", "-p", "seconds=0.2")
     study.until(lambda: study.document()["committedRounds"])
     run.terminate()
-    run.wait(60)
+    run.wait(HANG_SECONDS)
 
     study.run("a", "--resume", **spec)
     assert yaml.safe_load((study.output / "bundles" / "a.yaml").read_text())["spec"]["endpoint"] == f"localhost:{port}"
@@ -157,7 +158,7 @@ def test_a_resumed_run_keeps_its_address_and_notices_changed_code(study: Study) 
     study.until(lambda: study.document()["committedRounds"] > before)
     assert "CodeChanged" not in json.dumps(study.document()["warnings"])
     site.terminate()
-    site.wait(60)
+    site.wait(HANG_SECONDS)
     study.join("a", "-p", "seconds=0.2", code=STALE)
     study.until(lambda: "CodeChanged" in json.dumps(study.document()["warnings"]))
 
@@ -166,7 +167,7 @@ def test_an_analysis_counts_on_a_site_again_that_joins_after_it_has_declined(stu
     (study.root / "rows.csv").write_text("age\n" + "".join(f"{age}\n" for age in range(20, 90)))
     analysis = {"table": {"columns": [{"name": "age"}]}, "analyses": [{"name": "ages", "type": "Table"}]}
     study.run("abc", learner={"entrypoint": ENTRYPOINT}, termination={}, **analysis)
-    assert study.join("b", "--decline").wait(120) == 0
+    assert study.join("b", "--decline").wait(HANG_SECONDS) == 0
     assert " 2 learners" in study.document()["message"]
     study.join("b", "-p", "data=../rows.csv")
     study.until(lambda: study.document()["message"].startswith("1 of"))

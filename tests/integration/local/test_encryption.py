@@ -16,7 +16,6 @@ from tests.integration.local.aggregated import federation
 from tests.integration.local.continued import result
 from tests.support.local_runs import Starter
 
-pytestmark = pytest.mark.timeout(300)
 every_scheme = pytest.mark.parametrize("scheme", ["privacy.secureAggregation.type=Ckks", "topology.type=Swarm"])
 
 

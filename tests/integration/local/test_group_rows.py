@@ -52,7 +52,7 @@ async def join(folder, statistics, *options):
         )
         write_bundle(folder / "bundle.yaml", make_bundle(bundle))
         options = ("--policy", "site.yaml", "--aggregate", "2", "--state-dir", "site", *options)
-        site = await asyncio.to_thread(commands.run, ("join", "bundle.yaml", *options), folder, seconds=200)
+        site = await asyncio.to_thread(commands.run, ("join", "bundle.yaml", *options), folder)
     entries = [json.loads(line) for line in (folder / "site" / "ledger.jsonl").read_text().splitlines()]
     return site.returncode, site.stdout + site.stderr, entries
 

@@ -12,15 +12,18 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from tests.support.waiting import HANG_SECONDS
+
 
 def run(folder: Path, *arguments: str) -> str:
     """Returns what Python prints."""
-    done = subprocess.run([sys.executable, *arguments], cwd=folder, capture_output=True, text=True, timeout=280)
+    done = subprocess.run(
+        [sys.executable, *arguments], cwd=folder, capture_output=True, text=True, timeout=HANG_SECONDS
+    )
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
 
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize(
     "framework",
     ["sklearn", *(pytest.param(name, marks=pytest.mark.slow) for name in ("torch", "jax", "keras", "transformers"))],
@@ -49,7 +52,6 @@ def predictions(folder: Path, unseen: str, *options: str) -> list[str]:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 def test_a_folder_of_images_is_learned(tmp_path: Path) -> None:
     from PIL import Image
     from sklearn.datasets import load_digits
@@ -68,7 +70,6 @@ def test_a_folder_of_images_is_learned(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 def test_the_classes_of_a_table_are_learned(tmp_path: Path) -> None:
     from sklearn.datasets import load_breast_cancer
 
@@ -82,7 +83,6 @@ def test_the_classes_of_a_table_are_learned(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 def test_a_large_numeric_target_is_learned_about_as_well_as_by_least_squares(tmp_path: Path) -> None:
     from sklearn.datasets import load_diabetes
     from sklearn.linear_model import LinearRegression
@@ -97,7 +97,6 @@ def test_a_large_numeric_target_is_learned_about_as_well_as_by_least_squares(tmp
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 def test_another_target_is_learned_from_the_files_of_two_sites(tmp_path: Path) -> None:
     import pandas as pd
 
@@ -120,7 +119,6 @@ def test_another_target_is_learned_from_the_files_of_two_sites(tmp_path: Path) -
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 def test_a_noisy_table_gets_probabilities_about_as_good_as_those_of_logistic_regression(tmp_path: Path) -> None:
     import pandas as pd
     from sklearn.linear_model import LogisticRegression
@@ -138,7 +136,6 @@ def test_a_noisy_table_gets_probabilities_about_as_good_as_those_of_logistic_reg
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 def test_time_stamps_are_learned_about_as_well_as_by_boosting_and_the_run_ends_at_a_plateau(tmp_path: Path) -> None:
     import pandas as pd
     from sklearn.ensemble import HistGradientBoostingRegressor

@@ -19,6 +19,7 @@ from sklearn.metrics import root_mean_squared_error
 from torch import nn
 
 from tests.support import commands
+from tests.support.waiting import HANG_SECONDS
 
 PEAK_MEMORY = """
 import metisfl, sys
@@ -28,7 +29,7 @@ print(open("/proc/self/status").read())
 
 
 def metisfl(folder: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
-    done = commands.run(arguments, folder, seconds=280)
+    done = commands.run(arguments, folder)
     assert done.returncode == 0, done.stdout + done.stderr
     return done
 
@@ -51,14 +52,15 @@ def plain_predictions(file: Path, frame: pd.DataFrame, activation: type[nn.Modul
 def peak_mebibytes(folder: Path, rows: int) -> float:
     houses(rows).rename_axis("id").to_csv(folder / "many.csv")
     command = [sys.executable, "-c", PEAK_MEMORY, "run", "many.csv", "out.csv"]
-    status = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=280, check=True).stdout
+    status = subprocess.run(
+        command, cwd=folder, capture_output=True, text=True, timeout=HANG_SECONDS, check=True
+    ).stdout
     with (folder / "out.csv").open() as written:
         assert sum(1 for _ in written) == rows + 1
     return int(re.findall(r"VmHWM:\s*(\d+)", status)[0]) / 1024
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(600)
 @pytest.mark.skipif(sys.platform != "linux", reason="the peak of memory is read from /proc")
 def test_the_result_of_the_earlier_code_outlives_its_project(tmp_path: Path) -> None:
     houses(800).to_csv(tmp_path / "rows.csv", index=False)

@@ -58,7 +58,7 @@ def test_a_run(start_lines: Starter, protocol: str) -> None:
     text = start_lines.file.read_text().replace("PROTOCOL", PROTOCOLS[protocol])
     start_lines.file.write_text(text.replace("SLOW", str(SLOW_SECONDS[protocol])))
     run = start_lines("--set", f"termination.maxRounds={VERSIONS[protocol]}", "--no-progress")
-    status, out, error = run.finish(120)
+    status, out, error = run.finish()
     assert status == 0, (out, error)
     record = RunRecord.model_validate_json((run.output / "summary.json").read_text())
     (loss,) = record.document.metrics

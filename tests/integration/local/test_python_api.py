@@ -16,7 +16,7 @@ from jupyter_client.manager import KernelManager, start_new_kernel
 
 import metisfl
 from tests.support.local_runs import processes_of
-from tests.support.waiting import eventually
+from tests.support.waiting import HANG_SECONDS, eventually
 
 LEARNER = """
 import numpy as np
@@ -78,7 +78,7 @@ except metisfl.RunError as error:
     print(error)
 """,
     )
-    out, err = process.communicate(timeout=60)
+    out, err = process.communicate(timeout=HANG_SECONDS)
     assert process.returncode == 0, err
     assert "\nround 2/2: " in out
     assert out.splitlines()[-2] == "True 2 1 2 True"
@@ -91,7 +91,7 @@ def test_ctrl_c_in_a_script_ends_the_run_and_then_the_script(folder: Path) -> No
     )
     eventually(lambda: len(processes_of(folder / "out")) == 3, "controller and learners run")
     process.send_signal(signal.SIGINT)
-    _, err = process.communicate(timeout=30)
+    _, err = process.communicate(timeout=HANG_SECONDS)
     assert "KeyboardInterrupt: interrupted" in err
     assert "continue with: metisfl.run(…, output='out', resume=True)" in err
     assert not processes_of(folder / "out")
@@ -121,7 +121,7 @@ class Notebook:
         outputs: dict[Any, dict[str, Any]] = {}
         while True:
             try:
-                message = self._client.get_iopub_msg(timeout=60)
+                message = self._client.get_iopub_msg(timeout=HANG_SECONDS)
             except Empty:
                 pytest.fail(f"the cell does not end: {outputs}")
             if message["parent_header"].get("msg_id") != request:
@@ -166,5 +166,7 @@ def test_a_notebook_shows_progress_and_the_result_and_can_be_stopped(notebook: N
 def test_metisfl_is_imported_without_what_runs_need() -> None:
     program = "import sys, metisfl; print([m for m in ('numpy', 'rich', 'pydantic') if m in sys.modules], metisfl.run)"
     environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, env=environment, timeout=60)
+    done = subprocess.run(
+        [sys.executable, "-c", program], capture_output=True, text=True, env=environment, timeout=HANG_SECONDS
+    )
     assert done.stdout.startswith("[] <function run"), done.stderr

@@ -29,7 +29,7 @@ from metisfl_driver.local.folder.preparation import prepare_run
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.results.record import RunRecord
 from tests.support.local_runs import Run, Starter, processes_of
-from tests.support.waiting import eventually
+from tests.support.waiting import HANG_SECONDS, eventually
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
 
@@ -57,7 +57,7 @@ def training(run: Run, name: str, after_round: int) -> bool:
 
 
 def nothing_runs(run: Run) -> None:
-    eventually(lambda: not processes_of(run.output), "every process of the run has ended", 10)
+    eventually(lambda: not processes_of(run.output), "every process of the run has ended")
 
 
 @pytest.mark.parametrize(
@@ -77,7 +77,7 @@ def test_an_example_trains_to_its_accuracy(example: str, accuracy: float, settin
         capture_output=True,
         text=True,
         check=False,
-        timeout=110,
+        timeout=HANG_SECONDS,
     )
     assert done.returncode == 0, done.stderr
     summary = summary_of(done.stdout)
@@ -96,7 +96,7 @@ def test_an_example_trains_to_its_accuracy(example: str, accuracy: float, settin
 
 def test_a_learner_killed_in_mid_round_rejoins_and_the_federation_completes(start_real: Starter) -> None:
     run = start_real("--json")
-    eventually(lambda: training(run, "silo-a-1", after_round=1), "the learner trains", 60)
+    eventually(lambda: training(run, "silo-a-1", after_round=1), "the learner trains")
     os.kill(processes_of(run.output)["silo-a-1"], signal.SIGKILL)
     code, out, err = run.finish()
     assert code == 0, err
@@ -116,7 +116,7 @@ def test_a_learner_whose_code_hangs_is_started_again_and_the_federation_complete
         "termination.maxRounds": "20",
     }
     run = start_real("--json", *(part for key, value in changes.items() for part in ("--set", f"{key}={value}")))
-    code, out, err = run.finish(100)
+    code, out, err = run.finish()
     assert code == 0, err
     assert summary_of(out)["rounds"] == 20
     assert "silo-a-1 ended: its code hangs (exit status 7); restart 1 of at most 5 in 1 s" in err
@@ -132,7 +132,7 @@ def test_a_learner_whose_code_hangs_is_started_again_and_the_federation_complete
 @pytest.mark.slow
 def test_a_controller_killed_in_mid_round_goes_on_at_its_last_commit(start_real: Starter) -> None:
     run = start_real("--json")
-    eventually(lambda: training(run, "silo-a-1", after_round=2), "the third round", 60)
+    eventually(lambda: training(run, "silo-a-1", after_round=2), "the third round")
     os.kill(processes_of(run.output)["controller"], signal.SIGKILL)
     code, out, err = run.finish()
     assert code == 0, err
@@ -147,7 +147,7 @@ def test_a_controller_killed_in_mid_round_goes_on_at_its_last_commit(start_real:
 @pytest.mark.slow
 def test_an_interrupted_run_resumes_where_it_was(start_real: Starter) -> None:
     run = start_real("--json")
-    eventually(lambda: training(run, "silo-b-0", after_round=2), "the third round", 60)
+    eventually(lambda: training(run, "silo-b-0", after_round=2), "the third round")
     run.process.send_signal(signal.SIGINT)
     code, _, err = run.finish()
     assert code == 130, err
@@ -168,7 +168,7 @@ def test_a_run_whose_history_is_lost_is_not_resumed(start_real: Starter) -> None
     model = output / "models" / "v000000.safetensors"
     before = model.read_bytes()
     (output / "history.sqlite").unlink()
-    code, out, err = start_real("--no-progress", "--resume").finish(100)
+    code, out, err = start_real("--no-progress", "--resume").finish()
     assert code == 1, err
     assert "its state directory cannot be used" in out
     assert "its history.sqlite is missing or empty: restore the whole directory" in out
@@ -176,19 +176,18 @@ def test_a_run_whose_history_is_lost_is_not_resumed(start_real: Starter) -> None
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(400)
 def test_another_run_goes_on_from_an_archive_of_one_that_trains(start_real: Starter) -> None:
     first = start_real("--json")
-    eventually(lambda: training(first, "silo-b-0", after_round=2), "the third round", 120)
+    eventually(lambda: training(first, "silo-b-0", after_round=2), "the third round")
     endpoints = json.loads((first.output / "endpoints.json").read_text())
     with httpx.Client(trust_env=False, headers=token_headers((first.output / "api-token").read_text())) as client:
         (start_real.folder / "lines.tar").write_bytes(client.get(f"http://{endpoints['http']}/v1/archive").content)
     manifest, _ = verify(start_real.folder / "lines.tar")
     assert manifest.version >= 2
     first.process.send_signal(signal.SIGINT)
-    first.finish(120)
+    first.finish()
     second = start_real("--json", "--from", "lines.tar", output="second")
-    code, out, err = second.finish(120)
+    code, out, err = second.finish()
     assert code == 0, err
     assert summary_of(out)["rounds"] == 8
     with closing(sqlite3.connect(second.output / "history.sqlite")) as history:

@@ -14,6 +14,7 @@ from click.testing import CliRunner
 from safetensors.numpy import load_file
 
 from metisfl_cli.main import main
+from tests.support.waiting import HANG_SECONDS
 
 ROWS = {"north": 300, "south": 150, "west": 50, "east": 100}
 FIRST_SITES = ["north", "south", "west"]
@@ -109,7 +110,6 @@ def assert_account(document, sites, version):
         assert found == [ROWS[site], share, share, version], site
 
 
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize(
     "privacy",
     [pytest.param({}, marks=pytest.mark.slow), {"privacy": {"secureAggregation": {}}}],
@@ -126,7 +126,7 @@ def test_the_final_model_is_that_of_all_rows_and_the_account_is_true(study, priv
     # West is away for longer than three deadlines of round 2.
     run = study.run(FIRST_SITES, code=faulty, **spec, **privacy)
     staying = [join("north", faulty), join("south", faulty)]
-    join("west", faulty, outage=2).wait(300)
+    join("west", faulty, outage=2).wait(HANG_SECONDS)
     back_at = time.monotonic() + 3 * DEADLINE_SECONDS + 1
     study.until(lambda: time.monotonic() > back_at)
     assert run.poll() is None, study.log()
@@ -134,18 +134,18 @@ def test_the_final_model_is_that_of_all_rows_and_the_account_is_true(study, priv
     study.until(lambda: "waiting for west-0" in study.log())
 
     # It returns for one round. While it is away again, the coordinator restarts with corrected code and a fourth site.
-    join("west", faulty, outage=3).wait(300)
+    join("west", faulty, outage=3).wait(HANG_SECONDS)
     run.terminate()
-    run.wait(60)
+    run.wait(HANG_SECONDS)
     run = study.run(list(ROWS), "--resume", code=code, **spec, **privacy)
     assert_account(study.document(), FIRST_SITES, version=2)
     study.until(lambda: study.document()["awaited"] == ["east-0", "west-0"])
     for process in staying:
         process.terminate()
-        process.wait(60)
+        process.wait(HANG_SECONDS)
     for site in ROWS:
         join(site, code)
-    assert run.wait(300) == 0, study.log()
+    assert run.wait(HANG_SECONDS) == 0, study.log()
 
     (initial,) = study.output.rglob("v000000.safetensors")
     expected = plain_loop(load_file(initial), tables)

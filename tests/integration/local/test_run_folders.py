@@ -34,7 +34,7 @@ def test_a_run_is_inspected_interrupted_and_continued(start_real, tmp_path, priv
     ]
     run = start_real(*(f"--set={each}" for each in settings))
     out, model, archive = run.output, tmp_path / "got.safetensors", tmp_path / "run.tar"
-    eventually(lambda: (out / "endpoints.json").exists() and status(out)["rounds"] >= 2, "two rounds end", 90)
+    eventually(lambda: (out / "endpoints.json").exists() and status(out)["rounds"] >= 2, "two rounds end")
     assert "#token=" in metisfl("ui", out)
     metisfl("export", out, "-o", archive)
     metisfl("suspend", out)

@@ -14,7 +14,7 @@ import pytest
 import yaml
 
 from tests.support.proxy import proxying
-from tests.support.waiting import until
+from tests.support.waiting import HANG_SECONDS, until
 
 EXAMPLE = Path(__file__).parents[3] / "examples" / "breast-cancer" / "federation.yaml"
 METISFL = (sys.executable, "-m", "metisfl")
@@ -35,7 +35,7 @@ async def test_a_site_joins_a_local_run_with_its_bundle(mode: str, tmp_path: Pat
     options = ("--output", str(output), "--no-progress", "--json")
     run = await asyncio.create_subprocess_exec(*METISFL, "run", str(file), *options, stdout=PIPE, stderr=PIPE)
     try:
-        await until(lambda: bundle.exists() or run.returncode is not None, 100)
+        await until(lambda: bundle.exists() or run.returncode is not None)
         assert bundle.exists(), await run.communicate()
         assert bundle.stat().st_mode & 0o777 == 0o600
         async with proxying() as proxy:
@@ -45,8 +45,8 @@ async def test_a_site_joins_a_local_run_with_its_bundle(mode: str, tmp_path: Pat
                 cwd=tmp_path,
                 env=around | {"https_proxy": proxy.url},
             )
-            assert await asyncio.wait_for(site.wait(), 100) == 0
-        _, told = await asyncio.wait_for(run.communicate(), 60)
+            assert await asyncio.wait_for(site.wait(), HANG_SECONDS) == 0
+        _, told = await asyncio.wait_for(run.communicate(), HANG_SECONDS)
     finally:
         with suppress(ProcessLookupError):
             run.kill()

@@ -75,7 +75,6 @@ def assert_regressions(folder, results, *, with_cox=True):
     return rows
 
 
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize(
     "group", [[], pytest.param(["--aggregate", "3", "--divide-rows"], marks=pytest.mark.slow)], ids=["site", "group"]
 )
@@ -96,12 +95,12 @@ def test_the_masked_study_with_a_site_behind_a_policy_survives_a_killed_controll
     run, site = metisfl(folder, "run", "run", "federation.yaml", "--output", "out"), None
     try:
         bundle = folder / "out/bundles/hospital-c.yaml"
-        eventually(lambda: bundle.exists() or run.exit_status is not None, "the bundle", 120)
+        eventually(lambda: bundle.exists() or run.exit_status is not None, "the bundle")
         assert bundle.exists(), run.log.read_text()
         options = ["--policy", "policy.yaml", "--state-dir", "site", "-pdata=data/hospital-c.csv", *group]
         site = metisfl(folder, "join", "join", str(bundle), *options, environment={"METISFL_BUDGET_DIR": "records"})
         file = folder / "controller.pid"
-        eventually(lambda: site.exit_status is not None or (file.exists() and file.read_text()), "step 2", 200)
+        eventually(lambda: site.exit_status is not None or (file.exists() and file.read_text()), "step 2")
         assert site.exit_status is None, site.log.read_text()
         os.kill(int(file.read_text()), signal.SIGKILL)
         assert (finish(run), finish(site)) == (0, 0)
@@ -126,7 +125,6 @@ def test_the_masked_study_with_a_site_behind_a_policy_survives_a_killed_controll
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(400)
 def test_the_study_behind_a_masked_aggregator(folder):
     """The aggregator's three learners have the same table, so the pooled rows have it three times."""
 

@@ -10,6 +10,7 @@ import pytest
 import yaml
 
 from tests.support.consortium import Consortium
+from tests.support.waiting import HANG_SECONDS
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.slow]
 
@@ -33,7 +34,7 @@ def test_an_author_prepares_a_study_that_three_stewards_approve_with_two_command
         (group.project / "one.yaml").write_text(yaml.safe_dump(group.federation("one", **STUDY)))
         assert group.metisfl("check", "one.yaml", "--sites", tmp_path / "cards").count("no conflict found") == 3
 
-        assert group.start("mock", "run", "one.yaml", "--mock", "--output", tmp_path / "mock").wait(400) == 0
+        assert group.start("mock", "run", "one.yaml", "--mock", "--output", tmp_path / "mock").wait(HANG_SECONDS) == 0
         assert len(json.loads((tmp_path / "mock" / "results.json").read_text())["mock-odds"]["terms"]) == 4
         for file in ("mock.log", "mock/summary.json", "mock/report.html", "mock/MOCK.txt"):
             assert "mock run on invented rows" in (tmp_path / file).read_text()
@@ -45,7 +46,7 @@ def test_an_author_prepares_a_study_that_three_stewards_approve_with_two_command
             assert "Problems with the data: none" in shown
             group.site(name, "approve", "one", re.search(r"metisfl site approve one (\w+)", shown)[1])
             group.serve(name)
-        assert run.wait(400) == 0, group.logs()
+        assert run.wait(HANG_SECONDS) == 0, group.logs()
         group.until_state("site-a", "one", "ended")
         assert "× answer to a query of an analysis" in group.site("site-a", "report")
         group.site("site-a", "clean")
@@ -65,9 +66,9 @@ def test_both_sides_know_of_a_lost_controller_a_stopped_service_and_a_site_that_
         group.until(lambda: len(group.ledger("site-a", "one", "training")) == 2, "round 2 has begun")
         group.serving["site-a"].terminate()
         until_heard("paused")
-        group.serving["site-a"].wait(60)
+        group.serving["site-a"].wait(HANG_SECONDS)
         run.terminate()
-        run.wait(60)
+        run.wait(HANG_SECONDS)
         group.serve("site-a")
         group.until_state("site-a", "one", "unreachable")
         group.site("site-a", "leave", "one")

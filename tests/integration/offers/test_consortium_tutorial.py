@@ -14,20 +14,20 @@ import yaml
 from metisfl_coordinator.folder import CoordinatorFolder
 from tests.support import commands
 from tests.support.standing_coordinator import free_address
-from tests.support.waiting import eventually
+from tests.support.waiting import HANG_SECONDS, eventually
 
 ROOT = Path(__file__).resolve().parents[3]
 PAGE = (ROOT / "docs" / "start" / "consortium.md").read_text()
 DATA = ROOT / "examples" / "study" / "data"
 HOSPITALS = ["hospital-a", "hospital-b", "hospital-c"]
 
-pytestmark = [pytest.mark.timeout(600), pytest.mark.skipif(sys.platform != "linux", reason="only Linux confines")]
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux confines")
 
 
 def stop(process):
     process.terminate()
     try:
-        process.wait(60)
+        process.wait(HANG_SECONDS)
     finally:
         process.kill()
 
@@ -60,7 +60,7 @@ class Reader:
             # The hospitals type each command at the same time.
             started = [self.type(party, self.on_loopback(party, line)) for party in parties]
             for process in filter(None, started):
-                assert process.wait(180) == 0, self.logs()
+                assert process.wait(HANG_SECONDS) == 0, self.logs()
 
     def on_loopback(self, party, line):
         line = line.replace("--endpoint", f"--listen {self.address} --endpoint")
@@ -105,7 +105,7 @@ class Reader:
         return "\n".join(f"--- {file}\n{file.read_text()[-1500:]}" for file in files)
 
     def until(self, condition, what):
-        eventually(condition, what, 180, pause=0.1, state=self.logs)
+        eventually(condition, what, pause=0.1, state=self.logs)
 
 
 def test_the_tutorial_leads_to_the_results_of_the_pooled_rows(tmp_path):

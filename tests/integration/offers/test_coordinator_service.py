@@ -15,9 +15,9 @@ from safetensors.numpy import load_file
 from metisfl_site.confinement.probe import probe
 from tests.support.consortium import LEARNER
 from tests.support.standing_coordinator import NEEDS_LINUX, ServedConsortium
-from tests.support.waiting import eventually
+from tests.support.waiting import HANG_SECONDS, eventually
 
-pytestmark = [pytest.mark.timeout(600), pytest.mark.skipif(**NEEDS_LINUX)]
+pytestmark = pytest.mark.skipif(**NEEDS_LINUX)
 
 SITES = ["site-a", "site-b", "site-c"]
 
@@ -105,7 +105,7 @@ class Network:
         return prefix
 
     def run(self, prefix, *lines):
-        return subprocess.check_output([*prefix, "sh", "-ec", "\n".join(lines)], text=True, timeout=60)
+        return subprocess.check_output([*prefix, "sh", "-ec", "\n".join(lines)], text=True, timeout=HANG_SECONDS)
 
 
 @pytest.mark.slow

@@ -16,8 +16,7 @@ from benchmarks.compare.children import CompareError
 from benchmarks.compare.isolation import in_namespace
 from tests.support.consortium import LEARNER, Consortium
 from tests.support.tutorial_sites import ROOT, SITES, with_tutorial
-
-pytestmark = pytest.mark.timeout(600)
+from tests.support.waiting import HANG_SECONDS
 
 
 @pytest.fixture
@@ -67,7 +66,7 @@ def five_checks(group, run):
         group.until(lambda study=study: len(group.ledger("site-a", study, "terms")) > 1, f"site-a is back in {study}")
     group.hold.unlink()
     for study, process in runs.items():
-        assert process.wait(180) == 0, group.logs()
+        assert process.wait(HANG_SECONDS) == 0, group.logs()
         group.assert_all_have_the_model(study, group.root / study / "model.safetensors")
     assert own_keys() == before
     # The sites' mean is 16, and each round halves the distance to it. Version 3 is the first with a loss of 6.
@@ -84,7 +83,7 @@ def five_checks(group, run):
     third = run("three")
     offered = group.offer("three")
     third.terminate()
-    third.wait(60)
+    third.wait(HANG_SECONDS)
     shown = group.site("site-b", "show", "three")
     assert "the same as approved for" in shown
     assert f"maxTrainings: all {used} trainings have been used" in shown
@@ -155,11 +154,11 @@ def test_pause_resume_known_code_and_decline_behind_a_launcher(consortium):
     group.until(lambda: "paused" in (group.root / "one.log").read_text().lower(), "the coordinator sees the pause")
     group.hold.unlink()
     group.site("site-a", "resume", "one")
-    assert first.wait(180) == 0, group.logs()
+    assert first.wait(HANG_SECONDS) == 0, group.logs()
 
     second = group.run("two", termination={"maxRounds": 1})
     group.offer("two")
-    assert second.wait(180) == 0, group.logs()
+    assert second.wait(HANG_SECONDS) == 0, group.logs()
     group.assert_all_have_the_model("two", group.root / "two" / "model.safetensors")
 
     imports = group.imports.read_text()
@@ -183,7 +182,7 @@ def test_sites_get_a_usable_model_with_ckks_and_selection(consortium):
     selection = {"type": "RoundRobin", "roundRobin": {"learners": 3}, "minLearners": 3}
     run = group.run("one", "--key", key, privacy=privacy, selection=selection, **spec)
     group.approve_everywhere("one", group.offer("one"))
-    assert run.wait(300) == 0, group.logs()
+    assert run.wait(HANG_SECONDS) == 0, group.logs()
     group.assert_all_have_the_model("one", group.root / "one" / "model.safetensors")
     table = ROOT / "examples" / "own-data" / "data" / "hospital-a.csv"
     command = [sys.executable, "code/predict.py", "model.safetensors", table]
@@ -200,7 +199,7 @@ def test_a_privacy_budget_holds_over_two_studies(consortium):
     for study in ("one", "two"):
         run = group.run(study, privacy=privacy, **spec)
         group.approve_everywhere(study, group.offer(study))
-        assert run.wait(300) == 0, group.logs()
+        assert run.wait(HANG_SECONDS) == 0, group.logs()
         left = group.metisfl("ledger", group.place("site-a", study) / "state", "--left", user="site-a")
         spent.append(float(re.search(r"([\d.]+) of 3 spent", left)[1]))
     # On its own, the second study would have brought the total to about 3.6.

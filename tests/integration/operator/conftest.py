@@ -37,15 +37,7 @@ from tests.integration.operator.control_plane import (
     running_control_plane,
 )
 from tests.integration.operator.world import Controller, World
-from tests.support.waiting import eventually
-
-
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    here = Path(__file__).parent
-    for item in items:
-        if here in item.path.parents:
-            # Starting a control plane takes longer than a test may.
-            item.add_marker(pytest.mark.timeout(180))
+from tests.support.waiting import HANG_SECONDS, eventually
 
 
 def need(binary: str) -> Path:
@@ -263,7 +255,7 @@ def operator(control_plane: Server, tmp_path: Path) -> Any:
             yield health, f"http://127.0.0.1:{metrics}/metrics"
         finally:
             process.send_signal(signal.SIGTERM)
-            assert process.wait(30) == 0, log.read_text()[-4000:]
+            assert process.wait(HANG_SECONDS) == 0, log.read_text()[-4000:]
         assert "Traceback" not in log.read_text(), log.read_text()[-4000:]
 
     return run

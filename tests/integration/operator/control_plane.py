@@ -19,7 +19,7 @@ import urllib3
 import yaml
 
 from metisfl_driver.cluster.crd import crd
-from tests.support.waiting import eventually
+from tests.support.waiting import HANG_SECONDS, eventually
 
 BINARIES = Path(os.environ.get("KUBEBUILDER_ASSETS") or Path(sys.prefix) / "kubernetes" / "bin")
 PROGRAMS = ("etcd", "kube-apiserver", "kube-controller-manager")
@@ -31,8 +31,6 @@ kind: Policy
 omitStages: [RequestReceived, ResponseStarted]
 rules: [{level: Metadata, users: [operator]}, {level: Metadata, userGroups: ["system:serviceaccounts"]}, {level: None}]
 """
-COLLECTION_SECONDS = 90
-"""The garbage collector needs up to 30 s to learn of a new resource type, and then retries with a backoff."""
 
 CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 CONTROLLERS = ("statefulset", "garbagecollector", "serviceaccount", "endpoint", "pvc-protection")
@@ -87,7 +85,7 @@ class Server:
     @functools.cached_property
     def _connections(self) -> urllib3.PoolManager:
         """They stay open, because a TLS handshake costs both sides more than a request."""
-        return urllib3.PoolManager(ca_certs=str(self.ca), maxsize=4, retries=False, timeout=30)
+        return urllib3.PoolManager(ca_certs=str(self.ca), maxsize=4, retries=False, timeout=HANG_SECONDS)
 
     @functools.cached_property
     def minor(self) -> int:
@@ -178,7 +176,7 @@ def running_control_plane(home: Path) -> Iterator[Server]:
             "--authorization-mode=RBAC", "--service-cluster-ip-range=10.97.0.0/16",
             f"--audit-policy-file={home / 'audit-policy.yaml'}", f"--audit-log-path={server.audit}",
         )  # fmt: skip
-        eventually(server.ready, "the API server is ready", 60)
+        eventually(server.ready, "the API server is ready")
         # The garbage collector looks for new resource types at its start, and then only every 30 s.
         if is_new:
             install(server, crd(rules=server.accepts_rules))

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.integration.operator.control_plane import Server, free_port, kubeconfig_text
+from tests.support.waiting import HANG_SECONDS
 
 CHART = Path(__file__).parents[3] / "charts" / "metisfl"
 
@@ -35,7 +36,9 @@ class Replica:
         """The sum of the samples that begin with this text; None until the replica has started."""
         assert self.process.poll() is None, self.log.read_text()[-4000:]
         try:
-            with urllib.request.urlopen(f"http://127.0.0.1:{self.metrics_port}/metrics", timeout=30) as answer:
+            with urllib.request.urlopen(
+                f"http://127.0.0.1:{self.metrics_port}/metrics", timeout=HANG_SECONDS
+            ) as answer:
                 lines = answer.read().decode().splitlines()
         except OSError:
             return None
@@ -67,4 +70,4 @@ def replica(
         yield Replica(process, log, port)
     finally:
         process.terminate()
-        process.wait(60)
+        process.wait(HANG_SECONDS)

@@ -127,7 +127,7 @@ def test_certificates_of_cert_manager_are_asked_for_and_waited_for(world: World,
         world.space.delete("federations", "demo")
         issued = {"demo-controller-tls", "demo-client-issuer"}
         # Kubernetes looks for new kinds of owners every 30 s only.
-        eventually(lambda: not issued & set(world.space.names("secrets")), "its Secrets are gone", seconds=100)
+        eventually(lambda: not issued & set(world.space.names("secrets")), "its Secrets are gone")
     finally:
         control_plane.request("DELETE", f"{definitions}/certificates.cert-manager.io")
 

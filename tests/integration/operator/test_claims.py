@@ -10,7 +10,7 @@ import pytest
 from metisfl_operator.api_server.kube import KubeClient
 from metisfl_operator.resources.volume import canonical
 from tests.integration.operator.claims import CLAIM, GROUPS, again, owners, request
-from tests.integration.operator.control_plane import COLLECTION_SECONDS, RefusedError
+from tests.integration.operator.control_plane import RefusedError
 from tests.integration.operator.world import PODS, World
 from tests.support.waiting import eventually
 
@@ -39,7 +39,7 @@ def test_a_federation_that_is_made_again_waits_for_the_claims_of_the_old_one(wor
     world.space.pods(*PODS)
     world.space.patch("persistentvolumeclaims", CLAIM, {"metadata": {"finalizers": ["example.test/hold"]}})
     world.space.delete("federations", "demo")
-    eventually(lambda: world.space.names("statefulsets") == [], "its workloads are gone", COLLECTION_SECONDS)
+    eventually(lambda: world.space.names("statefulsets") == [], "its workloads are gone")
     for pod in PODS:
         # There is no kubelet to end them; those that no node has taken may be gone already.
         with suppress(RefusedError):

@@ -15,7 +15,7 @@ from metisfl.api import FederationState
 from metisfl_driver.bundle import read_bundle
 from tests.integration.operator.world import FEDERATION, World
 from tests.support.archives import archive
-from tests.support.waiting import eventually
+from tests.support.waiting import HANG_SECONDS, eventually
 
 Metisfl = Callable[..., str]
 
@@ -31,7 +31,7 @@ def metisfl(control_plane: Any, world: World, tmp_path: Path) -> Metisfl:
             cwd=tmp_path,
             capture_output=True,
             text=True,
-            timeout=60,
+            timeout=HANG_SECONDS,
             check=False,
         )
         return done.stdout + done.stderr

@@ -11,6 +11,7 @@ import pytest
 from metisfl_operator.watching.object_cache import ObjectCache
 from tests.integration.operator.conftest import need
 from tests.integration.operator.world import PODS, World
+from tests.support.waiting import HANG_SECONDS
 
 SPELLED: dict[str, Any] = {
     "resources": {"requests": {"cpu": "1000m", "memory": "0.25Gi"}, "limits": {"memory": "1024Mi", "cpu": 2}},
@@ -65,7 +66,9 @@ def test_the_same_file_again_changes_nothing(control_plane: Any, namespace: Any,
 
     def apply() -> str:
         command = [need("kubectl"), "--kubeconfig", control_plane.kubeconfig, "-n", namespace.name, "apply", "-f", file]
-        return subprocess.run(command, cwd=root, capture_output=True, text=True, check=True, timeout=60).stdout
+        return subprocess.run(
+            command, cwd=root, capture_output=True, text=True, check=True, timeout=HANG_SECONDS
+        ).stdout
 
     assert "created" in apply()
     assert [line.rpartition(" ")[2] for line in apply().splitlines()] == ["unchanged"] * len(apply().splitlines())

@@ -12,8 +12,7 @@ from typing import Any
 
 import pytest
 
-from tests.integration.operator.control_plane import COLLECTION_SECONDS
-from tests.support.waiting import eventually
+from tests.support.waiting import HANG_SECONDS, eventually
 
 FEDERATION: dict[str, Any] = {
     "apiVersion": "metisfl.dev/v1alpha1",
@@ -25,6 +24,8 @@ FEDERATION: dict[str, Any] = {
     },
 }
 WORKLOADS = ["demo-a", "demo-b", "demo-controller"]
+BEFORE_RESYNC = 30
+"""The seconds in which the operator must react to an event. Later, its periodic pass would make the same repair."""
 
 
 def wait_for_workloads(space: Any) -> None:
@@ -51,17 +52,17 @@ def test_from_apply_to_delete(operator: Any, namespace: Any) -> None:
         # A deleted child and an edited one are repaired because their events arrive.
         first = namespace.get("statefulsets", "demo-a")["metadata"]["uid"]
         namespace.delete("statefulsets", "demo-a")
-        eventually(lambda: _uid(namespace, "demo-a") not in (None, first), "a new StatefulSet")
+        eventually(lambda: _uid(namespace, "demo-a") not in (None, first), "a new StatefulSet", BEFORE_RESYNC)
         namespace.patch("services", "demo-controller", {"spec": {"selector": {"metisfl.dev/federation": "x"}}})
-        eventually(lambda: _selects(namespace, "demo"), "the repaired Service")
+        eventually(lambda: _selects(namespace, "demo"), "the repaired Service", BEFORE_RESYNC)
 
         # A change of the spec is followed.
         namespace.patch("federations", "demo", {"spec": {"suspend": True}})
-        eventually(lambda: _replicas(namespace) == {0}, "zero replicas")
+        eventually(lambda: _replicas(namespace) == {0}, "zero replicas", BEFORE_RESYNC)
         eventually(lambda: condition(namespace, "Suspended") == ("True", "Suspended"), "the condition")
 
         namespace.delete("secrets", "demo-a-bootstrap")
-        eventually(lambda: namespace.find("secrets", "demo-a-bootstrap"), "a new Secret")
+        eventually(lambda: namespace.find("secrets", "demo-a-bootstrap"), "a new Secret", BEFORE_RESYNC)
 
         caught_up = {"watchLagSeconds": 0.0, "leader": True}
         eventually(lambda: json.loads(_read(health)) == caught_up, "the watch has caught up")
@@ -73,7 +74,7 @@ def test_from_apply_to_delete(operator: Any, namespace: Any) -> None:
         namespace.delete("federations", "demo")
         eventually(lambda: 'federation="demo"' not in _read(metrics), "its metrics end")
         for kind in ("statefulsets", "services", "configmaps", "persistentvolumeclaims", "pods"):
-            eventually(lambda kind=kind: not _ours(namespace, kind), f"no {kind}", COLLECTION_SECONDS)
+            eventually(lambda kind=kind: not _ours(namespace, kind), f"no {kind}")
 
 
 def test_deletion_needs_no_operator(operator: Any, namespace: Any) -> None:
@@ -84,7 +85,7 @@ def test_deletion_needs_no_operator(operator: Any, namespace: Any) -> None:
     namespace.delete("federations", "demo")
     assert namespace.find("federations", "demo") is None
     for kind in ("statefulsets", "services", "configmaps", "persistentvolumeclaims", "pods"):
-        eventually(lambda kind=kind: not _ours(namespace, kind), f"no {kind}", COLLECTION_SECONDS)
+        eventually(lambda kind=kind: not _ours(namespace, kind), f"no {kind}")
 
 
 def test_what_happened_while_the_operator_was_down_is_caught_up(operator: Any, namespace: Any) -> None:
@@ -115,7 +116,7 @@ def test_an_invalid_spec_is_told_and_mended(operator: Any, namespace: Any) -> No
 def test_a_wrong_setting_stops_the_operator_with_its_name(control_plane: Any) -> None:
     environment = {**os.environ, "KUBECONFIG": str(control_plane.kubeconfig), "METISFL_CONTROLLER_IMAGE": "x"}
     command = [sys.executable, "-m", "kopf", "run", "--module=metisfl_operator.main", "--standalone", "-A"]
-    ended = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=60, check=False)
+    ended = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=HANG_SECONDS, check=False)
     assert ended.returncode != 0
     assert "METISFL_LEARNER_IMAGE is not set" in ended.stderr
 
@@ -126,7 +127,7 @@ def _handled(space: Any) -> Any:
 
 
 def _read(url: str) -> str:
-    with urllib.request.urlopen(url, timeout=20) as answer:
+    with urllib.request.urlopen(url, timeout=HANG_SECONDS) as answer:
         text: str = answer.read().decode()
     return text
 

@@ -19,7 +19,7 @@ from tests.integration.operator import kueue
 from tests.integration.operator.control_plane import CRDS
 from tests.integration.operator.kueue import PRIORITY, QUEUE, TOLERATION, Queue, has_quota
 from tests.integration.operator.world import FEDERATION, PODS
-from tests.support.waiting import eventually
+from tests.support.waiting import HANG_SECONDS, eventually
 
 LEARNERS = PODS[:3]
 
@@ -273,7 +273,7 @@ class TestWithKueue:
         queue.start()
         queue.patch({"metadata": {"labels": {"deleted-by": "user"}}})
         queue.space.delete("federations", "demo")
-        eventually(lambda: not queue.workloads(), "the Workload is deleted", 120)
+        eventually(lambda: not queue.workloads(), "the Workload is deleted")
 
     @pytest.mark.slow
     def test_groups_behind_aggregators_count_and_wait_with_their_parent(self, queue, world):
@@ -417,10 +417,10 @@ class TestWithKueue:
         created = space.create("federations", FEDERATION | foreign)
         queue.federate()
         with operator(space.name) as (_, metrics):
-            eventually(queue.workloads, "a Workload", 90)
+            eventually(queue.workloads, "a Workload")
 
             def is_counted():
-                with urllib.request.urlopen(metrics, timeout=10) as answer:
+                with urllib.request.urlopen(metrics, timeout=HANG_SECONDS) as answer:
                     return f'federation_namespace="{space.name}",reason="Pending"}} 1.0' in answer.read().decode()
 
             eventually(is_counted, "the metrics show the wait")
@@ -428,5 +428,5 @@ class TestWithKueue:
             space.pods(*PODS)
         queue.says(Evicted=("True", "Preempted"))
         with operator(space.name):
-            eventually(lambda: not has_quota(queue.workload), "the quota is released", 90)
+            eventually(lambda: not has_quota(queue.workload), "the quota is released")
         assert space.get("federations", "foreign") == created

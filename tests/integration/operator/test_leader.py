@@ -61,7 +61,7 @@ def test_no_secret_is_written_twice_when_the_leader_is_killed(helm, namespace, t
     server, names = namespace.server, [f"f{number}" for number in range(10)]
     helm.install(CHART, "metisfl", own_values(namespace.name) | {"replicas": 2}, namespace=namespace.name)
     with replica(server, namespace.name, tmp_path) as one, replica(server, namespace.name, tmp_path) as two:
-        leader = eventually(lambda: next((each for each in (one, two) if each.has_led()), None), "a leader", 60)
+        leader = eventually(lambda: next((each for each in (one, two) if each.has_led()), None), "a leader")
         standby = two if leader is one else one
         eventually(lambda: standby.total("metisfl_operator_reconciles_total") == 0, "the other replica")
         for name in names:
@@ -70,7 +70,7 @@ def test_no_secret_is_written_twice_when_the_leader_is_killed(helm, namespace, t
         leader.process.kill()
         assert not standby.has_led()
         assert standby.total("metisfl_operator_federations") == 0
-        eventually(lambda: all("status" in namespace.get("federations", name) for name in names), "the takeover", 60)
+        eventually(lambda: all("status" in namespace.get("federations", name) for name in names), "the takeover")
     writes = server.writes(namespace.path("secrets"))
     assert list(writes.values()) == [1] * 6 * len(names)
     lease = server.request("GET", f"/apis/coordination.k8s.io/v1/namespaces/{namespace.name}/leases/metisfl")

@@ -15,7 +15,6 @@ from tests.support.waiting import eventually
 SECONDS = 10.0
 
 
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize("count", [5, pytest.param(100, marks=pytest.mark.slow)])
 @pytest.mark.parametrize(
     ("module", "most"),
@@ -39,16 +38,16 @@ def test_requests_a_second(
         namespace.create("federations", {**copy.deepcopy(FEDERATION), "metadata": {"name": name}})
     with operator(namespace.name, module=module):
         expected = 4 * count
-        eventually(lambda: len(namespace.names("pods")) == expected, "all pods", 300, pause=1)
+        eventually(lambda: len(namespace.names("pods")) == expected, "all pods", pause=1)
         if module == "metisfl_operator.main":
             # There is no scheduler. Each federation warns of that once, which must not count.
-            eventually(lambda: count_warnings(namespace) >= count, "a warning of each federation", 300, pause=1)
+            eventually(lambda: count_warnings(namespace) >= count, "a warning of each federation", pause=1)
         else:
             for name in names:
                 for pod in ("a-0", "a-1", "b-0", "controller-0"):
                     namespace.pod_runs(f"{name}-{pod}")
             # The events of the start must not count.
-            eventually(lambda: all(has_begun(namespace, name) for name in names), "all federations", 300, pause=1)
+            eventually(lambda: all(has_begun(namespace, name) for name in names), "all federations", pause=1)
         time.sleep(3 + count / 10)
         before = requests(control_plane)
         time.sleep(SECONDS)

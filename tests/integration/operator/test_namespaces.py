@@ -21,14 +21,14 @@ def test_a_refused_namespace_is_reported_and_served_again(helm, namespace, tmp_p
 
     with replica(server, namespace.name, tmp_path) as operator:
         refused = f'metisfl_operator_namespace_refused{{federation_namespace="{other.name}"}}'
-        eventually(lambda: "status" in namespace.get("federations", "demo"), "the first namespace is served", 90)
+        eventually(lambda: "status" in namespace.get("federations", "demo"), "the first namespace is served")
         eventually(lambda: operator.total(refused) == 1, "the metric")
         assert operator.total("metisfl_operator_namespace_refused") == 1
         assert "status" not in other.get("federations", "demo")
 
         server.request("POST", bindings, binding | {"metadata": {"name": "metisfl"}})
-        eventually(lambda: "status" in other.get("federations", "demo"), "the second namespace is served", 90)
+        eventually(lambda: "status" in other.get("federations", "demo"), "the second namespace is served")
         assert operator.total(refused) == 0
-        eventually(lambda: operator.total('metisfl_operator_federations{state="suspended"}') == 2, "its watch", 60)
+        eventually(lambda: operator.total('metisfl_operator_federations{state="suspended"}') == 2, "its watch")
         assert operator.total('metisfl_operator_reconciles_total{result="error"}') == 0
     assert operator.log.read_text().count("is not served") == 1

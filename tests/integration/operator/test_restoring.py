@@ -21,7 +21,7 @@ from metisfl_driver.cluster.restoring import Archive, Claim, restore
 from tests.integration.operator.control_plane import free_port
 from tests.integration.operator.world import World
 from tests.support.archives import CONTENTS, archive
-from tests.support.waiting import eventually
+from tests.support.waiting import HANG_SECONDS, eventually
 
 Restore = Callable[[Path], None]
 POD = "restored-restore"
@@ -93,7 +93,7 @@ def test_an_archive_reaches_the_volume(world: World, restoring: Restore, tmp_pat
     volume.mkdir()
     with kubelet(world, volume) as started:
         restoring(file)
-        assert started[0].wait(20) == 0, "it ends by itself"
+        assert started[0].wait(HANG_SECONDS) == 0, "it ends by itself"
     assert {
         str(path.relative_to(volume)): path.read_bytes() for path in volume.rglob("*") if path.is_file()
     } == CONTENTS

@@ -17,7 +17,7 @@ from tests.integration.operator.conftest import need
 from tests.integration.operator.editions import end, look, pod_spec
 from tests.integration.operator.world import World
 from tests.support.pod_security import violations
-from tests.support.waiting import eventually
+from tests.support.waiting import HANG_SECONDS, eventually
 from tests.unit.submission.conftest import FEDERATION
 
 
@@ -65,7 +65,7 @@ def test_a_project_is_submitted_changed_retried_and_deleted(world: World, folder
     look(world)
     assert handle.status().state == "WaitingForController"
     handle.delete()
-    eventually(lambda: source not in world.space.names("configmaps"), "the code is deleted with its federation", 60)
+    eventually(lambda: source not in world.space.names("configmaps"), "the code is deleted with its federation")
 
 
 def test_only_learners_with_data_of_their_own_can_be_added(world: World, folder: Path) -> None:
@@ -85,7 +85,7 @@ def send_with_kubectl(world: World, folder: Path, command: str, more_spec: str =
     """Send the project's Federation with a second learner group."""
     text = (folder / "federation.yaml").read_text().replace("{name: a}", "{name: a}, {name: b, replicas: 3}")
     arguments = [need("kubectl"), "-n", world.space.name, *command.split(), "-f", "-"]
-    subprocess.run(arguments, input=text + more_spec, text=True, check=True, timeout=60)
+    subprocess.run(arguments, input=text + more_spec, text=True, check=True, timeout=HANG_SECONDS)
 
 
 @pytest.mark.parametrize(

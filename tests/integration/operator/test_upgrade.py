@@ -150,7 +150,7 @@ def test_an_upgrade_from_a_release_changes_no_pod(helm, namespace, tmp_path, rel
     for name, spec in SPECS.items():
         space.create("federations", FEDERATION | {"metadata": {"name": name}, "spec": FEDERATION["spec"] | spec})
     with replica(server, space.name, tmp_path, release_of(version).environment):
-        eventually(lambda: len(space.names("pods")) == 14, "all pods", 60, state=lambda: str(space.names("pods")))
+        eventually(lambda: len(space.names("pods")) == 14, "all pods", state=lambda: str(space.names("pods")))
     for name in SPECS:
         space.patch("federations", name, {"status": {"startTime": "2024-05-01T10:00:00Z", "currentRound": 3}}, "status")
 
@@ -175,7 +175,7 @@ def test_an_upgrade_from_a_release_changes_no_pod(helm, namespace, tmp_path, rel
         changes["images"] |= dict.fromkeys(("tag", *ROLES), "")
     helm.upgrade(chart, "metisfl", changes if reuse_values else values | changes, reuse_values=reuse_values)
     with replica(server, space.name, tmp_path) as new:
-        eventually(lambda: is_labelled() and all(is_offered(space, name) for name in SPECS), "the new operator", 60)
+        eventually(lambda: is_labelled() and all(is_offered(space, name) for name in SPECS), "the new operator")
         assert what_pods_use() == before
         for name in SPECS:
             ask(space, name)

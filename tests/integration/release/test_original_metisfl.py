@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.waiting import HANG_SECONDS
+
 CORE = Path(__file__).resolve().parents[3] / "core"
 
 
@@ -24,7 +26,7 @@ def run(site_packages: Path, code: str) -> subprocess.CompletedProcess[str]:
         [sys.executable, "-c", f"import sys; sys.path.insert(0, {str(site_packages)!r}); {code}"],
         capture_output=True,
         text=True,
-        timeout=60,
+        timeout=HANG_SECONDS,
     )
 
 

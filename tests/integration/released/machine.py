@@ -17,7 +17,7 @@ from click.testing import CliRunner
 
 from metisfl.cli.main import main as command_line
 from tests.support import commands
-from tests.support.waiting import eventually
+from tests.support.waiting import HANG_SECONDS, eventually
 
 SITE = "north"
 _RUN_OPTIONS = ("--listen", "127.0.0.1:0", "--startup-timeout", "3600")
@@ -69,7 +69,7 @@ class Machine:
             finally:
                 process.send_signal(end)
                 try:
-                    process.wait(60)
+                    process.wait(HANG_SECONDS)
                 finally:
                     process.kill()
                     print(log.read().decode())
@@ -80,7 +80,7 @@ class Machine:
         bundle = self.folder / output / "bundles" / f"{site}.yaml"
         bundle.unlink(missing_ok=True)
         with self.running("run", file, "--output", output, "--no-progress", *_RUN_OPTIONS, *options) as run:
-            eventually(lambda: bundle.exists() or run.poll() is not None, f"{output} has started", 100)
+            eventually(lambda: bundle.exists() or run.poll() is not None, f"{output} has started")
             assert bundle.exists()
             yield run
 

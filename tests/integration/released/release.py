@@ -12,6 +12,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from tests.support.waiting import HANG_SECONDS
+
 COMMITS = {
     "0.1.0": "b126b3d832351c72c03bff2d70c0b935fb3f03f1",
     "0.2.0.dev": "62cb6b30d58b9f6f952169a62e41914ad651014c",
@@ -66,7 +68,7 @@ class Release:
 def output_of(command: list[str], folder: Path | None = None, environment: dict[str, str] | None = None) -> str:
     """What a command prints that must succeed."""
     done = subprocess.run(
-        command, cwd=folder, env=environment, capture_output=True, text=True, timeout=110, check=False
+        command, cwd=folder, env=environment, capture_output=True, text=True, timeout=HANG_SECONDS, check=False
     )
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
@@ -77,7 +79,7 @@ def release_in(folder: Path, version: str) -> Release:
     commit = COMMITS[version]
 
     def git(*arguments: str) -> bytes:
-        done = subprocess.run(["git", *arguments], cwd=ROOT, capture_output=True, timeout=100, check=False)
+        done = subprocess.run(["git", *arguments], cwd=ROOT, capture_output=True, timeout=HANG_SECONDS, check=False)
         if done.returncode != 0:
             raise HistoryMissingError(
                 f"commit {commit[:7]} is not here; fetch the whole history: {done.stderr.decode().strip()}"

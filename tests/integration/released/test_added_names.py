@@ -9,6 +9,7 @@ from packaging.version import Version
 from metisfl.spec import FederationSpec
 from metisfl_cli.trial.releases import ADDED, obstacles
 from tests.integration.released.release import COMMITS, ROOT
+from tests.support.waiting import HANG_SECONDS
 
 REFERENCE = "docs/reference/python-api.md"
 LATEST = max(COMMITS, key=Version)
@@ -36,7 +37,11 @@ def names_in(reference):
 
 def test_all_that_the_reference_has_gained_since_the_last_release_is_listed():
     shown = subprocess.run(
-        ["git", "show", f"{COMMITS[LATEST]}:{REFERENCE}"], cwd=ROOT, capture_output=True, timeout=100, check=False
+        ["git", "show", f"{COMMITS[LATEST]}:{REFERENCE}"],
+        cwd=ROOT,
+        capture_output=True,
+        timeout=HANG_SECONDS,
+        check=False,
     )
     if shown.returncode != 0:
         pytest.skip("this clone does not reach back to the last release")

@@ -24,7 +24,7 @@ from tests.integration.released.store_0_2_dev import LEARNER, MASKS
 from tests.integration.released.store_0_3 import write_trial
 from tests.integration.released.store_0_6 import ARCHIVES
 from tests.integration.released.trial import ANALYSES, JOIN, check_results, check_trees
-from tests.support.waiting import eventually
+from tests.support.waiting import HANG_SECONDS, eventually
 
 EXAMPLE = ROOT / "examples" / "breast-cancer" / "federation.yaml"
 ROUNDS = 3
@@ -50,7 +50,7 @@ def run_with_sites_of(releases: list[Release], spec: dict[str, Any], tmp_path: P
         for number, release in enumerate(releases):
             join = ("join", "out/bundles/before.yaml", f"--state-dir=site-{number}", *shared)
             processes.append(stack.enter_context(Machine(tmp_path, release.environment).running(*join)))
-        assert [process.wait(100) for process in processes] == [0] * len(processes)
+        assert [process.wait(HANG_SECONDS) for process in processes] == [0] * len(processes)
     return tmp_path / "out"
 
 
@@ -120,7 +120,7 @@ def test_a_released_site_answers_each_type_of_analysis(
     write_trial(tmp_path, **spec)
     with Machine(tmp_path).coordinating("federation.yaml", "run", "c") as run:
         Machine(tmp_path, release_of(version).environment).metisfl(*JOIN)
-        assert run.wait(100) == 0
+        assert run.wait(HANG_SECONDS) == 0
     results = json.loads((tmp_path / "run" / "results.json").read_text())
     check_results(results, tmp_path)
     complete = unpacked(ARCHIVES[version], tmp_path / "stored") / "analyses" / "complete"
@@ -139,7 +139,6 @@ def test_a_site_of_release_0_3_0_never_ignores_a_criterion(release_of, spec: dic
     assert not (tmp_path / "run" / "results.json").exists()
 
 
-@pytest.mark.timeout(400)
 @pytest.mark.parametrize(
     ("controller", "sites", "warnings"),
     [
@@ -173,14 +172,14 @@ def test_identity_keys_work_with_earlier_releases(controller, sites, warnings, r
         processes = [
             stack.enter_context(coordinator.running("run", "federation.yaml", "--output", "out", "--no-progress"))
         ]
-        eventually(bundle.exists, "the run has started", 100)
+        eventually(bundle.exists, "the run has started")
         for number, (key, site) in enumerate(zip(keys, machines, strict=True)):
             (tmp_path / f"key-{number}").write_bytes(
                 key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption())
             )
             options = (f"--state-dir=site-{number}", f"--identity=key-{number}", "--peers=peers")
             processes.append(stack.enter_context(site.running("join", str(bundle), *options)))
-        assert [process.wait(280) for process in processes] == [0] * 4
+        assert [process.wait(HANG_SECONDS) for process in processes] == [0] * 4
     weights = load_file(tmp_path / "out" / "model.safetensors")["w"]
     np.testing.assert_allclose(weights, ROUNDS * np.mean([1, 2, 3]) * STEP, atol=1e-4)
     found = json.loads((tmp_path / "out" / "summary.json").read_text())["warnings"]

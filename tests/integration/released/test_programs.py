@@ -19,6 +19,7 @@ from tests.integration.released.interface import breaks, part
 from tests.integration.released.release import ROOT
 from tests.integration.released.store_0_6 import ARCHIVES
 from tests.support.controller_rest import plain_client
+from tests.support.waiting import HANG_SECONDS
 
 TOKEN = "t" * 43
 OPTIONAL_ADAPTERS = {
@@ -92,7 +93,7 @@ async def test_rest_paths_keep_their_parameters_and_the_keys_of_their_answers(re
     settings = {"METISFL_USER_ACTIONS": "true", "METISFL_API_TOKEN_FILE": str(tmp_path / "token")}
     headers = {"Authorization": f"Bearer {TOKEN}"}
     async with served(settings=settings) as table, plain_client(headers=headers, trust_env=False) as client:
-        openapi = (await client.get(f"http://{table.http}/openapi.json", timeout=60)).json()
+        openapi = (await client.get(f"http://{table.http}/openapi.json", timeout=HANG_SECONDS)).json()
     assert breaks(released["rest"], interface.rest_paths(openapi)) == []
 
 

@@ -7,12 +7,12 @@ import pytest
 from safetensors.numpy import load_file
 
 from tests.support.standing_coordinator import NEEDS_LINUX, ServedConsortium
+from tests.support.waiting import HANG_SECONDS
 
 RELEASES = {"site-a": "0.6.0"}
 """The release of each site. Offers exist since 0.3.0, and each further site adds about ten seconds."""
 
 
-@pytest.mark.timeout(600)
 @pytest.mark.skipif(**NEEDS_LINUX)
 def test_a_site_fetches_the_offer_and_trains_through_the_port(tmp_path, release_of):
     with closing(ServedConsortium(tmp_path, list(RELEASES))) as group:
@@ -24,7 +24,7 @@ def test_a_site_fetches_the_offer_and_trains_through_the_port(tmp_path, release_
             prefix = group.prefix[site] = ["env", f"PYTHONPATH={search_path}", f"SSL_CERT_FILE={root_certificate}"]
             for command in (["list"], ["approve", "one", group.digest(site, started)]):
                 process = group.start(site, "site", *command, "--dir", tmp_path / site, user=site, prefix=prefix)
-                assert process.wait(100) == 0, group.logs()
+                assert process.wait(HANG_SECONDS) == 0, group.logs()
             group.serve(site)
         group.until_event("ended", "one", None)
 

@@ -15,6 +15,7 @@ from tests.integration.released.store_0_3 import INTERRUPTED
 from tests.integration.released.store_0_6 import ARCHIVES
 from tests.integration.released.trial import ANALYSES, JOIN, MAX_SUMS, POLICY, TRIAL, check_results, check_trees
 from tests.support.true_numbers import is_rounding
+from tests.support.waiting import HANG_SECONDS
 
 AGAINST_POLICY = 8
 
@@ -73,7 +74,7 @@ def test_an_interrupted_analysis_continues_at_its_step_and_has_the_right_result(
     before = loaded(machine.folder / "entries.json")
     with machine.coordinating("federation.yaml", "run", "c", "--resume") as run:
         machine.metisfl(*JOIN)
-        assert run.wait(100) == 0
+        assert run.wait(HANG_SECONDS) == 0
     check_continued(machine.folder / "run", analyses)
     now = machine.entries("c")
     assert_contains(now[: len(before)], before)
@@ -85,7 +86,7 @@ def test_an_interrupted_analysis_continues_from_its_archive(analyses):
     shutil.rmtree(machine.folder / "run")
     with machine.coordinating("federation.yaml", "run", "c", "--from", "archive.tar") as run:
         machine.metisfl(*JOIN)
-        assert run.wait(100) == 0
+        assert run.wait(HANG_SECONDS) == 0
     check_continued(machine.folder / "run", analyses)
 
 
@@ -108,7 +109,7 @@ def test_earlier_sums_count_towards_the_limit_of_the_policy(analyses):
     before = loaded(machine.folder / "entries.json")
     write_document(machine.folder / "policy.yaml", "SitePolicy", POLICY | {"maxSums": len(steps(before)) + 1})
     with machine.coordinating("federation.yaml", "run", "c", "--resume"), machine.running(*JOIN) as site:
-        assert site.wait(100) == AGAINST_POLICY
+        assert site.wait(HANG_SECONDS) == AGAINST_POLICY
     assert sums(machine.entries("c")) == sums(before) + 1
 
 
@@ -124,7 +125,7 @@ def test_the_rows_of_a_new_study_are_compared_with_the_stored_row_sets(tmp_path,
     write_document(folder / "policy.yaml", "SitePolicy", POLICY | {"rowSets": "Distinct"})
     machine = Machine(folder)
     with machine.coordinating("federation.yaml", "run", "c"), machine.running(*JOIN) as site:
-        status = site.wait(100)
+        status = site.wait(HANG_SECONDS)
     notices = [entry["message"] for entry in machine.entries("c") if entry["kind"] == "similarRows"]
     if removed:
         assert status == AGAINST_POLICY

@@ -19,7 +19,7 @@ from tests.integration.released.step_learner import STEP
 from tests.integration.released.store_0_2_dev import ROUNDS, STORED_ROUNDS
 from tests.integration.released.store_0_3 import MAX_TRAININGS, STATES
 from tests.integration.released.store_0_6 import ARCHIVES
-from tests.support.waiting import eventually
+from tests.support.waiting import HANG_SECONDS, eventually
 
 BEGUN = 2 * STORED_ROUNDS + 1
 """The trainings of `finished` and `halfway`."""
@@ -76,8 +76,8 @@ def test_a_study_continues_without_a_new_approval(machine, said, version, upgrad
         assert machine.offer("halfway") == said["digests"]["halfway"]
         site.site("list")  # This fetches the new address before a learner starts.
         with site.running("site", "serve", "--dir", SITE, end=signal.SIGTERM):
-            assert run.wait(100) == 0
-            eventually(lambda: machine.states() == STATES | {"halfway": "ended"}, "the study has ended", 60, pause=0.2)
+            assert run.wait(HANG_SECONDS) == 0
+            eventually(lambda: machine.states() == STATES | {"halfway": "ended"}, "the study has ended", pause=0.2)
     model = load_file(machine.folder / SITE / "studies" / "halfway" / "model.safetensors")
     np.testing.assert_allclose(model["w"], ROUNDS * STEP, atol=1e-6)
     before, now = said["entries"]["halfway"], machine.entries(f"{SITE}/studies/halfway/state")

@@ -31,7 +31,7 @@ from tests.integration.script.started_scripts import (
     task,
 )
 from tests.support.local_runs import alive
-from tests.support.waiting import eventually
+from tests.support.waiting import HANG_SECONDS, eventually
 
 
 @pytest.mark.parametrize("contributed", [False, True])
@@ -43,7 +43,7 @@ def test_a_restart_is_reported_also_without_the_state_directory(start, contribut
 def test_a_script_runs_alone(tmp_path):
     # The script checks that it gets none of the learner's variables; those of the test run would count as such.
     environment = {name: value for name, value in os.environ.items() if not name.startswith("METISFL_")}
-    subprocess.run([sys.executable, SCRIPT], cwd=tmp_path, env=environment, check=True, timeout=120)
+    subprocess.run([sys.executable, SCRIPT], cwd=tmp_path, env=environment, check=True, timeout=HANG_SECONDS)
     assert np.load(tmp_path / "final.npy").tolist() == [3, 3, 3]
 
 
@@ -91,7 +91,7 @@ def test_a_script_without_any_task_ends_with_the_published_frozen_tensors(start,
     learner = start(sys.executable, SCRIPT, "frozen")
     save_file({"mean": np.full(3, 1, np.float32), "base": np.full(2, 7, np.float32)}, tmp_path / "published")
     learner.publish(tmp_path / "published")
-    assert learner._job.wait(60) == 0
+    assert learner._job.wait(HANG_SECONDS) == 0
     assert np.load(tmp_path / "final.npy").tolist() == [1, 1, 1, 7, 7]
 
 
@@ -140,7 +140,7 @@ def test_a_cancelled_round_is_discarded_and_a_script_that_hangs_is_stopped(start
     with pytest.raises(ScriptError, match="hangs in round 2: rank 0"):
         learner.train(ZEROS, hanging)
     assert len(pids(tmp_path)) == 1
-    eventually(lambda: not alive(pids(tmp_path)[0]), "the script has ended", 60)
+    eventually(lambda: not alive(pids(tmp_path)[0]), "the script has ended")
 
 
 @pytest.mark.parametrize(

@@ -15,6 +15,7 @@ from metisfl.user_code.script_command import ENTRYPOINT
 from tests.integration.script.started_scripts import SCRIPT, pids
 from tests.support import commands
 from tests.support.local_runs import alive
+from tests.support.waiting import HANG_SECONDS
 
 # No site may run this command.
 LEARNER = {"entrypoint": ENTRYPOINT, "command": ["touch", "remote"], "parameters": {"command": "touch remote"}}
@@ -23,13 +24,13 @@ LEARNER = {"entrypoint": ENTRYPOINT, "command": ["touch", "remote"], "parameters
 def test_sites_run_their_own_commands_and_end_with_the_published_model(study):
     optimizer = {"type": "Momentum", "momentum": "0.5", "learningRate": "0.7", "nesterov": True}
     run = study.run("ab", learner=LEARNER, termination={"maxRounds": 3}, aggregation={"serverOptimizer": optimizer})
-    assert study.join("a").wait(120) == 2
+    assert study.join("a").wait(HANG_SECONDS) == 2
     assert "say how yours starts" in study.log("a")
     sites = [
         study.join("a", "--", sys.executable, SCRIPT, "ranks", "--hf-token", "secret"),
         study.join("b", "--", sys.executable, SCRIPT, "crash"),
     ]
-    assert [each.wait(240) for each in (run, *sites)] == [0, 0, 0], study.log()
+    assert [each.wait(HANG_SECONDS) for each in (run, *sites)] == [0, 0, 0], study.log()
 
     expected = moment = 0.0
     for delta in (5 / 3, 1, 5 / 3):  # Site b has twice the examples, and nothing of its second round counts.
@@ -54,7 +55,7 @@ def test_a_script_behind_an_aggregator_ends_with_the_published_model_or_none(stu
     save_file({"mean": np.full(3, 99, np.float32)}, study.root / "earlier")
     (study.root / "a" / "state" / "group-model").symlink_to(study.root / "earlier")
     site = study.join("a", "--aggregate", "1", "--", sys.executable, SCRIPT)
-    assert [each.wait(240) for each in (run, site)] == [0, 0], study.log("a")
+    assert [each.wait(HANG_SECONDS) for each in (run, site)] == [0, 0], study.log("a")
 
     final = study.root / "a" / "final.npy"
     if withheld:
@@ -70,7 +71,7 @@ def test_no_process_outlives_its_learner(study, number):
     site = study.join("a", "--", sys.executable, SCRIPT, "hang")
     study.until((study.root / "a" / "hanging").exists)
     site.send_signal(number)
-    site.wait(60)
+    site.wait(HANG_SECONDS)
     study.until(lambda: not any(map(alive, pids(study.root / "a"))))
     study.until(lambda: not list(study.root.glob("a/state/exchange-*")))
     assert not (study.root / "a" / "final.npy").exists()
@@ -84,7 +85,7 @@ def test_a_run_fails_if_its_script_fails_after_the_loop_and_resuming_repeats_tha
 
     def metisfl(*arguments):
         command = [sys.executable, "-m", "metisfl", *arguments]
-        return subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=300)
+        return subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=HANG_SECONDS)
 
     (tmp_path / "final.npy").mkdir()
     failed = metisfl("run", "federation.yaml", "--output", "out", "--json")
@@ -110,7 +111,7 @@ def test_a_run_fails_if_its_script_fails_after_the_loop_and_resuming_repeats_tha
 def test_a_metric_ends_the_loop_with_the_published_model(study, reason, condition):
     run = study.run("a", learner=LEARNER, termination={"maxRounds": 50, **condition})
     site = study.join("a", "--", sys.executable, SCRIPT)
-    assert [each.wait(240) for each in (run, site)] == [0, 0], study.log("a")
+    assert [each.wait(HANG_SECONDS) for each in (run, site)] == [0, 0], study.log("a")
     assert reason in study.log()
     published = load_file(study.output / "model.safetensors")["mean"]
     assert np.load(study.root / "a" / "final.npy").tolist() == published.tolist() == [2, 2, 2]
@@ -125,7 +126,7 @@ def test_a_script_ends_with_the_result_if_it_asks_for_it(study):
         study.join("b", "--aggregate", "1", "--", sys.executable, SCRIPT, "result"),
         study.join("c", "--", sys.executable, SCRIPT),
     ]
-    assert [each.wait(240) for each in (run, *sites)] == [0] * 4, study.log()
+    assert [each.wait(HANG_SECONDS) for each in (run, *sites)] == [0] * 4, study.log()
     final = load_file(study.output / "model.safetensors")["mean"][0]
     assert [np.load(study.root / site / "final.npy")[0] for site in "abc"] == [0, 0, final]
     assert final > 0

@@ -20,12 +20,11 @@ from metisfl.user_code.script_command import Command
 from metisfl_learner.script.job import Job, ScriptError
 from tests.conformance.rounds import context
 from tests.integration.script.started_scripts import SCRIPT, ZEROS, task
-from tests.support.waiting import eventually
+from tests.support.waiting import HANG_SECONDS, eventually
 
 PROGRAMS = ("slurmctld", "slurmd", "sbatch", "unshare", "nsenter", "ip")
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.timeout(600),
     pytest.mark.skipif(os.getuid() != 0 or not all(map(shutil.which, PROGRAMS)), reason="needs slurm-wlm and root"),
 ]
 
@@ -52,7 +51,7 @@ PluginDir={plugins}
 
 
 def output(*command: str) -> str:
-    return subprocess.run(command, capture_output=True, text=True, timeout=120).stdout.strip()
+    return subprocess.run(command, capture_output=True, text=True, timeout=HANG_SECONDS).stdout.strip()
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -72,7 +71,7 @@ def slurm():
         # Without a second address, getaddrinfo() finds none for IPv4.
         ready = f"ip link set lo up && ip address add 127.0.0.2/8 dev lo && touch {folder}/ready && exec sleep 3600"
         network = daemon("unshare", "--net", "sh", "-c", ready)
-        eventually((folder / "ready").exists, "the network namespace exists", 60)
+        eventually((folder / "ready").exists, "the network namespace exists")
         enter = ["nsenter", f"--net=/proc/{network.pid}/ns/net"]
         for name in ("sbatch", "squeue", "scancel", "sinfo"):
             (folder / name).write_text(f'#!/bin/sh\nexec {" ".join(enter)} {shutil.which(name)} "$@"\n')
@@ -80,7 +79,7 @@ def slurm():
         patch.setenv("PATH", str(folder), prepend=":")
         daemon(*enter, "slurmctld", "-D", "-i")
         daemon(*enter, "slurmd", "-D", "-d", shutil.which("slurmstepd"))
-        eventually(lambda: output("sinfo", "--noheader", "--format=%t") == "idle", "the node is idle", 90)
+        eventually(lambda: output("sinfo", "--noheader", "--format=%t") == "idle", "the node is idle")
         yield
 
 
@@ -94,7 +93,7 @@ def test_a_job_trains_and_its_crash_is_reported(start):
     with pytest.raises(ScriptError, match="crashed in round 2"):
         learner.train(ZEROS, task(2))
     learner._close()
-    eventually(lambda: not queue(), "the job has ended", 90)
+    eventually(lambda: not queue(), "the job has ended")
 
 
 @pytest.mark.parametrize("command", ["sbatch", "sbatch --quiet", "sh wrapper.sh"])
@@ -103,7 +102,7 @@ def test_a_waiting_job_is_cancelled_and_others_stay(tmp_path, command):
     other = output("sbatch", "--parsable", "--hold", "--job-name=other", "--wrap=true")
     job = Job(Command([*command.split(), "--wait", "--hold", "--wrap=true"], tmp_path), context(tmp_path))
     try:
-        eventually(lambda: len(queue()) == 2, "the job is in the queue", 60)
+        eventually(lambda: len(queue()) == 2, "the job is in the queue")
     finally:
         job.close()
         left = queue()

@@ -18,6 +18,7 @@ from metisfl_learner.adapters.torch import TorchLearner
 from metisfl_learner.adapters.torch.tensors.sending import Send
 from tests.support.controller_rest import plain_client
 from tests.support.in_process import controller, federation, learn
+from tests.support.waiting import HANG_SECONDS
 
 TRAINING = {"epochs": 2, "batchSize": 8, "learningRate": "0.1"}
 
@@ -110,7 +111,7 @@ async def run(
 
 
 def client_of(addresses: Mapping[str, str]) -> httpx.AsyncClient:
-    return plain_client(base_url=f"http://{addresses['http']}", timeout=30)
+    return plain_client(base_url=f"http://{addresses['http']}", timeout=HANG_SECONDS)
 
 
 def assert_same(got: Mapping[str, Any], expected: Mapping[str, Any], **tolerance: float) -> None:

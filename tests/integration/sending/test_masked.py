@@ -18,9 +18,10 @@ from metisfl_learner.privacy.masking import Masks
 from tests.integration.sending.masks import MASKS
 from tests.integration.sending.saved_models import saved
 from tests.integration.sending.sites import TRAINING, Network, Site, TiedSite, assert_same, client_of, kind, run
-from tests.support.in_process import SECONDS, controller, federation, learn
+from tests.support.in_process import controller, federation, learn
 from tests.support.kernels import compile_once
 from tests.support.masking_sessions import identities
+from tests.support.waiting import HANG_SECONDS
 
 compile_once()
 
@@ -127,7 +128,7 @@ async def test_a_restarted_controller_knows_who_may_repeat_a_round(
         patch.setattr(Masks, "respond", fail_to_open_and_fall_silent)
         async with controller(tmp_path, federation(4, 1, **MASKS)) as addresses, asyncio.TaskGroup() as group:
             sites = [group.create_task(learn(addresses["grpc"], site, Large, tmp_path)) for site in range(4)]
-            async with asyncio.timeout(SECONDS):
+            async with asyncio.timeout(HANG_SECONDS):
                 while not asked or (tmp_path / "state" / "masked-sum.safetensors").exists():  # noqa: ASYNC110
                     await asyncio.sleep(0.01)
             for site in sites:

@@ -19,9 +19,10 @@ from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy.masking import Masks
 from tests.integration.sending.masks import MASKS
 from tests.integration.sending.sites import Site, assert_same, client_of, run
-from tests.support.in_process import SECONDS, controller, federation, learn
+from tests.support.in_process import controller, federation, learn
 from tests.support.kernels import compile_once
 from tests.support.masking_sessions import identities
+from tests.support.waiting import HANG_SECONDS
 
 compile_once()
 
@@ -146,7 +147,7 @@ async def test_only_the_same_contributors_repeat_a_wrapped_round(
         patch.setattr(Masks, "respond", fall_silent_after_the_second_sum)
         async with controller(tmp_path, federation(4, 2, **INT4)) as addresses, asyncio.TaskGroup() as group:
             sites = [group.create_task(learn(addresses["grpc"], site, learner, tmp_path)) for site in range(4)]
-            async with asyncio.timeout(SECONDS):
+            async with asyncio.timeout(HANG_SECONDS):
                 while len(opened) < 7 or (tmp_path / "state" / "masked-sum.safetensors").exists():  # noqa: ASYNC110
                     await asyncio.sleep(0.01)
             for site in sites:

@@ -13,8 +13,8 @@ from typing import Any
 import yaml
 
 from tests.support import commands
+from tests.support.waiting import HANG_SECONDS
 
-SECONDS = 100
 STATEFUL = {
     "aggregation": {"rule": "Scaffold", "deterministic": True, "serverOptimizer": {"type": "Momentum"}},
     "transport": {"codec": "TopK", "topK": {"fraction": "0.5"}},
@@ -60,7 +60,7 @@ class Project:
     def finish(self, process: commands.Command, status: int = 0) -> dict[str, Any]:
         """The JSON result, and the other output as "text"."""
         try:
-            process.wait(SECONDS)
+            process.wait(HANG_SECONDS)
         finally:
             process.kill()
             process.wait()

@@ -49,7 +49,7 @@ def warnings_of(result: dict[str, Any]) -> list[dict[str, Any]]:
         pytest.param(SMALL | {"learner": {"entrypoint": "clients:KeptWithTorch"}}, set(), marks=pytest.mark.slow),
         (CUSTOM, set()),
         (CUSTOM | {"transport": {"codec": "Int4"}}, set()),
-        pytest.param(TORCH, set(), marks=[pytest.mark.slow, pytest.mark.timeout(300)]),
+        pytest.param(TORCH, set(), marks=pytest.mark.slow),
         (NAN, {"MetricLeftOut", "TrainingMetricLeftOut"}),
         (PRIVATE_AUC, {"ScoresNotMasked"}),
     ],
@@ -118,7 +118,7 @@ def test_an_interrupt_and_a_lost_worker_change_nothing(tmp_path: Path) -> None:
 
     options = quirk("block")
     process = project.start("resumed", *options)
-    eventually(marker.exists, "round 3", 60)
+    eventually(marker.exists, "round 3")
     process.send_signal(signal.SIGINT)
     assert project.finish(process, status=130)["rounds"] == 2
     assert "other clients" in project.simulate("resumed", "--resume", "--no-training", status=2)["text"]

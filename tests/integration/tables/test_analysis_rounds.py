@@ -42,7 +42,7 @@ from tests.support.in_process import controller, federation, learn
 from tests.support.masking_sessions import identities
 from tests.support.site_policies import entries, policy
 from tests.support.steppers import running
-from tests.support.waiting import until
+from tests.support.waiting import HANG_SECONDS, until
 
 FAST = {"protocol": {"synchronous": {"roundDeadlineSeconds": 1}}}
 
@@ -119,7 +119,7 @@ async def test_no_total_is_opened_without_a_contributor_who_is_named(tmp_path, o
     spec = study(spread("dose"), spread("age"), selection={"minLearners": 3}, **MASKS, **FAST)
     async with federation_of(tmp_path, 4, spec) as (start, api):
         *staying, leaving = map(start, range(4))
-        await asyncio.to_thread(HELD.wait, 60)
+        await asyncio.to_thread(HELD.wait, HANG_SECONDS)
         leaving.cancel()
         await asyncio.wait([leaving])
         HOLD.clear()
@@ -137,7 +137,7 @@ SITES = {"learnerGroups": [{"name": "site", "external": True, "maxLearners": 3}]
 
 
 async def status_when(api, condition):
-    async with asyncio.timeout(120):
+    async with asyncio.timeout(HANG_SECONDS):
         while not condition(status := await get(api, "federation")):  # noqa: ASYNC110 - the API has no event for it
             await asyncio.sleep(0.05)
     return status
@@ -148,7 +148,7 @@ async def test_termination_limits_the_wait_for_a_site_and_not_an_analysis_that_h
     spec = study(termination={"tooFewLearnersSeconds": limit}, **SITES)
     async with federation_of(tmp_path, 3, spec) as (start, api):
         *_, leaving = map(start, range(3))
-        await asyncio.to_thread(HELD.wait, 60)
+        await asyncio.to_thread(HELD.wait, HANG_SECONDS)
         await asyncio.sleep(limit + 1)
         assert (await get(api, "federation"))["reason"] == "Analysing"
         leaving.cancel()
@@ -190,7 +190,7 @@ async def test_identity_keys_confirm_sums_whose_keys_were_prepared(tmp_path, rou
 async def test_a_site_that_has_lost_its_prepared_keys_gets_a_new_exchange(tmp_path, opened, hold):
     async with federation_of(tmp_path, 3, study(spread("dose"), spread("age"), **MASKS)) as (start, api):
         *staying, leaving = map(start, range(3))
-        await asyncio.to_thread(HELD.wait, 60)
+        await asyncio.to_thread(HELD.wait, HANG_SECONDS)
         leaving.cancel()
         await asyncio.wait([leaving])
         HOLD.clear()
@@ -204,7 +204,7 @@ async def test_a_site_that_has_lost_its_prepared_keys_gets_a_new_exchange(tmp_pa
 async def test_a_result_says_that_sites_could_not_compare_their_tables(tmp_path, hold, stops_again):
     async with federation_of(tmp_path, 2, study()) as (start, _):
         start(0), start(1)
-        await asyncio.to_thread(HELD.wait, 60)
+        await asyncio.to_thread(HELD.wait, HANG_SECONDS)
     for record in list(tmp_path.rglob("analysed-*")):
         record.unlink()
     changed = frame(0).assign(dose=lambda rows: rows.dose + 1)
@@ -237,7 +237,7 @@ async def test_an_error_in_the_choice_of_rows_fails_the_census(tmp_path, masks):
 async def test_analyses_that_begin_again_do_not_repeat_earlier_warnings(tmp_path, hold):
     async with federation_of(tmp_path, 3, study(selection={"minLearners": 2})) as (start, api):
         start(0), start(1)
-        await asyncio.to_thread(HELD.wait, 60)
+        await asyncio.to_thread(HELD.wait, HANG_SECONDS)
         assert [each["reason"] for each in (await get(api, "federation"))["warnings"]] == ["AnalysesIncomplete"]
     HOLD.clear()
     async with federation_of(tmp_path, 3, study(spread("dose"), spread("age"))) as (start, api):
@@ -251,7 +251,7 @@ async def test_analyses_that_begin_again_do_not_repeat_earlier_warnings(tmp_path
 async def test_a_group_that_has_lost_its_state_says_that_its_tables_were_not_compared(tmp_path, hold):
     sites = [site(tmp_path, number) for number in range(3)]
     async with running(tmp_path, sites[:2], sites[2], **study()):
-        await asyncio.to_thread(HELD.wait, 60)
+        await asyncio.to_thread(HELD.wait, HANG_SECONDS)
     HOLD.clear()
     for name in ("group", "members"):
         shutil.rmtree(tmp_path / name)
@@ -268,7 +268,7 @@ async def test_a_restarted_controller_asks_the_stored_question_of_the_same_sites
     spec = study(selection={"minLearners": 2})
     async with federation_of(tmp_path, 3, spec) as (start, _):
         start(0), start(1)
-        await asyncio.to_thread(HELD.wait, 60)
+        await asyncio.to_thread(HELD.wait, HANG_SECONDS)
     HOLD.clear()
     table = frame(0)
     table.loc[0, "dose"] = 77 if changed else table.loc[0, "dose"]
@@ -293,7 +293,7 @@ async def test_a_restarted_site_compares_its_persons_if_it_has_recorded_them(tmp
     tables = [frame(number).assign(id=lambda rows: rows.index // 2) for number in range(2)]
     async with federation_of(tmp_path, 2, spec) as (start, _):
         start(0, tables[0]), start(1, tables[1])
-        await asyncio.to_thread(HELD.wait, 60)
+        await asyncio.to_thread(HELD.wait, HANG_SECONDS)
     HOLD.clear()
     if change == "person":
         tables[0].loc[4, "id"] = 3  # Both are on the same side of the split.
@@ -317,7 +317,7 @@ async def test_after_a_restart_weights_have_the_coefficient_that_their_model_hid
     async with federation_of(tmp_path, 3, spec) as (start, _):
         for number, table in enumerate(tables):
             start(number, table)
-        await asyncio.to_thread(HELD.wait, 60)
+        await asyncio.to_thread(HELD.wait, HANG_SECONDS)
     HOLD.clear()
     async with federation_of(tmp_path, 3, spec) as (start, api):
         await asyncio.gather(*map(start, range(3), tables))
@@ -471,7 +471,7 @@ async def test_the_pooled_curve_outlasts_a_restart_and_is_in_no_result(tmp_path,
     async with federation_of(tmp_path, 3, spec) as (start, _):
         for number, table in enumerate(tables):
             start(number, table)
-        await asyncio.to_thread(HELD.wait, 60)
+        await asyncio.to_thread(HELD.wait, HANG_SECONDS)
     HOLD.clear()
     async with federation_of(tmp_path, 3, spec) as (start, api):
         await asyncio.gather(*map(start, range(3), tables))

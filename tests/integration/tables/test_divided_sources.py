@@ -8,6 +8,7 @@ import pytest
 
 from metisfl_learner import Learner, TrainingResult
 from tests.integration.tables.statistics_sites import TABLE, federation_of, frame, short_grace  # noqa: F401
+from tests.support.waiting import HANG_SECONDS
 
 WITHOUT_STATISTICS = {"columns": [{"name": "age"}], "statistics": "Disabled", "scaling": "None"}
 
@@ -79,19 +80,19 @@ async def test_a_table_that_is_replaced_during_the_run_does_not_stop_it(tmp_path
     def hold_second_round(task):
         if task.round == 2:
             in_second_round.set()
-            assert is_replaced.wait(60)
+            assert is_replaced.wait(HANG_SECONDS)
 
     selection = {"minLearners": 2 if has_trained else 1}
     async with federation_of(tmp_path, 2, WITHOUT_STATISTICS, selection=selection) as (start, get):
         first = start(0, with_table(frame(0), before_training=hold_second_round))
         earlier = [start(1, with_table(frame(0)))] if has_trained else []
-        assert await asyncio.to_thread(in_second_round.wait, 60)
+        assert await asyncio.to_thread(in_second_round.wait, HANG_SECONDS)
         for task in earlier:
             task.cancel()
         await asyncio.gather(*earlier, return_exceptions=True)
 
         second = start(1, with_table(frame(1, rows=2000)))
-        async with asyncio.timeout(60):
+        async with asyncio.timeout(HANG_SECONDS):
             while not any(each["trainExamples"] > 500 for each in (await get("federation"))["learners"]):  # noqa: ASYNC110
                 await asyncio.sleep(0.02)
         is_replaced.set()

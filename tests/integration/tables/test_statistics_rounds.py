@@ -54,7 +54,7 @@ from tests.support.masking_sessions import identities
 from tests.support.site_policies import entries, policy
 from tests.support.steppers import running
 from tests.support.table_statistics import total_of
-from tests.support.waiting import until
+from tests.support.waiting import HANG_SECONDS, until
 
 compile_once()
 
@@ -241,7 +241,7 @@ async def test_a_restarted_controller_repeats_a_sum_only_with_its_contributors(t
         patch.setattr(MaskedAttempt, "open", never_open)
         async with federation_of(tmp_path, 4, **spec) as (start, _):
             list(map(start, range(3)))
-            await asyncio.wait_for(opening.wait(), 60)
+            await asyncio.wait_for(opening.wait(), HANG_SECONDS)
     async with federation_of(tmp_path, 4, **spec) as (start, get):
         await asyncio.gather(*map(start, (3, 2, 1, 0)))
         document = await get("statistics")
@@ -291,7 +291,7 @@ async def test_sums_pass_through_an_aggregator(tmp_path, table):
 
 async def test_learners_are_told_of_the_end_without_waiting_for_the_next_progress_message(tmp_path, monkeypatch):
     monkeypatch.setattr("metisfl_controller.server.sums_call.WAIT_SECONDS", 3600)
-    async with federation_of(tmp_path, 1, ONLY) as (start, get), asyncio.timeout(60):
+    async with federation_of(tmp_path, 1, ONLY) as (start, get), asyncio.timeout(HANG_SECONDS):
         await start(0)
         assert (await get("federation"))["reason"] == "StatisticsCollected"
 

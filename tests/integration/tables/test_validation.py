@@ -15,6 +15,7 @@ from metisfl_learner.exits import FatalError
 from tests.support.clinical import concordant_and_comparable
 from tests.support.controller_rest import plain_client
 from tests.support.in_process import controller, federation, learn
+from tests.support.waiting import HANG_SECONDS
 
 COLUMNS = [{"name": "age"}, {"name": "dose"}, {"name": "days"}, {"name": "died"}]
 TABLE = {"columns": COLUMNS, "target": "days", "event": "died"}
@@ -60,7 +61,7 @@ def study(folder, *, prepared=True, table=TABLE):
 
 
 async def document_of(addresses, until=lambda _: True):
-    async with plain_client(trust_env=False) as client, asyncio.timeout(60):
+    async with plain_client(trust_env=False) as client, asyncio.timeout(HANG_SECONDS):
         while not until(document := (await client.get(f"http://{addresses['http']}/v1/federation")).json()):  # noqa: ASYNC110
             await asyncio.sleep(0.02)
     return document
