@@ -86,7 +86,8 @@ extended: $(READY) ## The costly unit tests that `make test` leaves out
 	$(PYTEST) $(TWO_WORKERS) -m "extended and not slow" $(UNIT_TESTS)
 
 processes: $(READY) apiserver ## The tests with real processes or an API server that `make test` leaves out
-	$(PYTEST) $(SIDE_BY_SIDE) -m "not quick and not slow" $(PROCESS_TESTS)
+	$(PYTEST) $(SIDE_BY_SIDE) -m "not quick and not slow and not alone" $(PROCESS_TESTS)
+	$(PYTEST) -m "alone and not slow" $(shell grep -rl --include 'test_*.py' mark.alone $(PROCESS_TESTS))
 
 adapters: main-adapters jax-adapter keras-adapter flower-adapter ## Test the adapters for PyTorch, JAX, Keras, Lightning, Transformers and Flower
 

@@ -12,13 +12,16 @@ import importlib
 import multiprocessing
 import os
 import signal
+import sys
 from itertools import count
 
 import pytest
 from hypothesis import HealthCheck, settings
 
 from tests.support.clocks import stopped_clock, without_pauses  # noqa: F401 - fixtures
+from tests.support.deadlines import DEADLINES_VARIABLE, Deadlines
 from tests.support.folder_times import pytest_terminal_summary  # noqa: F401 - a hook
+from tests.support.holds import HOLDS_VARIABLE, Holds
 from tests.support.ordering import long_first
 from tests.support.sharing import Shared
 
@@ -58,6 +61,26 @@ def pytest_collection_modifyitems(config, items):
 def shared(pytestconfig, tmp_path_factory):
     own = tmp_path_factory.getbasetemp()
     return Shared(own.parent if hasattr(pytestconfig, "workerinput") else own)
+
+
+@pytest.fixture
+def holds(pytestconfig, tmp_path_factory, monkeypatch):
+    """The points at which this test's processes wait; see holds.py."""
+    holds = Holds(tmp_path_factory.mktemp("holds"))
+    monkeypatch.setenv(HOLDS_VARIABLE, str(holds.folder))
+    monkeypatch.setenv("PYTHONPATH", str(pytestconfig.rootpath), prepend=os.pathsep)
+    yield holds
+    holds.release_all()
+
+
+@pytest.fixture
+def deadlines(tmp_path_factory, monkeypatch):
+    """The deadlines of the controllers that this test's forked commands start; see deadlines.py."""
+    if sys.platform != "linux":
+        pytest.skip("only Linux forks commands")
+    deadlines = Deadlines(tmp_path_factory.mktemp("deadlines"))
+    monkeypatch.setenv(DEADLINES_VARIABLE, str(deadlines.folder))
+    return deadlines
 
 
 @pytest.fixture(scope="session")

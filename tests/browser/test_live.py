@@ -54,9 +54,9 @@ def live(tmp_path_factory: pytest.TempPathFactory, browser: Browser) -> Iterator
     shutil.copy(Path(__file__).parent / "odd_learner.py", folder)
     starter = Starter(folder, FEDERATION, "")
     run = starter()
-    assert run.process.stdout is not None
-    lines = iter(run.process.stdout.readline, "")
-    address = urlsplit(next(line for line in lines if line.startswith("web page: ")).split()[-1])
+    address = urlsplit(
+        run.until(lambda: re.search(r"^web page: .*\n", run.printed(), re.M), "the address")[0].split()[-1]
+    )
     assert address.port is not None
     relay = Relay(address.port)
     yield Live(run, relay, address.fragment.removeprefix("token="))

@@ -24,12 +24,13 @@ from tests.faults.network import Link
 from tests.faults.scenario import Scenario
 from tests.integration.controller.conftest import federation
 from tests.support.controller_rest import plain_client
+from tests.support.deadlines import Deadlines
 from tests.support.processes import Process
 from tests.support.waiting import HANG_SECONDS
 
 UID = "6a3c2f5e-0000-4000-8000-000000000000"
 LEASE_SECONDS = 2
-"""The shortest there is."""
+"""The shortest there is. It only expires for a learner that a fault has silenced (`tests.support.deadlines`)."""
 
 
 Proxy = Callable[[str], str]
@@ -60,6 +61,7 @@ class RunningFederation:
     disk: Disk | None
     """Of the state directory, where that has one of its own."""
     lease_seconds: int = LEASE_SECONDS
+    all_leases_expire: bool = False
     observe_seconds: float = 0.05
     """How often the controller is asked for what it shows."""
     sites: list[Site] = field(default_factory=list)
@@ -80,6 +82,10 @@ class RunningFederation:
     def state(self) -> Path:
         """The controller's state directory."""
         return (self.disk.root if self.disk else self.folder) / "state"
+
+    @property
+    def deadlines(self) -> Deadlines:
+        return Deadlines(self.folder)
 
     @property
     def log(self) -> Path:
@@ -106,11 +112,12 @@ class RunningFederation:
         while not condition():
             if self._observing is not None and self._observing.done():
                 self._observing.result()
+            ended = [site.process for site in self.sites if site.process and site.process.exit_status]
             if self.controller is not None and self.controller.exit_status is not None:
-                raise FederationError(f"the controller ended with {self.controller.exit_status} before {what}")
-            for site in self.sites:
-                if site.process is not None and site.process.exit_status not in (None, 0):
-                    raise FederationError(f"{site.name} ended with {site.process.exit_status} before {what}")
+                ended.insert(0, self.controller)
+            if ended:
+                log, status = ended[0].log, ended[0].exit_status
+                raise FederationError(f"{log.stem} ended with {status} before {what}:\n{log.read_text()[-2000:]}")
             if asyncio.get_running_loop().time() > deadline:
                 raise FederationError(f"{seconds:g} s were not enough for {what}")
             await asyncio.sleep(0.002)
@@ -130,7 +137,8 @@ class RunningFederation:
             "METISFL_LEASE_SECONDS": str(self.lease_seconds),
             **({"METISFL_TLS_DIR": str(self.folder / "tls" / "controller")} if self.scenario.tls else {}),
         }
-        self.controller = self._start(run_controller, environment, self.log)
+        main = run_controller if self.all_leases_expire else self.deadlines.run_controller
+        self.controller = self._start(main, environment, self.log)
         await self.until(endpoints.exists, "the controller listened")
         self._endpoints = json.loads(endpoints.read_text())
 
@@ -207,7 +215,7 @@ class RunningFederation:
 
     async def _observe(self) -> None:
         """Keep what the controller says; while it is away or stopped, that is what it said last."""
-        async with plain_client(timeout=0.5) as client:
+        async with plain_client(timeout=HANG_SECONDS) as client:
             while True:
                 with suppress(httpx.HTTPError, KeyError):
                     for model in await self._get(client, "models"):

@@ -97,6 +97,8 @@ async def _inflict(federation: RunningFederation, fault: Fault) -> None:
         case Kind.STOP_CONTROLLER:
             federation.controller.signal(signal.SIGSTOP)
             await asyncio.sleep(LEASE_SECONDS + 0.5 if fault.long else SHORT_SECONDS)
+            if fault.long:
+                federation.deadlines.check_all_leases_once()
             federation.controller.signal(signal.SIGCONT)
         case Kind.STOP_LEARNER:
             site.process.signal(signal.SIGSTOP)
@@ -116,7 +118,10 @@ async def _inflict(federation: RunningFederation, fault: Fault) -> None:
 async def _last(federation: RunningFederation, fault: Fault, site: Site) -> None:
     """As long as this fault does."""
     if fault.long:
-        await federation.until(lambda: not federation.connected(site) or federation.final, f"{site.name} was missed")
+        with federation.deadlines.expiring(site.name):
+            await federation.until(
+                lambda: not federation.connected(site) or federation.final, f"{site.name} was missed"
+            )
     else:
         await asyncio.sleep(SHORT_SECONDS)
 

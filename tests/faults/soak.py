@@ -109,7 +109,7 @@ EVENTS: tuple[Callable[[RunningFederation, Site, float], Coroutine[Any, Any, Non
 async def soak(seconds: float, folder: Path) -> list[Look]:
     random, looks, events = Random(0), [], 0
     away: dict[str, asyncio.Task[None]] = {}
-    async with running(SCENARIO, folder, lease_seconds=20, observe_seconds=2.0) as federation:
+    async with running(SCENARIO, folder, lease_seconds=20, all_leases_expire=True, observe_seconds=2.0) as federation:
         await federation.until(lambda: federation.document.get("committedRounds"), "a first version")
         began, next_look = time.monotonic(), 0.0
         with (folder / "soak.csv").open("w", newline="") as file:

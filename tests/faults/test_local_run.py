@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shutil
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -14,26 +13,26 @@ from metisfl.host.disks import DiskError, disk_errors
 from metisfl_driver.display.interface import Snapshot
 from metisfl_driver.local.session import Limits
 from tests.faults.disk import Disk
-from tests.integration.local import line_learner
+from tests.support.holds import Holds
 from tests.support.limited_runs import Notes, run_with
-from tests.support.local_runs import REAL_FEDERATION, Starter
-from tests.support.waiting import eventually
+from tests.support.local_runs import HELD, REAL_FEDERATION, Starter
 
 
 @pytest.fixture
 def start(tmp_path: Path) -> Iterator[Starter]:
-    shutil.copy(line_learner.__file__, tmp_path)
     starter = Starter(tmp_path, REAL_FEDERATION, "", forked=True)
     yield starter
     starter.end()
 
 
 @pytest.mark.parametrize("fault", ["fill", "turn_read_only"])
-def test_a_disk_that_fails_in_mid_run(disk: Disk, start: Starter, fault: str) -> None:
+def test_a_disk_that_fails_in_mid_run(disk: Disk, start: Starter, holds: Holds, fault: str) -> None:
     output = str(disk.root / "out")
-    run = start("--no-progress", output=output)
-    eventually((run.output / "models" / "v000001.safetensors").exists, "a first round")
+    holds.arm("silo-b-0", 2)
+    run = start("--no-progress", HELD, output=output)
+    run.until_held(holds, "silo-b-0", 2)
     getattr(disk, fault)()
+    holds.release_all()
     status, out, err = run.finish()
     why = "is full" if fault == "fill" else "is read-only"
     assert status == 3, (out, err)
@@ -41,7 +40,9 @@ def test_a_disk_that_fails_in_mid_run(disk: Disk, start: Starter, fault: str) ->
     hint = "after fixing this, continue with: metisfl run .* --output disk/out --resume"
     assert re.fullmatch(f"Error: {output} cannot be written: the disk {why}; {hint}\n", err)
     disk.mend()
-    status, out, err = start("--no-progress", "--resume", "--set", "termination.maxRounds=3", output=output).finish()
+    status, out, err = start(
+        "--no-progress", HELD, "--resume", "--set", "termination.maxRounds=3", output=output
+    ).finish()
     assert (status, err) == (0, "")
     assert "complete after 3 rounds" in out
 

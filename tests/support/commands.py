@@ -29,6 +29,7 @@ from types import FrameType
 from typing import Any, NoReturn
 
 from metisfl_controller.libraries import allow_scipy
+from tests.support.deadlines import DEADLINES_VARIABLE, Deadlines
 from tests.support.processes import Process
 from tests.support.waiting import HANG_SECONDS, eventually
 
@@ -180,6 +181,8 @@ def _run_module(argv: Sequence[str], environment: Mapping[str, str]) -> NoReturn
     try:
         if argv[3] == "metisfl_learner.fork_server":
             _import_frameworks(environment["METISFL_ENTRYPOINT"])
+        if argv[3] == "metisfl_controller" and DEADLINES_VARIABLE in environment:
+            Deadlines(Path(environment[DEADLINES_VARIABLE])).install()
         runpy.run_module(argv[3], run_name="__main__")
         status = 0
     except SystemExit as exit_:

@@ -122,7 +122,14 @@ class Consortium:
         return "\n".join(f"--- {file}\n{file.read_text()[-1500:]}" for file in files)
 
     def until(self, condition, what):
-        return eventually(condition, what, pause=0.2, state=self.logs)
+        """Fails at once if a site's service fails meanwhile. One that the test has ended has no positive status."""
+
+        def checked():
+            failed = [name for name, service in self.serving.items() if (service.poll() or 0) > 0]
+            assert not failed, f"the service of {failed[0]} failed before: {what}\n{self.logs()}"
+            return condition()
+
+        return eventually(checked, what, pause=0.1, state=self.logs)
 
     # ---- the coordinator
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import time
 import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -12,7 +11,7 @@ from typing import Any
 import pytest
 
 from tests.support import commands
-from tests.support.waiting import HANG_SECONDS
+from tests.support.waiting import HANG_SECONDS, eventually
 
 LEARNER = """\
 import time
@@ -59,10 +58,9 @@ class Study:
         document = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "s"}, "spec": spec}
         (self.root / "federation.yaml").write_text(json.dumps(document))
         (self.root / "log").write_text("")
-        process = self._start(self.root, "run", "federation.yaml", "--output", "out", *options)
-        self.until(lambda: f"group {sites[-1]} runs elsewhere" in self.log() or process.poll() is not None)
-        assert process.poll() is None, self.log()
-        return process
+        self.coordinator = self._start(self.root, "run", "federation.yaml", "--output", "out", *options)
+        self.until(lambda: f"group {sites[-1]} runs elsewhere" in self.log())
+        return self.coordinator
 
     def join(self, site: str, *options: str, code: str | None = LEARNER) -> commands.Command:
         folder = self.root / site
@@ -73,10 +71,8 @@ class Study:
         return self._start(folder, "join", str(bundle), "--state-dir", "state", "--output", "results", *options)
 
     def until(self, condition: Callable[[], object]) -> None:
-        deadline = time.monotonic() + 120
-        while not condition():
-            assert time.monotonic() < deadline, self.log()
-            time.sleep(0.1)
+        """Fails at once, with the coordinator's log, if the coordinator ends first."""
+        eventually(condition, "the study gets to the next step", pause=0.1, needs=[self.coordinator], state=self.log)
 
     def log(self, site: str = "") -> str:
         return (self.root / site / "log").read_text()

@@ -17,7 +17,7 @@ from metisfl_driver.local.results.outcome import Outcome
 from metisfl_driver.local.results.record import RunRecord
 from metisfl_driver.local.run import ReportWriter, run_federation
 from metisfl_driver.local.session import Limits
-from tests.support.local_runs import FAKES, FEDERATION, processes_of
+from tests.support.local_runs import FAKES, FEDERATION, ROOT, processes_of
 
 
 @dataclass
@@ -58,7 +58,7 @@ def run_with(
     federation = load_federation(file)
     folder = RunFolder(tmp_path / "out")
     uid = prepare_run(folder, federation, resume=False)
-    environment = dict(os.environ) | {"PYTHONPATH": str(FAKES), "FAKE_PLAN": json.dumps(plan)}
+    environment = dict(os.environ) | {"PYTHONPATH": f"{FAKES}{os.pathsep}{ROOT}", "FAKE_PLAN": json.dumps(plan)}
     host = HostSettings(environment, 2, [tmp_path])
     notes = notes or Notes()
     try:

@@ -6,8 +6,7 @@ import json
 import os
 import re
 import subprocess
-import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,9 +14,13 @@ from typing import Any
 
 from metisfl.api.changes import ChangesDocument
 from tests.support import commands
+from tests.support.holds import Holds
 from tests.support.waiting import HANG_SECONDS, eventually
 
-FAKES = Path(__file__).parents[1] / "integration/local/fakes"
+ROOT = Path(__file__).parents[2]
+FAKES = ROOT / "tests/integration/local/fakes"
+HELD = "--set=learner.entrypoint=tests.integration.local.held_learner:HeldLearner"
+"""With this option, the fixture `holds` can hold the learners of REAL_FEDERATION."""
 
 FEDERATION = """
 apiVersion: metisfl.dev/v1alpha1
@@ -38,9 +41,9 @@ metadata: {name: lines}
 spec:
   learner:
     entrypoint: line_learner:LineLearner
-    parameters: {seconds: "0.5"}
+    parameters: {}
   training: {epochs: 5, learningRate: "0.1"}
-  protocol: {synchronous: {quorumPercent: 60, roundDeadlineSeconds: 30}}
+  protocol: {synchronous: {quorumPercent: 60, roundDeadlineSeconds: 600}}
   termination: {maxRounds: 8}
   learnerGroups:
     - {name: silo-a, replicas: 2}
@@ -83,19 +86,26 @@ def standard_outputs() -> Iterator[tuple[int, Path]]:
 class Run:
     """One `metisfl run` and the folder it writes to."""
 
-    process: subprocess.Popen[str] | commands.Command
+    process: commands.Command
     output: Path
-    streams: tuple[Path, ...] = ()
-    """The files of standard output and standard error, unless they are pipes."""
+    streams: tuple[Path, ...]
+    """The files of standard output and standard error."""
 
     def finish(self, seconds: float = HANG_SECONDS) -> tuple[int, str, str]:
         """Exit status, standard output and standard error."""
-        if self.streams:
-            self.process.wait(seconds)
-            out, err = (file.read_text() for file in self.streams)
-        else:
-            out, err = self.process.communicate(timeout=seconds)
+        self.process.wait(seconds)
+        out, err = (file.read_text() for file in self.streams)
         return self.process.returncode, out, err
+
+    def printed(self) -> str:
+        return "".join(file.read_text() for file in self.streams)
+
+    def until(self, condition: Callable[[], Any], what: str) -> Any:
+        """Fails at once, with the run's output, if the run ends first."""
+        return eventually(condition, what, needs=[self.process], state=self.printed)
+
+    def until_held(self, holds: Holds, name: str, round_number: int) -> None:
+        self.until(lambda: holds.is_reached(name, round_number), f"{name} is held in round {round_number}")
 
     def pids(self) -> dict[str, list[int]]:
         """Every process that was ever started, by name."""
@@ -131,38 +141,24 @@ class Starter:
         self, *options: str, plan: dict[str, Any] | None = None, output: str = "out", encoding: str = "utf-8"
     ) -> Run:
         arguments = ["run", str(self.file), "--output", output, *options]
-        environment = os.environ | {
-            "PYTHONPATH": self.python_path,
+        environment = {
+            "PYTHONPATH": os.pathsep.join(filter(None, [self.python_path, str(ROOT)])),
             "FAKE_PLAN": json.dumps(plan or {}),
             "METISFL_STATE_DIR": "/nowhere",
             "PYTHONIOENCODING": encoding,
+            "OMP_NUM_THREADS": None,
         }
-        environment.pop("OMP_NUM_THREADS", None)
         # An interpreter reads its path and its encoding when it starts.
-        if self.forked and not self.python_path and encoding == "utf-8":
-            streams = tuple(self.folder / f"{name}-{len(self.runs)}" for name in ("stdout", "stderr"))
-            process = commands.start(arguments, self.folder, *streams, environment=environment)
-            self.runs.append(Run(process, self.folder / output, streams))
-            return self.runs[-1]
-        process = subprocess.Popen(
-            [sys.executable, "-m", "metisfl", *arguments],
-            cwd=self.folder,
-            env=environment,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            text=True,
-        )
-        self.runs.append(Run(process, self.folder / output))
+        forked = self.forked and not self.python_path and encoding == "utf-8"
+        streams = tuple(self.folder / f"{name}-{len(self.runs)}" for name in ("stdout", "stderr"))
+        process = commands.start(arguments, self.folder, *streams, environment=environment, forked=forked)
+        self.runs.append(Run(process, self.folder / output, streams))
         return self.runs[-1]
 
     def end(self) -> None:
         for run in self.runs:
-            if run.process.poll() is None:
-                run.process.kill()
-            if run.streams:
-                run.process.wait()
-            elif not run.process.stdout.closed:
-                run.process.communicate()
+            run.process.kill()
+            run.process.wait()
 
 
 def report_data(report: Path) -> ChangesDocument:

@@ -35,6 +35,9 @@ from tests.support.controller_rest import plain_client
 from tests.support.processes import Process
 from tests.support.waiting import HANG_SECONDS, until
 
+LONG_LEASE = 2 * HANG_SECONDS
+"""A `Player` sends no heartbeats, so its lease must outlast every wait."""
+
 Arrays = Mapping[str, np.ndarray]
 
 
@@ -369,7 +372,10 @@ def served(tmp_path: Path) -> Callable[..., Any]:
 
     @asynccontextmanager
     async def run(
-        lease_seconds: int = 20, http: str = "127.0.0.1:0", settings: Mapping[str, str] | None = None, **spec: Any
+        lease_seconds: int = LONG_LEASE,
+        http: str = "127.0.0.1:0",
+        settings: Mapping[str, str] | None = None,
+        **spec: Any,
     ) -> AsyncIterator[Table]:
         changes = {"METISFL_LEASE_SECONDS": str(lease_seconds), "METISFL_HTTP_ADDRESS": http, **(settings or {})}
         parsed = Settings.parse(environment(tmp_path, spec, **changes))
@@ -396,7 +402,7 @@ def training(served: Callable[..., Any]) -> Any:
 
     @asynccontextmanager
     async def run(
-        *names: str, arrays: Any = None, lease_seconds: int = 20, attachments: bool = False, **spec: Any
+        *names: str, arrays: Any = None, lease_seconds: int = LONG_LEASE, attachments: bool = False, **spec: Any
     ) -> Any:
         names = names or ("a-0",)
         spec.setdefault("learnerGroups", [{"name": "a", "replicas": len(names)}])
@@ -466,7 +472,9 @@ async def controller(tmp_path: Path) -> AsyncIterator[Callable[..., ControllerPr
     made: list[ControllerProcess] = []
 
     def make(**spec: Any) -> ControllerProcess:
-        made.append(one := ControllerProcess(tmp_path, environment(tmp_path, spec)))
+        made.append(
+            one := ControllerProcess(tmp_path, environment(tmp_path, spec, METISFL_LEASE_SECONDS=str(LONG_LEASE)))
+        )
         return one
 
     yield make

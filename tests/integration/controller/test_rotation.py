@@ -86,6 +86,7 @@ async def actions(table: Any) -> Counter[tuple[str, str]]:
     return Counter((entry["action"], entry["learner"]) for entry in (await table.get("/v1/audit?limit=1000")).json())
 
 
+@pytest.mark.alone  # Each certificate must be renewed within its last seconds.
 async def test_no_task_is_lost_while_everybodys_certificate_is_replaced(
     served: Callable[..., Any], certificates: CertificateFolder, tmp_path: Path
 ) -> None:

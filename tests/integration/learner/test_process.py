@@ -71,6 +71,7 @@ async def test_parked_after_stop_until_sigterm(controller: Any, launch: Any) -> 
     ["while True: task.report(0.1)", "import time; time.sleep(60)"],
     ids=["training that listens", "training that does not listen"],
 )
+@pytest.mark.alone
 async def test_sigterm_in_mid_training_leaves_at_once(controller: Any, launch: Any, body: str) -> None:
     controller.serve(2, {"w": np.zeros(4, np.float32)})
     process = launch(controller.address, "mine:Mine", learner(body))

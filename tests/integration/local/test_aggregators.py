@@ -20,7 +20,6 @@ from safetensors.numpy import load_file
 from tests.integration.local.aggregated import federation
 from tests.support import commands
 from tests.support.local_runs import Starter, processes_of
-from tests.support.waiting import eventually
 
 Arrays = Mapping[str, np.ndarray]
 
@@ -101,12 +100,12 @@ def test_any_process_may_be_killed(start_real: Starter, seed: int) -> None:
     draw = random.Random(seed)
     groups = [{"name": name, "aggregator": {"learners": 2}} for name in ("north", "south")]
     start_real.file.write_text(federation(*groups, rounds=8, seconds="0.5"))
-    run = start_real("--json")
+    run = start_real("--json", "--set=protocol.synchronous.roundDeadlineSeconds=30")
     names = ["north-0", "north-0-controller", "south-0-learners-1", "controller"]
     for count, name in enumerate(draw.sample(names, 3), 1):
-        eventually(lambda count=count: committed(run.output) >= 2 * count, f"round {2 * count}")
+        run.until(lambda count=count: committed(run.output) >= 2 * count, f"round {2 * count}")
         time_of_day = draw.random() * 0.5
-        eventually(lambda: name in processes_of(run.output), f"{name} runs")  # noqa: B023 - called at once
+        run.until(lambda: name in processes_of(run.output), f"{name} runs")  # noqa: B023 - called at once
         subprocess.run(["sleep", f"{time_of_day:.3f}"], check=True)
         os.kill(processes_of(run.output)[name], signal.SIGKILL)
     code, _, err = run.finish()
@@ -126,7 +125,7 @@ def test_a_site_joins_with_an_aggregator(start_real: Starter) -> None:
     start_real.file.write_text(federation(*groups, rounds=2))
     run = start_real("--json")
     bundle = run.output / "bundles" / "site.yaml"
-    eventually(bundle.exists, "the bundle")
+    run.until(bundle.exists, "the bundle")
     site = commands.run(("join", bundle, "--aggregate", "2"), start_real.folder)
     assert site.returncode == 0, site.stderr
     code, _, err = run.finish()

@@ -11,6 +11,8 @@ import pytest
 from metisfl_driver.local.results.record import RunRecord
 from tests.support.local_runs import REAL_FEDERATION, Starter
 
+pytestmark = pytest.mark.alone  # The results depend on the learners' relative speeds.
+
 FAST_SECONDS = 0.02
 """Of a batch; what slow learners take is beside the protocols."""
 
@@ -28,13 +30,13 @@ UPDATES = {"over-selection": 2, "SemiSynchronous": 3, "Asynchronous": 1, "FedBuf
 
 @pytest.fixture
 def start_lines(start_real: Starter) -> Starter:
-    document = REAL_FEDERATION.replace('{seconds: "0.5"}', f'{{batch_seconds: "{FAST_SECONDS}"}}').replace(
+    document = REAL_FEDERATION.replace("parameters: {}", f'parameters: {{batch_seconds: "{FAST_SECONDS}"}}').replace(
         "{name: silo-b, replicas: 1}",
         '{name: silo-b, replicas: 1, parameters: {batch_seconds: "SLOW"}}',
     )
     start_real.file.write_text(
         document.replace("epochs: 5", "batchSize: 12").replace(
-            "{synchronous: {quorumPercent: 60, roundDeadlineSeconds: 30}}", "PROTOCOL"
+            "{synchronous: {quorumPercent: 60, roundDeadlineSeconds: 600}}", "PROTOCOL"
         )
     )
     return start_real

@@ -89,7 +89,7 @@ def test_ctrl_c_in_a_script_ends_the_run_and_then_the_script(folder: Path) -> No
     process = program(
         folder, 'metisfl.run("federation.yaml", output="out", overrides={"termination.maxRounds": 100000})\n'
     )
-    eventually(lambda: len(processes_of(folder / "out")) == 3, "controller and learners run")
+    eventually(lambda: len(processes_of(folder / "out")) == 3, "controller and learners run", needs=[process])
     process.send_signal(signal.SIGINT)
     _, err = process.communicate(timeout=HANG_SECONDS)
     assert "KeyboardInterrupt: interrupted" in err

@@ -19,7 +19,6 @@ import numpy as np
 import pytest
 from safetensors.numpy import load_file
 
-from metisfl.api import FederationDocument
 from metisfl.api.access import token_headers
 from metisfl.archive import verify
 from metisfl.spec import load_federation
@@ -28,7 +27,9 @@ from metisfl_controller.state.store import Store
 from metisfl_driver.local.folder.preparation import prepare_run
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.results.record import RunRecord
-from tests.support.local_runs import Run, Starter, processes_of
+from tests.support.deadlines import Deadlines
+from tests.support.holds import Holds
+from tests.support.local_runs import HELD, Run, Starter, processes_of
 from tests.support.waiting import HANG_SECONDS, eventually
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
@@ -43,17 +44,24 @@ def record_of(run: Run) -> RunRecord:
     return RunRecord.model_validate_json((run.output / "summary.json").read_text())
 
 
-def training(run: Run, name: str, after_round: int) -> bool:
-    """Whether the controller sees this learner at work on a round after that one."""
-    endpoints = run.output / "endpoints.json"
-    if not endpoints.exists():
-        return False
-    token = (run.output / "api-token").read_text()
-    with httpx.Client(trust_env=False, verify=False, headers=token_headers(token)) as client:
-        response = client.get(f"http://{json.loads(endpoints.read_text())['http']}/v1/federation")
-    document = FederationDocument.model_validate_json(response.content)
-    busy = {learner.id for learner in document.learners if learner.activity == "Training"}
-    return document.committed_rounds >= after_round and name in busy
+def get(run: Run, path: str) -> httpx.Response:
+    address = json.loads((run.output / "endpoints.json").read_text())["http"]
+    headers = token_headers((run.output / "api-token").read_text())
+    with httpx.Client(trust_env=False, verify=False, headers=headers, timeout=HANG_SECONDS) as client:
+        return client.get(f"http://{address}/v1/{path}").raise_for_status()
+
+
+def has_rejoined(run: Run, name: str) -> bool:
+    joins = [entry["learner"] for entry in get(run, "audit").json() if entry["action"] == "Joined"]
+    connected = [learner["id"] for learner in get(run, "federation").json()["learners"] if learner["connected"]]
+    return joins.count(name) > 1 and name in connected
+
+
+def held_in_round_3(start: Starter, holds: Holds) -> Run:
+    holds.arm("silo-b-0", 3)
+    run = start("--json", HELD)
+    run.until_held(holds, "silo-b-0", 3)
+    return run
 
 
 def nothing_runs(run: Run) -> None:
@@ -94,46 +102,42 @@ def test_an_example_trains_to_its_accuracy(example: str, accuracy: float, settin
     assert processes_of(output) == {}
 
 
-def test_a_learner_killed_in_mid_round_rejoins_and_the_federation_completes(start_real: Starter) -> None:
-    run = start_real("--json")
-    eventually(lambda: training(run, "silo-a-1", after_round=1), "the learner trains")
-    os.kill(processes_of(run.output)["silo-a-1"], signal.SIGKILL)
+def test_a_learner_that_hangs_and_one_that_is_killed_rejoin_and_the_federation_completes(
+    start_real: Starter, holds: Holds, deadlines: Deadlines
+) -> None:
+    for name, round_number in [("silo-a-0", 3), ("silo-a-0", 5), ("silo-b-0", 5)]:
+        holds.arm(name, round_number)
+    run = start_real("--json", HELD, "--set=learner.parameters={hangs_in_round: 2, cancelSeconds: 1}")
+    run.until((run.output / "learners" / "silo-a-1" / "has-hung").exists, "silo-a-1 hangs")
+    run.until(lambda: get(run, "federation").json()["round"]["contributions"] == 2, "the others have delivered")
+    deadlines.skip(601)
+    run.until(lambda: has_rejoined(run, "silo-a-1"), "silo-a-1 has rejoined")
+    holds.release("silo-a-0", 3)
+
+    run.until_held(holds, "silo-b-0", 5)
+    os.kill(processes_of(run.output)["silo-b-0"], signal.SIGKILL)
+    run.until(lambda: has_rejoined(run, "silo-b-0"), "silo-b-0 has rejoined")
+    holds.release_all()
+
     code, out, err = run.finish()
     assert code == 0, err
     assert summary_of(out)["rounds"] == 8
-    record = record_of(run)
-    assert record.restarts["silo-a-1"] == 1
-    assert [entry.number for entry in record.rounds] == list(range(1, 9))
-    assert "silo-a-1" in record.rounds[-1].contributors, "it took part again"
-    nothing_runs(run)
-
-
-def test_a_learner_whose_code_hangs_is_started_again_and_the_federation_completes(start_real: Starter) -> None:
-    changes = {
-        "learner.parameters.hangs_in_round": "2",
-        "learner.parameters.cancelSeconds": "1",
-        "protocol.synchronous.roundDeadlineSeconds": "6",
-        "termination.maxRounds": "20",
-    }
-    run = start_real("--json", *(part for key, value in changes.items() for part in ("--set", f"{key}={value}")))
-    code, out, err = run.finish()
-    assert code == 0, err
-    assert summary_of(out)["rounds"] == 20
     assert "silo-a-1 ended: its code hangs (exit status 7); restart 1 of at most 5 in 1 s" in err
     log = (run.output / "logs" / "silo-a-1.log").read_text()
-    assert "line_learner:LineLearner.train() hangs (line_learner.py, line" in log
+    assert "held_learner:HeldLearner.train() hangs (line_learner.py, line" in log
     record = record_of(run)
-    assert record.restarts["silo-a-1"] == 1
+    assert record.restarts == {"controller": 0, "silo-a-0": 0, "silo-a-1": 1, "silo-b-0": 1}
+    assert [entry.number for entry in record.rounds] == list(range(1, 9))
     assert "silo-a-1" not in record.rounds[1].contributors
-    assert "silo-a-1" in record.rounds[-1].contributors, "it took part again"
+    assert {"silo-a-1", "silo-b-0"} <= set(record.rounds[-1].contributors), "they took part again"
     nothing_runs(run)
 
 
 @pytest.mark.slow
-def test_a_controller_killed_in_mid_round_goes_on_at_its_last_commit(start_real: Starter) -> None:
-    run = start_real("--json")
-    eventually(lambda: training(run, "silo-a-1", after_round=2), "the third round")
+def test_a_controller_killed_in_mid_round_goes_on_at_its_last_commit(start_real: Starter, holds: Holds) -> None:
+    run = held_in_round_3(start_real, holds)
     os.kill(processes_of(run.output)["controller"], signal.SIGKILL)
+    holds.release_all()
     code, out, err = run.finish()
     assert code == 0, err
     record = record_of(run)
@@ -145,14 +149,14 @@ def test_a_controller_killed_in_mid_round_goes_on_at_its_last_commit(start_real:
 
 
 @pytest.mark.slow
-def test_an_interrupted_run_resumes_where_it_was(start_real: Starter) -> None:
-    run = start_real("--json")
-    eventually(lambda: training(run, "silo-b-0", after_round=2), "the third round")
+def test_an_interrupted_run_resumes_where_it_was(start_real: Starter, holds: Holds) -> None:
+    run = held_in_round_3(start_real, holds)
     run.process.send_signal(signal.SIGINT)
     code, _, err = run.finish()
     assert code == 130, err
     nothing_runs(run)
-    code, out, err = start_real("--json", "--resume").finish()
+    holds.release_all()
+    code, out, err = start_real("--json", HELD, "--resume").finish()
     assert code == 0, err
     assert summary_of(out)["rounds"] == 8
     with closing(sqlite3.connect(run.output / "history.sqlite")) as history:
@@ -176,17 +180,15 @@ def test_a_run_whose_history_is_lost_is_not_resumed(start_real: Starter) -> None
 
 
 @pytest.mark.slow
-def test_another_run_goes_on_from_an_archive_of_one_that_trains(start_real: Starter) -> None:
-    first = start_real("--json")
-    eventually(lambda: training(first, "silo-b-0", after_round=2), "the third round")
-    endpoints = json.loads((first.output / "endpoints.json").read_text())
-    with httpx.Client(trust_env=False, headers=token_headers((first.output / "api-token").read_text())) as client:
-        (start_real.folder / "lines.tar").write_bytes(client.get(f"http://{endpoints['http']}/v1/archive").content)
+def test_another_run_goes_on_from_an_archive_of_one_that_trains(start_real: Starter, holds: Holds) -> None:
+    first = held_in_round_3(start_real, holds)
+    (start_real.folder / "lines.tar").write_bytes(get(first, "archive").content)
     manifest, _ = verify(start_real.folder / "lines.tar")
     assert manifest.version >= 2
     first.process.send_signal(signal.SIGINT)
     first.finish()
-    second = start_real("--json", "--from", "lines.tar", output="second")
+    holds.release_all()
+    second = start_real("--json", HELD, "--from", "lines.tar", output="second")
     code, out, err = second.finish()
     assert code == 0, err
     assert summary_of(out)["rounds"] == 8
@@ -247,7 +249,7 @@ def test_files_run_as_people_type_and_save_them(start_real: Starter, tmp_path: P
     )
     (tmp_path / "line_learner.py").rename(project / "line_learner.py")
     text = start_real.file.read_text().replace("line_learner:LineLearner", "mine:Mine")
-    text = text.replace('{seconds: "0.5"}', "{data: points.csv, rate: 1e-3}")
+    text = text.replace("parameters: {}", "parameters: {data: points.csv, rate: 1e-3}")
     start_real.file = project / "federation.yaml"
     start_real.file.write_bytes(text.replace("\n", "\r\n").encode("utf-16"))
     target = "termination.targetMetric={name: loss, atMost: '1e9'}"

@@ -5,7 +5,6 @@ gradient descent on the rows of all sites together.
 """
 
 import re
-import time
 
 import numpy as np
 import pytest
@@ -18,7 +17,7 @@ from tests.support.waiting import HANG_SECONDS
 
 ROWS = {"north": 300, "south": 150, "west": 50, "east": 100}
 FIRST_SITES = ["north", "south", "west"]
-DEADLINE_SECONDS = 6
+DEADLINE_SECONDS = 90
 LEARNING_RATE = 0.5
 
 OUTAGES = '''
@@ -115,7 +114,7 @@ def assert_account(document, sites, version):
     [pytest.param({}, marks=pytest.mark.slow), {"privacy": {"secureAggregation": {}}}],
     ids=["clear", "masked"],
 )
-def test_the_final_model_is_that_of_all_rows_and_the_account_is_true(study, privacy):
+def test_the_final_model_is_that_of_all_rows_and_the_account_is_true(study, deadlines, privacy):
     code, spec = generated_project(study.root)
     faulty = replaced(code, "train=table.train,", "train=(table.train[0] / 2, table.train[1]),")
     tables = {site: write_table(study.root / site / "own.csv", ROWS[site], seed) for seed, site in enumerate(ROWS, 1)}
@@ -127,8 +126,9 @@ def test_the_final_model_is_that_of_all_rows_and_the_account_is_true(study, priv
     run = study.run(FIRST_SITES, code=faulty, **spec, **privacy)
     staying = [join("north", faulty), join("south", faulty)]
     join("west", faulty, outage=2).wait(HANG_SECONDS)
-    back_at = time.monotonic() + 3 * DEADLINE_SECONDS + 1
-    study.until(lambda: time.monotonic() > back_at)
+    with deadlines.expiring("west-0"):
+        for _ in range(3):
+            deadlines.skip(DEADLINE_SECONDS + 1)
     assert run.poll() is None, study.log()
     assert study.document()["awaited"] == ["west-0"]
     study.until(lambda: "waiting for west-0" in study.log())

@@ -10,7 +10,7 @@ from metisfl import read_model
 from metisfl.spec import load_federation
 from metisfl_cli.main import main
 from tests.support import commands
-from tests.support.waiting import eventually
+from tests.support.local_runs import HELD
 
 
 def metisfl(*arguments):
@@ -24,26 +24,30 @@ def status(folder):
 
 
 @pytest.mark.parametrize("privacy", ["{}", pytest.param("{secureAggregation: {type: Masks}}", marks=pytest.mark.slow)])
-def test_a_run_is_inspected_interrupted_and_continued(start_real, tmp_path, privacy):
+def test_a_run_is_inspected_interrupted_and_continued(start_real, holds, tmp_path, privacy):
     settings = [
         "termination.maxRounds=1000",
         "training.learningRate=0.07",
-        "learner.parameters.seconds=0.1",
         "protocol={}",
         f"privacy={privacy}",
     ]
-    run = start_real(*(f"--set={each}" for each in settings))
+    holds.arm("silo-b-0", 3)
+    run = start_real(HELD, *(f"--set={each}" for each in settings))
     out, model, archive = run.output, tmp_path / "got.safetensors", tmp_path / "run.tar"
-    eventually(lambda: (out / "endpoints.json").exists() and status(out)["rounds"] >= 2, "two rounds end")
+    run.until_held(holds, "silo-b-0", 3)
     assert "#token=" in metisfl("ui", out)
     metisfl("export", out, "-o", archive)
     metisfl("suspend", out)
-    eventually(lambda: status(out)["document"]["reason"] == "Paused", "the run pauses")
+    holds.release_all()
+    run.until(lambda: status(out)["document"]["reason"] == "Paused", "the run pauses")
     paused = status(out)["rounds"]
+    holds.arm("silo-b-0", paused + 2)
     metisfl("resume", out)
-    eventually(lambda: status(out)["rounds"] > paused, "the run continues")
+    run.until_held(holds, "silo-b-0", paused + 2)
+    assert status(out)["rounds"] > paused
     run.process.send_signal(signal.SIGINT)
     assert "continue with: metisfl resume ./out\n" in run.finish()[1]
+    holds.release_all()
 
     history, rounds = (out / "history.sqlite").read_bytes(), status(out)["rounds"]
     assert metisfl("describe", out).startswith("lines: Interrupted\n")
@@ -61,7 +65,9 @@ def test_a_run_is_inspected_interrupted_and_continued(start_real, tmp_path, priv
     assert "lines: Complete" in metisfl("watch", out)
     assert "silo-b-0" in metisfl("status", out, "--sites")
 
-    restored = start_real(*(f"--set={each}" for each in settings), one_more, "--from", str(archive), output="restored")
+    restored = start_real(
+        HELD, *(f"--set={each}" for each in settings), one_more, "--from", str(archive), output="restored"
+    )
     assert restored.finish()[0] == 0
     metisfl("model", "get", out, "-o", model)
     assert read_model(model)["slope"] == pytest.approx(read_model(restored.output / "model.safetensors")["slope"], 1e-4)

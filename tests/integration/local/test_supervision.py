@@ -13,10 +13,8 @@ import pytest
 
 from metisfl.host.platforms import usable_processors
 from metisfl_driver.local.results.record import RunRecord
+from tests.support.holds import Holds
 from tests.support.local_runs import Run, Starter, alive, report_data
-from tests.support.waiting import eventually
-
-SLOW = {"round_seconds": 0.3}
 
 
 def summary_of(out: str) -> dict[str, object]:
@@ -25,7 +23,7 @@ def summary_of(out: str) -> dict[str, object]:
 
 
 def started(run: Run, count: int = 4) -> None:
-    eventually(lambda: sum(map(len, run.pids().values())) >= count, f"{count} processes have been started")
+    run.until(lambda: sum(map(len, run.pids().values())) >= count, f"{count} processes have been started")
 
 
 def test_a_run_leaves_model_history_logs_summary_and_report(start: Starter) -> None:
@@ -83,10 +81,13 @@ def test_learners_get_the_users_code_and_a_fair_share_of_threads(start: Starter)
     assert environment["METISFL_STATE_DIR"] == str(run.output / "learners" / "silo-a-1")
 
 
-def test_a_killed_learner_is_started_again_and_the_run_completes(start: Starter) -> None:
-    run = start("--json", "--set", "termination.maxRounds=10", plan=SLOW)
-    eventually(lambda: run.rounds() >= 1, "the first round")
+def test_a_killed_learner_is_started_again_and_the_run_completes(start: Starter, holds: Holds) -> None:
+    holds.arm("controller", 2)
+    run = start("--json", "--set", "termination.maxRounds=10")
+    run.until_held(holds, "controller", 2)
     os.kill(run.pids()["silo-a-1"][0], signal.SIGKILL)
+    started(run, 5)
+    holds.release_all()
     code, out, err = run.finish()
     assert code == 0, err
     assert summary_of(out)["rounds"] == 10
@@ -95,11 +96,13 @@ def test_a_killed_learner_is_started_again_and_the_run_completes(start: Starter)
     assert RunRecord.model_validate_json((run.output / "summary.json").read_text()).restarts["silo-a-1"] == 1
 
 
-def test_a_killed_controller_goes_on_with_the_same_federation_on_the_same_ports(start: Starter) -> None:
-    run = start("--json", plan=SLOW)
-    eventually(lambda: run.rounds() >= 1, "the first round")
+def test_a_killed_controller_goes_on_with_the_same_federation_on_the_same_ports(start: Starter, holds: Holds) -> None:
+    holds.arm("controller", 2)
+    run = start("--json")
+    run.until_held(holds, "controller", 2)
     before = (run.output / "endpoints.json").read_text()
     os.kill(run.pids()["controller"][0], signal.SIGKILL)
+    holds.release_all()
     code, out, err = run.finish()
     assert code == 0, err
     assert summary_of(out)["rounds"] == 4
@@ -143,14 +146,16 @@ def test_a_learners_own_failure_ends_the_run_with_its_last_lines(start: Starter,
 
 
 @pytest.mark.slow
-def test_a_failure_half_way_keeps_the_model_and_can_be_resumed(start: Starter) -> None:
-    broken = SLOW | {"learners": {"silo-b-0": {"exit": 4, "round": 2, "say": "ValueError: bad batch"}}}
+def test_a_failure_half_way_keeps_the_model_and_can_be_resumed(start: Starter, holds: Holds) -> None:
+    holds.arm("controller", 3)
+    broken = {"learners": {"silo-b-0": {"exit": 4, "round": 2, "say": "ValueError: bad batch"}}}
     run = start("--json", plan=broken)
     code, out, err = run.finish()
     assert code == 1
     assert Path(str(summary_of(out)["model"])).exists()
     assert "--output out --resume" in err
-    again = start("--json", "--resume", plan=SLOW)
+    holds.release_all()
+    again = start("--json", "--resume")
     code, out, err = again.finish()
     assert code == 0, err
     assert summary_of(out)["rounds"] == 4
@@ -161,7 +166,7 @@ def test_a_failure_half_way_keeps_the_model_and_can_be_resumed(start: Starter) -
 @pytest.mark.slow
 def test_restarts_of_a_learner_come_ever_later(start: Starter) -> None:
     run = start("--json", plan={"learners": {"silo-b-0": {"signal": signal.SIGSEGV}}})
-    eventually(lambda: len(run.pids().get("silo-b-0", [])) >= 3, "it was started three times")
+    run.until(lambda: len(run.pids().get("silo-b-0", [])) >= 3, "it was started three times")
     run.process.send_signal(signal.SIGTERM)
     code, _, err = run.finish()
     assert code == 130
@@ -202,8 +207,7 @@ def test_a_signal_stops_every_process(start: Starter, number: signal.Signals) ->
     if signal.getsignal(number) == signal.SIG_IGN:
         pytest.skip(f"{number.name} is ignored here, as under nohup, and a run inherits that")
     run = start("--json", "--set", "termination.maxRounds=1000", plan={"learners": {"silo-a-0": {"child": True}}})
-    # The runner asks twice a second, the stand-in commits ten rounds a second.
-    eventually(lambda: run.rounds() >= 10, "some rounds")
+    run.until(lambda: "round 1/" in run.printed(), "the runner has seen a round")
     run.process.send_signal(number)
     code, out, err = run.finish()
     assert code == 130
@@ -215,12 +219,13 @@ def test_a_signal_stops_every_process(start: Starter, number: signal.Signals) ->
     run.assert_nothing_runs()
 
 
+@pytest.mark.alone
 def test_a_second_ctrl_c_does_not_wait_for_a_stubborn_learner(start: Starter) -> None:
     run = start("--set", "termination.maxRounds=1000", plan={"learners": {"silo-a-0": {"stubborn": True}}})
-    eventually(lambda: {"silo-a-0", "silo-b-0"} <= run.pids().keys(), "both have been started")
-    eventually(lambda: run.rounds() >= 1, "the first round")
+    run.until(lambda: {"silo-a-0", "silo-b-0"} <= run.pids().keys(), "both have been started")
+    run.until(lambda: run.rounds() >= 1, "the first round")
     run.process.send_signal(signal.SIGINT)
-    eventually(lambda: not alive(run.pids()["silo-b-0"][0]), "the others have ended")
+    run.until(lambda: not alive(run.pids()["silo-b-0"][0]), "the others have ended")
     assert alive(run.pids()["silo-a-0"][0])
     run.process.send_signal(signal.SIGINT)
     code, _, _ = run.finish(seconds=5)
@@ -233,7 +238,7 @@ def test_nothing_survives_when_the_runner_itself_is_killed(start: Starter, round
     plan = {"learners": {"silo-a-0": {"stubborn": True, "child": True}}}
     run = start("--set", "termination.maxRounds=1000", plan=plan)
     started(run, 1 if rounds == 0 else 5)
-    eventually(lambda: run.rounds() >= rounds, "enough rounds")
+    run.until(lambda: run.rounds() >= rounds, "enough rounds")
     run.process.kill()
     run.finish()
     run.assert_nothing_runs()
@@ -278,14 +283,16 @@ def test_a_folder_that_holds_a_finished_run_is_refused(start: Starter) -> None:
     assert "nothing to resume" in err
 
 
-def test_an_interrupted_run_is_refused_without_resume_and_goes_on_with_it(start: Starter) -> None:
-    run = start(plan=SLOW)
-    eventually(lambda: run.rounds() >= 2, "two rounds")
+def test_an_interrupted_run_is_refused_without_resume_and_goes_on_with_it(start: Starter, holds: Holds) -> None:
+    holds.arm("controller", 3)
+    run = start()
+    run.until_held(holds, "controller", 3)
     run.process.send_signal(signal.SIGINT)
     assert run.finish()[0] == 130
+    holds.release_all()
     code, _, err = start().finish()
     assert code == 2
     assert "continue it with --resume" in err
-    code, out, err = start("--json", "--resume", plan=SLOW).finish()
+    code, out, err = start("--json", "--resume").finish()
     assert code == 0, err
     assert summary_of(out)["rounds"] == 4

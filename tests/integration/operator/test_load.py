@@ -30,6 +30,7 @@ SECONDS = 10.0
         ),
     ],
 )
+@pytest.mark.alone
 def test_requests_a_second(
     operator: Any, control_plane: Any, namespace: Any, module: str, count: int, most: Any
 ) -> None:

@@ -80,8 +80,7 @@ class Machine:
         bundle = self.folder / output / "bundles" / f"{site}.yaml"
         bundle.unlink(missing_ok=True)
         with self.running("run", file, "--output", output, "--no-progress", *_RUN_OPTIONS, *options) as run:
-            eventually(lambda: bundle.exists() or run.poll() is not None, f"{output} has started")
-            assert bundle.exists()
+            eventually(bundle.exists, f"{output} has started", needs=[run])
             yield run
 
     def offer(self, study: str) -> str:

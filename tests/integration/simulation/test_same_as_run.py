@@ -118,7 +118,7 @@ def test_an_interrupt_and_a_lost_worker_change_nothing(tmp_path: Path) -> None:
 
     options = quirk("block")
     process = project.start("resumed", *options)
-    eventually(marker.exists, "round 3")
+    eventually(marker.exists, "round 3", needs=[process])
     process.send_signal(signal.SIGINT)
     assert project.finish(process, status=130)["rounds"] == 2
     assert "other clients" in project.simulate("resumed", "--resume", "--no-training", status=2)["text"]

@@ -2,7 +2,7 @@
 
 Keys of FAKE_PLAN["controller"]: `exit` (at once, with this status), `say` (printed before that), `deaf` (never
 listens), `mute` (stops answering after the first round), `fail` (ends Failed for this reason), `corrupt` (announces a
-wrong hash).
+wrong hash). A test can hold "controller" before it commits a round.
 """
 
 from __future__ import annotations
@@ -24,6 +24,8 @@ from urllib.parse import parse_qs
 
 import yaml
 
+from tests.support.holds import hold
+
 MODEL = b"weights" * 1000
 
 
@@ -36,7 +38,7 @@ def exists(pid: int) -> bool:
 
 
 class Federation:
-    """Commits a round every `round_seconds` while all learners are there; survives a restart by its state file."""
+    """Commits a round every 0.1 s while all learners are there; survives a restart by its state file."""
 
     def __init__(self, plan: dict[str, Any], state_dir: Path) -> None:
         self.plan = plan
@@ -58,6 +60,7 @@ class Federation:
     def advance(self) -> None:
         if len(self.present()) < self.desired or self.state() in ("Complete", "Failed"):
             return
+        hold("controller", len(self.rounds) + 1)
         number, now = len(self.rounds) + 1, datetime.now(UTC)
         metrics = [{"name": "accuracy", "value": 1 - 0.5 / number, "version": number, "examples": 10}]
         self.rounds.append(
@@ -129,7 +132,7 @@ def serve(federation: Federation) -> None:
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
             if mute and federation.rounds and not self.path.startswith("/join/"):
-                time.sleep(60)
+                threading.Event().wait()
             if self.path.startswith("/v1/models/"):
                 digest = hashlib.sha256(b"" if federation.behaviour.get("corrupt") else MODEL).hexdigest()
                 self.reply(MODEL, {"X-Metisfl-Sha256": digest})
@@ -169,7 +172,7 @@ def main() -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
     serve(federation)
     while True:
-        time.sleep(plan.get("round_seconds", 0.1))
+        time.sleep(0.1)
         federation.advance()
 
 
