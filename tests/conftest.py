@@ -83,6 +83,14 @@ def deadlines(tmp_path_factory, monkeypatch):
     return deadlines
 
 
+@pytest.fixture
+def preloaded_torch(monkeypatch):
+    """This test's forked commands have PyTorch imported already, which saves each of them several seconds."""
+    from tests.support.processes import WITH_TORCH
+
+    monkeypatch.setattr("multiprocessing.forkserver.connect_to_new_process", WITH_TORCH.connect_to_new_process)
+
+
 @pytest.fixture(scope="session")
 def second_device():
     """Calls a module's function in a process in which PyTorch has the device "sim"; see simulated_gpu.py."""

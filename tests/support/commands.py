@@ -44,15 +44,17 @@ def start(
     *,
     environment: Mapping[str, str | None] | None = None,
     forked: bool = True,
+    module: str = "metisfl",
 ) -> Command:
     """Start `metisfl` in `folder`, with `environment` added to this process's; None removes a variable. Its standard
-    output is appended to `output`, and its standard error to `errors`, by default the same file. Only Linux forks."""
+    output is appended to `output`, and its standard error to `errors`, by default the same file. Only Linux forks.
+    `module` names another program than `metisfl`."""
     words, errors = list(map(str, arguments)), errors or output
     variables = {name: value for name, value in {**os.environ, **(environment or {})}.items() if value is not None}
     with output.open("ab") as out, errors.open("ab") as err:
         if forked and sys.platform == "linux":
-            return Forked(Process(partial(_redirected, output, folder, words, variables), {}, errors))
-        return subprocess.Popen([*_PYTHON_M, "metisfl", *words], cwd=folder, env=variables, stdout=out, stderr=err)
+            return Forked(Process(partial(_redirected, output, folder, words, variables, module), {}, errors))
+        return subprocess.Popen([*_PYTHON_M, module, *words], cwd=folder, env=variables, stdout=out, stderr=err)
 
 
 def run(arguments: Sequence[object], folder: Path, **options: Any) -> subprocess.CompletedProcess[str]:
@@ -100,20 +102,24 @@ class Forked:
 Command = Forked | subprocess.Popen[bytes]
 
 
-def become_command(folder: Path, arguments: Sequence[str], environment: Mapping[str, str]) -> NoReturn:
+def become_command(
+    folder: Path, arguments: Sequence[str], environment: Mapping[str, str], module: str = "metisfl"
+) -> NoReturn:
     """Run `metisfl` in this process, which `Process` has forked."""
     os.chdir(folder)
     subprocess.Popen = _ForkingPopen
-    for module in ("metisfl_driver.local.plan", "metisfl_driver.local.run"):
-        importlib.import_module(module).has_built_in_learners = lambda _: True
+    for name in ("metisfl_driver.local.plan", "metisfl_driver.local.run"):
+        importlib.import_module(name).has_built_in_learners = lambda _: True
     os.execve = lambda _, argv, environment: _run_module(argv, environment)
-    _run_module([*_PYTHON_M, "metisfl", *arguments], environment)
+    _run_module([*_PYTHON_M, module, *arguments], environment)
 
 
-def _redirected(output: Path, folder: Path, arguments: Sequence[str], environment: Mapping[str, str]) -> NoReturn:
+def _redirected(
+    output: Path, folder: Path, arguments: Sequence[str], environment: Mapping[str, str], module: str
+) -> NoReturn:
     with output.open("ab") as file:
         os.dup2(file.fileno(), 1)
-    become_command(folder, arguments, environment)
+    become_command(folder, arguments, environment, module)
 
 
 class _ForkingPopen(subprocess.Popen):

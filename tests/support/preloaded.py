@@ -13,6 +13,7 @@ os.environ["JE_ARROW_MALLOC_CONF"] = "background_thread:false"
 for name in (
     "httpcore",
     "httpx",
+    "pydantic.v1",
     "metisfl.cli.main",
     "metisfl_cli.commands.join",
     "metisfl_cli.commands.site",

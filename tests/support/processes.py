@@ -14,12 +14,17 @@ import signal
 import sys
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from multiprocessing.forkserver import ForkServer
 from pathlib import Path
 
 from tests.support.kernels import compile_once
 
 _FORKING = multiprocessing.get_context("forkserver")
 _FORKING.set_forkserver_preload(["tests.support.preloaded"])
+
+WITH_TORCH = ForkServer()
+"""Starts at its first use. Only some tests fork from it, because learners notice whether PyTorch is imported."""
+WITH_TORCH.set_forkserver_preload(["tests.support.preloaded_torch"])
 
 _PR_SET_PDEATHSIG = 1
 

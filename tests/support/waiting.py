@@ -34,6 +34,16 @@ def eventually(
         time.sleep(pause)
 
 
+def all_succeed(processes: Collection[Any], state: Callable[[], str] = str) -> None:
+    """Wait until all have ended with status 0. Fails as soon as one fails, because the others may wait for it."""
+
+    def statuses() -> list[int | None]:
+        return [process.poll() for process in processes]
+
+    eventually(lambda: any(statuses()) or None not in statuses(), "the processes end", state=state)
+    assert not any(statuses()), f"exit statuses: {statuses()}\n{state()}"
+
+
 async def until(probe: Callable[[], Any], seconds: float = HANG_SECONDS, *, accept: Callable[[Any], Any] = bool) -> Any:
     """`eventually` on an event loop: the first accepted value of `probe`, which may be async. Raises TimeoutError."""
     async with asyncio.timeout(seconds):

@@ -39,6 +39,16 @@ class Machine:
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
 
+    def script(self, name: str, *arguments: str) -> str:
+        """What a Python script in the folder prints, which must succeed."""
+        search_path = os.pathsep.join(filter(None, [str(self.folder), self.environment.get("PYTHONPATH")]))
+        environment = self._variables | {"PYTHONPATH": search_path}
+        done = commands.run(
+            arguments, self.folder, environment=environment, forked=self._is_today, module=Path(name).stem
+        )
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
     def run(self, *arguments: str) -> CompletedProcess[str]:
         return commands.run(arguments, self.folder, environment=self._variables, forked=self._is_today)
 

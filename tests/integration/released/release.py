@@ -22,6 +22,7 @@ COMMITS = {
     "0.4.0": "bb9049a170c0b2c8a6a787da26cd6f42602a0dcc",
     "0.5.0": "529979270316165ec8141d60fc1657f987761437",
     "0.6.0": "61f5261505d2e4bf42b96dafaa201a0b7ada1b36",
+    "0.7.0": "4f10d112bd61d2fc4a2215aea9c2052678751c15",
 }
 """The commit of each version. 0.2.0.dev was released between 0.1.0 and 0.2.0, and still calls itself 0.1.0."""
 
@@ -40,6 +41,12 @@ _PACKAGES = (
     "site_service",
 )
 """A release has only some of these folders. The simulator of 0.2.0 is in `benchmarks`."""
+
+
+def since(version: str) -> list[str]:
+    """This release and all later ones."""
+    versions = list(COMMITS)
+    return versions[versions.index(version) :]
 
 
 class HistoryMissingError(Exception):
@@ -109,17 +116,17 @@ def _declare_entry_points(folder: Path) -> None:
     (metadata / "entry_points.txt").write_text("\n".join(lines))
 
 
-def unpacked(stored: Path, folder: Path) -> Path:
-    """`folder`, with the files of an archive of what a release stored."""
+def unpacked(stored: Path, folder: Path, part: str = "") -> Path:
+    """Unpack an archive of what a release stored into `folder`, or only its subfolder `part`. Returns that."""
     with tarfile.open(stored) as archive:
-        _extract(archive, folder)
-    return folder
+        _extract(archive, folder, part)
+    return folder / part
 
 
-def _extract(archive: tarfile.TarFile, folder: Path) -> None:
+def _extract(archive: tarfile.TarFile, folder: Path, part: str = "") -> None:
     # Python has filters since 3.11.4, and Debian 12 has 3.11.2. All archives come from this repository.
     archive.extraction_filter = getattr(tarfile, "data_filter", None)
-    archive.extractall(folder)
+    archive.extractall(folder, (entry for entry in archive if Path(entry.name).is_relative_to(part)))
 
 
 def assert_contains(now: Any, before: Any, path: str = "") -> None:

@@ -96,7 +96,7 @@ def storing(version: str, file: Path) -> Iterator[tuple[Release, Path]]:
             (stored / folder).mkdir(parents=True)
         openapi = _analyses(Machine(stored / "analyses" / "complete", release.environment))
         _offers(Machine(stored / "offers", release.environment))
-        (stored / "interface.json").write_text(json.dumps(_interface(release, COMMITS[version], openapi)))
+        (stored / "interface.json").write_text(json.dumps(describe_interface(release, COMMITS[version], openapi)))
         yield release, stored
         _make_paths_relative(stored)
         with tarfile.open(file, "w:xz") as archive:
@@ -221,7 +221,7 @@ def _offers(machine: Machine) -> None:
     (folder / "said.json").write_text(json.dumps({"digests": digests, "entries": entries}))
 
 
-def _interface(release: Release, commit: str, openapi: dict) -> dict:
+def describe_interface(release: Release, commit: str, openapi: dict) -> dict:
     schemas = json.loads(release.run(_SCHEMAS))
     return {
         "commands": json.loads(release.run(_COMMANDS)),

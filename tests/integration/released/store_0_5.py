@@ -16,7 +16,6 @@ Runs with a table also have the folder `publication`.
 from __future__ import annotations
 
 import shutil
-import sys
 from pathlib import Path
 
 import numpy as np
@@ -24,7 +23,6 @@ import pandas as pd
 from PIL import Image
 
 from tests.integration.released.machine import Machine
-from tests.integration.released.release import output_of
 from tests.integration.released.store_0_2_dev import LEARNER, STORED_ROUNDS, write_federation
 from tests.integration.released.store_0_3 import storing
 from tests.integration.released.store_0_4 import RUN, store_script
@@ -60,8 +58,7 @@ def run_project(machine: Machine, rounds: int, *options: str) -> None:
 def predict(machine: Machine, run: str) -> str:
     """What the project's predict.py prints for the project's own data."""
     data = PROJECTS[machine.folder.name][0]
-    command = [sys.executable, "predict.py", f"{run}/model.safetensors", data]
-    return output_of(command, machine.folder, machine.environment)
+    return machine.script("predict.py", f"{run}/model.safetensors", data)
 
 
 def store_project(machine: Machine, *more_options: str) -> None:

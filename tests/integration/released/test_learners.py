@@ -17,18 +17,18 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from safetensors.numpy import load_file
 
 from tests.integration.released.machine import Machine
-from tests.integration.released.release import ROOT, Release, unpacked
+from tests.integration.released.release import ROOT, Release, since
 from tests.integration.released.step_learner import STEP
 from tests.integration.released.store_0_2 import CKKS, TABLE, copy_learners, write_tables
 from tests.integration.released.store_0_2_dev import LEARNER, MASKS
 from tests.integration.released.store_0_3 import write_trial
-from tests.integration.released.store_0_6 import ARCHIVES
-from tests.integration.released.trial import ANALYSES, JOIN, check_results, check_trees
-from tests.support.waiting import HANG_SECONDS, eventually
+from tests.integration.released.trial import ANALYSES, JOIN, check_results, check_trees, write_sites
+from tests.integration.released.trial_in_process import run_trial
+from tests.support.waiting import all_succeed, eventually
 
 EXAMPLE = ROOT / "examples" / "breast-cancer" / "federation.yaml"
 ROUNDS = 3
-WITH_KEYS = ("0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0")
+WITH_KEYS = since("0.2.0")
 """The releases that have tables, model keys and identity keys. A site of each takes part in the same federation."""
 
 
@@ -50,7 +50,7 @@ def run_with_sites_of(releases: list[Release], spec: dict[str, Any], tmp_path: P
         for number, release in enumerate(releases):
             join = ("join", "out/bundles/before.yaml", f"--state-dir=site-{number}", *shared)
             processes.append(stack.enter_context(Machine(tmp_path, release.environment).running(*join)))
-        assert [process.wait(HANG_SECONDS) for process in processes] == [0] * len(processes)
+        all_succeed(processes)
     return tmp_path / "out"
 
 
@@ -64,11 +64,12 @@ def run_with_sites_of(releases: list[Release], spec: dict[str, Any], tmp_path: P
     ids=["defaults", "Scaffold", "Asynchronous"],
 )
 def test_a_federation_of_several_releases(release_of, spec: dict[str, Any], tmp_path: Path) -> None:
-    output = run_with_sites_of([*map(release_of, ("0.1.0", "0.5.0", "0.6.0"))], spec, tmp_path)
+    versions = ["0.1.0", *since("0.5.0")]
+    output = run_with_sites_of([*map(release_of, versions)], spec, tmp_path)
     federation = json.loads((output / "summary.json").read_text())["document"]
     assert federation["committedRounds"] == ROUNDS
     contributions = {learner["id"]: learner["contributions"] for learner in federation["learners"]}
-    assert contributions.keys() == {"now-0", "before-0", "before-1", "before-2"}
+    assert contributions.keys() == {"now-0", *(f"before-{number}" for number in range(len(versions)))}
     if "protocol" not in spec:
         assert set(contributions.values()) == {ROUNDS}
     (accuracy,) = [metric["value"] for metric in federation["metrics"] if metric["name"] == "accuracy"]
@@ -113,18 +114,34 @@ def test_released_learners_share_a_model_key_with_those_of_today(
 
 
 @pytest.mark.parametrize("spec", [MASKS, {"privacy": {}}], ids=["masks", "no masks"])
-@pytest.mark.parametrize("version", ARCHIVES)
-def test_a_released_site_answers_each_type_of_analysis(
-    version: str, spec: dict[str, Any], release_of, tmp_path: Path
+@pytest.mark.parametrize("versions", [["0.3.0"], since("0.4.0")], ids=["0.3.0", "later releases"])
+async def test_released_sites_answer_each_type_of_analysis(
+    versions: list[str], spec: dict[str, Any], release_of, tmp_path: Path
 ) -> None:
-    write_trial(tmp_path, **spec)
-    with Machine(tmp_path).coordinating("federation.yaml", "run", "c") as run:
-        Machine(tmp_path, release_of(version).environment).metisfl(*JOIN)
-        assert run.wait(HANG_SECONDS) == 0
+    """Beside a site of 0.3.0, the later ones would not be asked for the sums that the checks of disclosure need."""
+    sites = ["b", *versions, "c"]
+
+    def write_study(folder: Path, local: list[str]) -> None:
+        groups = [{"name": f"local{n}", "parameters": {"data": f"{site}.csv"}} for n, site in enumerate(local)]
+        groups.append({"name": "c", "external": True, "maxLearners": len(sites) - len(local)})
+        write_trial(folder, learnerGroups=groups, selection={"minLearners": len(sites)}, **spec)
+        write_sites(folder, sites)
+
+    write_study(tmp_path, local=["b", "c"])
+    with ExitStack() as stack:
+        processes = [stack.enter_context(Machine(tmp_path).coordinating("federation.yaml", "run", "c"))]
+        for version in versions:
+            (home := tmp_path / version).mkdir()
+            shutil.copy(tmp_path / "spread.py", home)
+            join = ("join", "../run/bundles/c.yaml", "--policy=../policy.yaml", f"--parameters=data=../{version}.csv")
+            processes.append(stack.enter_context(Machine(home, release_of(version).environment).running(*join)))
+        all_succeed(processes)
     results = json.loads((tmp_path / "run" / "results.json").read_text())
-    check_results(results, tmp_path)
-    complete = unpacked(ARCHIVES[version], tmp_path / "stored") / "analyses" / "complete"
-    check_trees(results, json.loads((complete / "run" / "results.json").read_text()))
+    check_results(results, tmp_path, sites)
+    # The tests of stored analyses compare today's trees with those that each release has stored.
+    (today := tmp_path / "today").mkdir()
+    write_study(today, local=["b", *versions])
+    check_trees(results, (await run_trial(today)).results)
 
 
 @pytest.mark.parametrize(
@@ -143,26 +160,23 @@ def test_a_site_of_release_0_3_0_never_ignores_a_criterion(release_of, spec: dic
     ("controller", "sites", "warnings"),
     [
         (None, ["0.2.0", "0.3.0", None], {"PeersNotAttesting"}),
-        (None, ["0.4.0", "0.6.0", None], set()),
-        (None, ["0.4.0", "0.5.0", None], set()),
+        (None, [*since("0.4.0"), None], set()),
         ("0.2.0", [None] * 3, {"AttestationsNotPassed"}),
         ("0.3.0", [None] * 3, {"AttestationsNotPassed"}),
-        ("0.4.0", [None] * 3, set()),
-        ("0.5.0", [None] * 3, set()),
-        ("0.6.0", [None] * 3, set()),
+        *((version, [None] * 3, set()) for version in since("0.4.0")),
     ],
-    ids=["sites before 0.4.0", "later sites", "sites before 0.6.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"],
+    ids=["sites before 0.4.0", "later sites", *WITH_KEYS],
 )
 def test_identity_keys_work_with_earlier_releases(controller, sites, warnings, release_of, tmp_path: Path) -> None:
     """None is today's release."""
     shutil.copy(LEARNER, tmp_path)
-    keys = [Ed25519PrivateKey.generate() for _ in range(3)]
+    keys = [Ed25519PrivateKey.generate() for _ in sites]
     public = (key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH) for key in keys)
     (tmp_path / "peers").write_bytes(b"\n".join(public))
     spec = MASKS | {
         "learner": {"entrypoint": "step_learner:StepLearner"},
-        "learnerGroups": [{"name": "sites", "external": True, "maxLearners": 3}],
-        "selection": {"minLearners": 3},
+        "learnerGroups": [{"name": "sites", "external": True, "maxLearners": len(sites)}],
+        "selection": {"minLearners": len(sites)},
         "termination": {"maxRounds": ROUNDS},
     }
     (tmp_path / "federation.yaml").write_text(yaml.safe_dump(yaml.safe_load(EXAMPLE.read_text()) | {"spec": spec}))
@@ -172,16 +186,16 @@ def test_identity_keys_work_with_earlier_releases(controller, sites, warnings, r
         processes = [
             stack.enter_context(coordinator.running("run", "federation.yaml", "--output", "out", "--no-progress"))
         ]
-        eventually(bundle.exists, "the run has started")
+        eventually(bundle.exists, "the run has started", needs=processes)
         for number, (key, site) in enumerate(zip(keys, machines, strict=True)):
             (tmp_path / f"key-{number}").write_bytes(
                 key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption())
             )
             options = (f"--state-dir=site-{number}", f"--identity=key-{number}", "--peers=peers")
             processes.append(stack.enter_context(site.running("join", str(bundle), *options)))
-        assert [process.wait(HANG_SECONDS) for process in processes] == [0] * 4
+        all_succeed(processes)
     weights = load_file(tmp_path / "out" / "model.safetensors")["w"]
-    np.testing.assert_allclose(weights, ROUNDS * np.mean([1, 2, 3]) * STEP, atol=1e-4)
+    np.testing.assert_allclose(weights, ROUNDS * np.mean(range(1, len(sites) + 1)) * STEP, atol=1e-4)
     found = json.loads((tmp_path / "out" / "summary.json").read_text())["warnings"]
     assert {each["reason"] for each in found} & {"PeersNotAttesting", "AttestationsNotPassed"} == warnings
 

@@ -16,8 +16,8 @@ from metisfl_driver.cluster.crd import crd
 from metisfl_site.offers.settings import Site
 from tests.integration.released import interface
 from tests.integration.released.interface import breaks, part
-from tests.integration.released.release import ROOT
-from tests.integration.released.store_0_6 import ARCHIVES
+from tests.integration.released.release import ROOT, since
+from tests.integration.released.store_0_7 import INTERFACES
 from tests.support.controller_rest import plain_client
 from tests.support.waiting import HANG_SECONDS
 
@@ -27,16 +27,16 @@ OPTIONAL_ADAPTERS = {
 }
 """Their frameworks may not be installed, so their source is read instead."""
 
-WITH_USED_NAMES = ("0.4.0", "0.5.0", "0.6.0")
+WITH_USED_NAMES = since("0.4.0")
 """The archives of these versions also list the names that users receive, import or run."""
 
 
 def interface_of(version):
-    with tarfile.open(ARCHIVES[version]) as archive:
+    with tarfile.open(INTERFACES[version]) as archive:
         return json.load(archive.extractfile("./interface.json"))
 
 
-@pytest.fixture(scope="module", params=ARCHIVES)
+@pytest.fixture(scope="module", params=INTERFACES)
 def released(request):
     return interface_of(request.param)
 

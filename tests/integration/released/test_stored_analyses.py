@@ -9,11 +9,13 @@ import shutil
 
 import pytest
 
+from metisfl_driver.local.folder.run_folder import RunFolder
 from tests.integration.released.machine import Machine, write_document
 from tests.integration.released.release import assert_contains, unpacked
 from tests.integration.released.store_0_3 import INTERRUPTED
 from tests.integration.released.store_0_6 import ARCHIVES
 from tests.integration.released.trial import ANALYSES, JOIN, MAX_SUMS, POLICY, TRIAL, check_results, check_trees
+from tests.integration.released.trial_in_process import run_trial
 from tests.support.true_numbers import is_rounding
 from tests.support.waiting import HANG_SECONDS
 
@@ -22,7 +24,7 @@ AGAINST_POLICY = 8
 
 @pytest.fixture(params=ARCHIVES)
 def analyses(request, tmp_path):
-    return unpacked(ARCHIVES[request.param], tmp_path) / "analyses"
+    return unpacked(ARCHIVES[request.param], tmp_path, "analyses")
 
 
 def loaded(file):
@@ -68,33 +70,45 @@ def test_an_archive_has_the_results_that_were_known_when_it_was_made(analyses):
     assert_contains(now, {name: before[name] for name in now})
 
 
-@pytest.mark.parametrize("name", INTERRUPTED)
-def test_an_interrupted_analysis_continues_at_its_step_and_has_the_right_result(analyses, name):
-    machine = Machine(analyses / name)
-    before = loaded(machine.folder / "entries.json")
+def test_the_commands_continue_an_interrupted_analysis(analyses):
+    """The other stored states continue in this process."""
+    machine = Machine(analyses / "odds")
     with machine.coordinating("federation.yaml", "run", "c", "--resume") as run:
         machine.metisfl(*JOIN)
         assert run.wait(HANG_SECONDS) == 0
-    check_continued(machine.folder / "run", analyses)
-    now = machine.entries("c")
+    check_continued(
+        machine.folder, loaded(machine.folder / "run/results.json"), loaded(machine.folder / "run/summary.json")
+    )
+    check_first_step(machine.folder)
+
+
+@pytest.mark.parametrize("name", [name for name in INTERRUPTED if name != "odds"])
+async def test_an_interrupted_analysis_continues_at_its_step_and_has_the_right_result(analyses, name):
+    ending = await run_trial(analyses / name, resume=True)
+    assert (ending.status, ending.federation["state"]) == (0, "Complete")
+    check_continued(analyses / name, ending.results, ending.federation)
+    check_first_step(analyses / name)
+
+
+async def test_an_interrupted_analysis_continues_from_its_archive(analyses):
+    folder = analyses / "risk"
+    shutil.rmtree(folder / "run")
+    ending = await run_trial(folder, archive=folder / "archive.tar")
+    assert (ending.status, ending.federation["state"]) == (0, "Complete")
+    check_continued(folder, ending.results, ending.federation)
+
+
+def check_continued(folder, results, summary):
+    assert "SettingsChanged" not in json.dumps(summary)
+    assert RunFolder(folder / "run").changes.warnings() == []
+    check_results(results, folder)
+    check_trees(results, loaded(folder.parent / "complete" / "run" / "results.json"))
+
+
+def check_first_step(folder):
+    before, now = loaded(folder / "entries.json"), Machine(folder).entries("c")
     assert_contains(now[: len(before)], before)
-    assert steps(now[len(before) :])[0] == (name, INTERRUPTED[name])
-
-
-def test_an_interrupted_analysis_continues_from_its_archive(analyses):
-    machine = Machine(analyses / "risk")
-    shutil.rmtree(machine.folder / "run")
-    with machine.coordinating("federation.yaml", "run", "c", "--from", "archive.tar") as run:
-        machine.metisfl(*JOIN)
-        assert run.wait(HANG_SECONDS) == 0
-    check_continued(machine.folder / "run", analyses)
-
-
-def check_continued(run, analyses):
-    results = loaded(run / "results.json")
-    assert "SettingsChanged" not in (run / "summary.json").read_text()
-    check_results(results, run.parent)
-    check_trees(results, loaded(analyses / "complete" / "run" / "results.json"))
+    assert steps(now[len(before) :])[0] == (folder.name, INTERRUPTED[folder.name])
 
 
 def test_the_record_of_a_dataset_has_the_sums_that_were_asked_for(analyses):
@@ -104,19 +118,18 @@ def test_the_record_of_a_dataset_has_the_sums_that_were_asked_for(analyses):
     assert re.search(rf"queries +{len(steps(before))} of {MAX_SUMS} used", machine.at_once("ledger", "c", "--left"))
 
 
-def test_earlier_sums_count_towards_the_limit_of_the_policy(analyses):
+async def test_earlier_sums_count_towards_the_limit_of_the_policy(analyses):
     machine = Machine(analyses / "hazards")
     before = loaded(machine.folder / "entries.json")
     write_document(machine.folder / "policy.yaml", "SitePolicy", POLICY | {"maxSums": len(steps(before)) + 1})
-    with machine.coordinating("federation.yaml", "run", "c", "--resume"), machine.running(*JOIN) as site:
-        assert site.wait(HANG_SECONDS) == AGAINST_POLICY
+    assert (await run_trial(machine.folder, resume=True)).status == AGAINST_POLICY
     assert sums(machine.entries("c")) == sums(before) + 1
 
 
 @pytest.mark.parametrize("removed", [0, 2])
 @pytest.mark.parametrize("version", ["0.4.0", "0.5.0", "0.6.0"])
-def test_the_rows_of_a_new_study_are_compared_with_the_stored_row_sets(tmp_path, version, removed):
-    folder = unpacked(ARCHIVES[version], tmp_path) / "analyses" / "complete"
+async def test_the_rows_of_a_new_study_are_compared_with_the_stored_row_sets(tmp_path, version, removed):
+    folder = unpacked(ARCHIVES[version], tmp_path, "analyses/complete")
     heading, *rows = (folder / "c.csv").read_text().splitlines(keepends=True)
     (folder / "c.csv").write_text("".join([heading, *rows[removed:]]))
     shutil.rmtree(folder / "run")
@@ -124,8 +137,7 @@ def test_the_rows_of_a_new_study_are_compared_with_the_stored_row_sets(tmp_path,
     write_document(folder / "federation.yaml", "Federation", TRIAL | {"analyses": ANALYSES[:1]}, "later")
     write_document(folder / "policy.yaml", "SitePolicy", POLICY | {"rowSets": "Distinct"})
     machine = Machine(folder)
-    with machine.coordinating("federation.yaml", "run", "c"), machine.running(*JOIN) as site:
-        status = site.wait(HANG_SECONDS)
+    status = (await run_trial(folder)).status
     notices = [entry["message"] for entry in machine.entries("c") if entry["kind"] == "similarRows"]
     if removed:
         assert status == AGAINST_POLICY

@@ -35,7 +35,7 @@ def version(request):
 
 @pytest.fixture
 def machine(version, tmp_path):
-    return Machine(unpacked(ARCHIVES[version], tmp_path) / "offers")
+    return Machine(unpacked(ARCHIVES[version], tmp_path, "offers"))
 
 
 @pytest.fixture

@@ -14,13 +14,15 @@ from tests.integration.released.release import unpacked
 from tests.integration.released.store_0_5 import PROJECT_ROUNDS, PROJECTS, predict, run_project
 from tests.integration.released.store_0_6 import ARCHIVES
 
+pytestmark = pytest.mark.usefixtures("preloaded_torch")
+
 NUMBER = re.compile(r"-?\d+\.?\d*")
 WRONG_SPLIT = {"ClassesDiffer", "ExamplesRepeated", "HeldOutExamplesTrained", "SplitChanged"}
 
 
 @pytest.fixture(params=["0.5.0", "0.6.0"])
 def machine(request, name, tmp_path):
-    return Machine(unpacked(ARCHIVES[request.param], tmp_path) / "projects" / name)
+    return Machine(unpacked(ARCHIVES[request.param], tmp_path, f"projects/{name}"))
 
 
 def summary_of(machine, run):

@@ -45,7 +45,7 @@ def names_in(folder):
 )
 @pytest.mark.parametrize("version", ["0.5.0", "0.6.0"])
 def test_a_publication_that_is_written_again_keeps_its_files_fields_and_columns(version, run, example, tmp_path):
-    folder = unpacked(ARCHIVES[version], tmp_path) / run
+    folder = unpacked(ARCHIVES[version], tmp_path, run)
     before = names_in(folder / "publication")
     assert example in before
     Machine(folder.parent).at_once("results", folder.name, "--publication", "-o", "today")

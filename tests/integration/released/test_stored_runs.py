@@ -39,18 +39,18 @@ RESTORE = ("--output", "restored", "--from", "archive.tar")
     ],
 )
 def test_a_stored_run_keeps_its_history_and_ends_with_the_right_model(name, options, tmp_path):
-    continue_and_check(unpacked(STORED_0_2_DEV, tmp_path) / name, *options)
+    continue_and_check(unpacked(STORED_0_2_DEV, tmp_path, name), *options)
 
 
 @pytest.mark.parametrize("options", [RESUME, (*RESTORE, "--key", "run-model.key")], ids=["folder", "archive"])
 def test_a_run_with_ckks_continues_with_its_model_key(options, tmp_path):
-    continue_and_check(unpacked(STORED_0_2, tmp_path) / "ckks", *options)
+    continue_and_check(unpacked(STORED_0_2, tmp_path, "ckks"), *options)
 
 
 @pytest.mark.parametrize("options", [RESUME, RESTORE], ids=["folder", "archive"])
 def test_a_run_with_a_table_keeps_its_held_out_rows_and_its_statistics(options, tmp_path):
     """With another split, the model would be evaluated on rows that it was trained on."""
-    folder = unpacked(STORED_0_2, tmp_path) / "table"
+    folder = unpacked(STORED_0_2, tmp_path, "table")
     before = {file: json.loads(file.read_text()) for file in folder.glob("silo-*.json")}
     assert len(before) == 3
     for file in before:
@@ -67,7 +67,7 @@ def test_a_run_with_a_table_keeps_its_held_out_rows_and_its_statistics(options, 
 
 
 def test_a_simulation_continues_with_its_time_and_the_state_of_its_clients(tmp_path):
-    folder = unpacked(STORED_0_2, tmp_path) / "simulation"
+    folder = unpacked(STORED_0_2, tmp_path, "simulation")
     summary, simulation = folder / "run" / "summary.json", folder / "run" / "simulation.json"
     rounds, before = json.loads(summary.read_text())["rounds"], json.loads(simulation.read_text())
     options = ("--population", "population.yaml", "--workers", "1", "--set", f"termination.maxRounds={ROUNDS}")
@@ -86,7 +86,7 @@ def test_a_simulation_continues_with_its_time_and_the_state_of_its_clients(tmp_p
 
 def test_an_asynchronous_run_continues_with_the_defaults_of_its_release(tmp_path):
     """In 0.5.0, each update made a version, with the weight 0.6 / sqrt(1 + staleness)."""
-    folder = unpacked(STORED_0_5, tmp_path) / "asynchronous"
+    folder = unpacked(STORED_0_5, tmp_path, "asynchronous")
     before = json.loads((folder / "run" / "last-status.json").read_text())
     assert 0 < before["committedRounds"] < VERSIONS
     Machine(folder).metisfl(*RUN, "--resume")
@@ -107,7 +107,7 @@ def test_an_asynchronous_run_continues_with_the_defaults_of_its_release(tmp_path
 
 
 def test_an_asynchronous_run_with_balanced_steps_keeps_its_versions_and_their_weights(tmp_path):
-    folder = unpacked(STORED_0_6, tmp_path) / "asynchronous"
+    folder = unpacked(STORED_0_6, tmp_path, "asynchronous")
 
     def task_weights():
         with closing(sqlite3.connect(folder / "run" / "history.sqlite")) as history:
@@ -124,7 +124,7 @@ def test_an_asynchronous_run_with_balanced_steps_keeps_its_versions_and_their_we
 
 
 def test_a_run_continues_without_the_site_that_has_left_and_still_counts_its_part(tmp_path):
-    folder = unpacked(STORED_0_6, tmp_path) / "departed"
+    folder = unpacked(STORED_0_6, tmp_path, "departed")
     printed = Machine(folder).metisfl(*RUN, "--resume")
     steps = STORED_ROUNDS * np.mean([1, 2, 1]) + (ROUNDS - STORED_ROUNDS) * np.mean([1, 2])
     np.testing.assert_allclose(load_file(folder / "run" / "model.safetensors")["w"], steps * STEP, atol=1e-5)
@@ -133,7 +133,7 @@ def test_a_run_continues_without_the_site_that_has_left_and_still_counts_its_par
 
 @pytest.mark.parametrize(("first_held_out", "is_warned"), [("0", False), ("1", True)], ids=["same", "other"])
 def test_the_held_out_examples_are_compared_with_the_stored_fingerprints(first_held_out, is_warned, tmp_path):
-    machine = Machine(unpacked(STORED_0_5, tmp_path) / "examples")
+    machine = Machine(unpacked(STORED_0_5, tmp_path, "examples"))
     assert any(machine.folder.glob("run/learners/*/*.examples"))
     machine.environment["FIRST_HELD_OUT"] = first_held_out
     machine.metisfl(*RUN, "--resume", "--set", f"termination.maxRounds={ROUNDS}")

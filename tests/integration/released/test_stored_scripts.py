@@ -18,7 +18,7 @@ from tests.integration.released.store_0_6 import ARCHIVES
 
 @pytest.mark.parametrize("version", ["0.4.0", "0.5.0", "0.6.0"])
 def test_an_interrupted_script_ends_with_the_model_of_its_run_alone(version, tmp_path):
-    folder = unpacked(ARCHIVES[version], tmp_path) / "script"
+    folder = unpacked(ARCHIVES[version], tmp_path, "script")
     assert any(folder.glob(f"run/**/script-states/{STORED_ROUNDS}-*"))
     Machine(folder).metisfl(*RUN, "--resume")
 

@@ -25,7 +25,7 @@ REFUSED, AGAINST_POLICY = 5, 8
 
 @pytest.fixture
 def sites(tmp_path):
-    return unpacked(STORED_0_2, tmp_path) / "sites"
+    return unpacked(STORED_0_2, tmp_path, "sites")
 
 
 def edit_spec(file, **fields):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shutil
+from collections.abc import Sequence
 from pathlib import Path
 
 import numpy as np
@@ -48,9 +49,9 @@ POLICY = {
 JOIN = ("join", "run/bundles/c.yaml", "--state-dir", "c", "--policy", "policy.yaml", "--parameters", "data=c.csv")
 
 
-def write_sites(folder: Path) -> None:
+def write_sites(folder: Path, sites: Sequence[str] = SITES) -> None:
     shutil.copy(Path(__file__).with_name("spread.py"), folder)
-    for number, site in enumerate(SITES):
+    for number, site in enumerate(sites):
         random, rows = np.random.default_rng(number), 120 + 20 * number
         treated, age = random.integers(0, 2, rows), random.integers(30, 70 + 5 * number, rows)
         risk = (age - 50) / 20 - 0.6 * treated
@@ -65,11 +66,11 @@ def write_sites(folder: Path) -> None:
         pd.DataFrame(table).to_csv(folder / f"{site}.csv", index=False)
 
 
-def check_results(results, folder: Path) -> None:
+def check_results(results, folder: Path, sites: Sequence[str] = SITES) -> None:
     """`results`: the content of results.json. Trees have no reference here; `check_trees` compares them."""
     import statsmodels.api as sm
 
-    rows = pd.concat([pd.read_csv(folder / f"{site}.csv").assign(site=site) for site in SITES], ignore_index=True)
+    rows = pd.concat([pd.read_csv(folder / f"{site}.csv").assign(site=site) for site in sites], ignore_index=True)
     x = np.column_stack([rows["arm"] == "treated", rows["age"]]).astype(float)
     assert list(results) == [each["name"] for each in ANALYSES]
     fits = {
