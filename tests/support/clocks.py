@@ -3,10 +3,12 @@
 import sys
 import time
 from contextlib import closing
+from unittest.mock import patch
 
 import pytest
 
 from tests.support.pauses import RunningTime
+from tests.support.waiting import until
 
 
 class StoppedClock:
@@ -20,6 +22,14 @@ class StoppedClock:
 
     def advance(self, seconds):
         self._now += seconds
+
+    async def pass_time(self, seconds):
+        """Advance, and wait until the controller has checked its deadlines."""
+        from metisfl_controller.conductor.conductor import Conductor
+
+        self.advance(seconds)
+        with patch.object(Conductor, "tick", autospec=True, side_effect=Conductor.tick) as tick:
+            await until(lambda: tick.called)
 
     def start(self):
         self._started_at = self._started_at or time.monotonic()

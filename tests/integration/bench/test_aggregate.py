@@ -9,13 +9,9 @@ from tests.integration.bench.running import bench, run
 HOUSING_32 = (8 * 32 + 32) + 100 * (32 * 32 + 32) + (32 + 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    ("layout", "parameters"),
-    [
-        ("uniform16", 100_003),
-        pytest.param("skewed16", 100_003, marks=pytest.mark.slow),
-        pytest.param("housing", HOUSING_32, marks=pytest.mark.slow),
-    ],
+    ("layout", "parameters"), [("uniform16", 100_003), ("skewed16", 100_003), ("housing", HOUSING_32)]
 )
 def test_the_mean_is_right_whole_and_through_the_engine(layout: str, parameters: int) -> None:
     asked = ["--learners", "9", "--parameters", "100003", "--layout", layout, "--rounds", "2"]

@@ -32,6 +32,7 @@ def test_every_codec_in_rounds_over_loopback() -> None:
     assert figures["Int8"]["max_error_of_bound"] > 0.5
 
 
+@pytest.mark.slow
 def test_one_codec_for_people() -> None:
     done = run("codecs", "--codec", "Int8", "--learners", "2", "--parameters", "64000", "--rounds", "1", "--no-shaped")
     assert done.returncode == 0, done.stderr

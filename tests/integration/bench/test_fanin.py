@@ -7,6 +7,7 @@ import pytest
 from tests.integration.bench.running import bench
 
 
+@pytest.mark.slow
 def test_fanin_in_a_codec_that_sends_updates() -> None:
     result = bench(
         "fanin", "--learners", "12", "--participants", "6", "--parameters", "1000", "--rounds", "2",

@@ -13,6 +13,7 @@ from tests.integration.bench.running import bench, run
 from tests.support.waiting import HANG_SECONDS
 
 
+@pytest.mark.slow
 def test_a_round_takes_at_least_what_the_slowest_line_needs() -> None:
     lines = ["--mbit", "1000", "--mbit", "16", "--rtt", "40"]
     result = bench("lines", "--sites", "2", "--parameters", "100000", "--rounds", "2", *lines)

@@ -8,6 +8,7 @@ from metisfl_bench.privacy_table import markdown
 from tests.integration.bench.running import bench, run
 
 
+@pytest.mark.slow
 def test_masked_rounds_with_a_lost_learner() -> None:
     asked = ["--learners", "5", "--parameters", "20000", "--rounds", "1", "--only", "masked_a_tenth_lost"]
 

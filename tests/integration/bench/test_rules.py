@@ -21,6 +21,7 @@ def test_rules_are_measured_beside_fedavg() -> None:
         assert figures["bytes_read_per_second"] > 0
 
 
+@pytest.mark.slow
 def test_one_rule_can_be_asked_for() -> None:
     result = bench("rules", "--learners", "5", "--parameters", "100", "--rounds", "1", "--rules", "Median")
     assert set(result["rules"]) == {"FedAvg", "Median"}

@@ -12,6 +12,7 @@ RATE = 100e6 / 8
 BURST = 256 * 1024
 
 
+@pytest.mark.slow
 def test_a_round_over_a_shaped_link_takes_the_time_of_its_bytes() -> None:
     try:
         with network("100mbit"):

@@ -54,7 +54,6 @@ def bytes_moved(record: RunRecord) -> tuple[int, int]:
     return record.rounds[0].bytes_sent, record.rounds[0].bytes_received
 
 
-# The first run of all may have to compile the kernels.
 @pytest.mark.parametrize(
     ("settings", "down", "up"),
     [

@@ -17,7 +17,7 @@ from tests.support.coordinator import (
     LEARNER,
     Study,
 )
-from tests.support.waiting import HANG_SECONDS
+from tests.support.waiting import HANG_SECONDS, all_succeed
 
 FROZEN = """
     def frozen_weights(self):
@@ -80,7 +80,7 @@ def test_a_site_also_stores_the_best_version(study: Study) -> None:
     # The loss falls, so an early version has its largest value.
     run = study.run("a", evaluation={"best": {"metric": "loss", "goal": "Maximise"}})
     site = study.join("a")
-    assert [process.wait(HANG_SECONDS) for process in (run, site)] == [0, 0], study.log()
+    all_succeed([run, site], study.log)
     stored = {file.name: sha256(file) for file in (study.root / "a" / "results").iterdir()}
     assert stored == {name: sha256(study.output / name) for name in ("model.safetensors", "best.safetensors")}
     assert len(set(stored.values())) == 2
@@ -89,7 +89,7 @@ def test_a_site_also_stores_the_best_version(study: Study) -> None:
 def test_other_code_is_a_warning_and_the_model_can_be_withheld(study: Study) -> None:
     run = study.run("ab", learner={"withholdModel": True}, output={"url": f"file://{study.root}/models"})
     sites = [study.join("a"), study.join("b", code=STALE)]
-    assert [process.wait(HANG_SECONDS) for process in (run, *sites)] == [0, 0, 0], study.log()
+    all_succeed([run, *sites], study.log)
     digests = {f"{site}-0": study.ledger(site, "code")[0]["sha256"] for site in "ab"}
     for learner, digest in digests.items():
         assert f"{digest[:10]} at {learner}" in study.warnings()["CodeDiffers"]

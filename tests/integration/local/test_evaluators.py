@@ -6,6 +6,8 @@ import itertools
 import json
 from pathlib import Path
 
+import pytest
+
 from metisfl_driver.local.results.record import RunRecord
 from tests.support import commands
 from tests.support.local_runs import report_data
@@ -27,6 +29,7 @@ spec:
 """
 
 
+@pytest.mark.usefixtures("preloaded_torch")
 def test_an_evaluators_metrics_end_a_run_and_stand_apart(tmp_path: Path) -> None:
     file, output = tmp_path / "federation.yaml", tmp_path / "out"
     file.write_text(FEDERATION)

@@ -8,8 +8,6 @@ import os
 import shlex
 import signal
 import sqlite3
-import subprocess
-import sys
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -27,6 +25,7 @@ from metisfl_controller.state.store import Store
 from metisfl_driver.local.folder.preparation import prepare_run
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.results.record import RunRecord
+from tests.support import commands
 from tests.support.deadlines import Deadlines
 from tests.support.holds import Holds
 from tests.support.local_runs import HELD, Run, Starter, processes_of
@@ -76,17 +75,13 @@ def nothing_runs(run: Run) -> None:
         pytest.param("breast-cancer", 0.95, [], id="breast-cancer", marks=pytest.mark.slow),
     ],
 )
+@pytest.mark.usefixtures("preloaded_torch")
 def test_an_example_trains_to_its_accuracy(example: str, accuracy: float, settings: list[str], tmp_path: Path) -> None:
     output = tmp_path / "out"
     file = EXAMPLES / example / "federation.yaml"
     options = ["--output", str(output), "--json", "--no-progress", *settings]
-    done = subprocess.run(
-        [sys.executable, "-m", "metisfl", "run", str(file), *options],
-        capture_output=True,
-        text=True,
-        check=False,
-        timeout=HANG_SECONDS,
-    )
+    # Each example starts once as it does for a user, in new interpreters.
+    done = commands.run(["run", file, *options], tmp_path, forked=bool(settings))
     assert done.returncode == 0, done.stderr
     summary = summary_of(done.stdout)
     assert summary["complete"] is True

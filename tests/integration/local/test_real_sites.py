@@ -114,6 +114,7 @@ def assert_account(document, sites, version):
     [pytest.param({}, marks=pytest.mark.slow), {"privacy": {"secureAggregation": {}}}],
     ids=["clear", "masked"],
 )
+@pytest.mark.usefixtures("preloaded_torch")
 def test_the_final_model_is_that_of_all_rows_and_the_account_is_true(study, deadlines, privacy):
     code, spec = generated_project(study.root)
     faulty = replaced(code, "train=table.train,", "train=(table.train[0] / 2, table.train[1]),")

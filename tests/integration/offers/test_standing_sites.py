@@ -190,6 +190,7 @@ def test_sites_get_a_usable_model_with_ckks_and_selection(consortium):
     assert "row 5: benign with probability" in printed.stdout
 
 
+@pytest.mark.usefixtures("preloaded_torch")
 def test_a_privacy_budget_holds_over_two_studies(consortium):
     group = consortium(SITES[:1], {"differentialPrivacy": {"maxEpsilon": "3"}})
     spec = with_tutorial(group)

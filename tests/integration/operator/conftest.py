@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -39,6 +40,16 @@ from tests.integration.operator.control_plane import (
 from tests.integration.operator.world import Controller, World
 from tests.support.waiting import HANG_SECONDS, eventually
 
+_STOP = pytest.StashKey[Callable[[], None]]()
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> None:
+    """Stop the control plane when a worker leaves this folder, because even an idle one takes processor time. The scope
+    `package` would do that, but a package named `operator` would shadow the standard library's module."""
+    if nextitem is not None and nextitem.path.parent != item.path.parent and _STOP in item.config.stash:
+        item.config.stash[_STOP]()
+
 
 def need(binary: str) -> Path:
     """Path of a control-plane binary; the test is skipped (or fails, where a cluster is required) without it."""
@@ -52,11 +63,12 @@ def need(binary: str) -> Path:
 
 
 @pytest.fixture(scope="session")
-def control_plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
+def control_plane(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
     """etcd, the API server and a few controllers, with the Federation CRD installed."""
     for program in PROGRAMS:
         need(program)
     with running_control_plane(tmp_path_factory.mktemp("control-plane")) as server:
+        request.config.stash[_STOP] = partial(request._fixturedef.finish, request)
         yield server
 
 

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
+import os
 from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
@@ -14,8 +13,9 @@ import pytest
 from metisfl.api import FederationState
 from metisfl_driver.bundle import read_bundle
 from tests.integration.operator.world import FEDERATION, World
+from tests.support import commands
 from tests.support.archives import archive
-from tests.support.waiting import HANG_SECONDS, eventually
+from tests.support.waiting import eventually
 
 Metisfl = Callable[..., str]
 
@@ -25,15 +25,9 @@ GROUPS = [*FEDERATION["spec"]["learnerGroups"], {"name": "hospital", "external":
 @pytest.fixture
 def metisfl(control_plane: Any, world: World, tmp_path: Path) -> Metisfl:
     def run(*arguments: str) -> str:
-        done = subprocess.run(
-            [sys.executable, "-m", "metisfl", *arguments, "-n", world.space.name],
-            env={"PATH": "/usr/bin:/bin", "KUBECONFIG": str(control_plane.kubeconfig), "HOME": str(tmp_path)},
-            cwd=tmp_path,
-            capture_output=True,
-            text=True,
-            timeout=HANG_SECONDS,
-            check=False,
-        )
+        own = {"PATH": "/usr/bin:/bin", "KUBECONFIG": str(control_plane.kubeconfig), "HOME": str(tmp_path)}
+        environment = dict.fromkeys(os.environ) | own
+        done = commands.run([*arguments, "-n", world.space.name], tmp_path, environment=environment)
         return done.stdout + done.stderr
 
     return run

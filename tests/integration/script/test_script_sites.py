@@ -15,7 +15,7 @@ from metisfl.user_code.script_command import ENTRYPOINT
 from tests.integration.script.started_scripts import SCRIPT, pids
 from tests.support import commands
 from tests.support.local_runs import alive
-from tests.support.waiting import HANG_SECONDS
+from tests.support.waiting import HANG_SECONDS, all_succeed
 
 # No site may run this command.
 LEARNER = {"entrypoint": ENTRYPOINT, "command": ["touch", "remote"], "parameters": {"command": "touch remote"}}
@@ -30,7 +30,7 @@ def test_sites_run_their_own_commands_and_end_with_the_published_model(study):
         study.join("a", "--", sys.executable, SCRIPT, "ranks", "--hf-token", "secret"),
         study.join("b", "--", sys.executable, SCRIPT, "crash"),
     ]
-    assert [each.wait(HANG_SECONDS) for each in (run, *sites)] == [0, 0, 0], study.log()
+    all_succeed([run, *sites], study.log)
 
     expected = moment = 0.0
     for delta in (5 / 3, 1, 5 / 3):  # Site b has twice the examples, and nothing of its second round counts.
@@ -126,7 +126,7 @@ def test_a_script_ends_with_the_result_if_it_asks_for_it(study):
         study.join("b", "--aggregate", "1", "--", sys.executable, SCRIPT, "result"),
         study.join("c", "--", sys.executable, SCRIPT),
     ]
-    assert [each.wait(HANG_SECONDS) for each in (run, *sites)] == [0] * 4, study.log()
+    all_succeed([run, *sites], study.log)
     final = load_file(study.output / "model.safetensors")["mean"][0]
     assert [np.load(study.root / site / "final.npy")[0] for site in "abc"] == [0, 0, final]
     assert final > 0

@@ -143,18 +143,22 @@ async def status_when(api, condition):
     return status
 
 
-async def test_termination_limits_the_wait_for_a_site_and_not_an_analysis_that_has_all_sites(tmp_path, hold):
+async def test_termination_limits_the_wait_for_a_site_and_not_an_analysis_that_has_all_sites(
+    tmp_path, hold, stopped_clock
+):
     limit = 8
     spec = study(termination={"tooFewLearnersSeconds": limit}, **SITES)
     async with federation_of(tmp_path, 3, spec) as (start, api):
         *_, leaving = map(start, range(3))
         await asyncio.to_thread(HELD.wait, HANG_SECONDS)
-        await asyncio.sleep(limit + 1)
+        await stopped_clock.pass_time(limit + 1)
         assert (await get(api, "federation"))["reason"] == "Analysing"
         leaving.cancel()
         await asyncio.wait([leaving])
         HOLD.clear()
         await status_when(api, lambda status: status["awaited"] == ["site-2"])
+        await stopped_clock.pass_time(limit + 1)
+        stopped_clock.start()
         status = await status_when(api, lambda status: status["state"] == "Failed")
     assert (status["reason"], status["awaited"]) == ("TooFewLearners", [])
     assert status["message"].endswith("missing: site-2")
