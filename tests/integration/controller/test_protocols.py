@@ -221,7 +221,8 @@ async def test_versions_made_one_after_the_other_of_what_has_waited_do_not_pile_
 
 async def test_what_becomes_too_stale_while_it_waits_is_let_go_of(training: Scenes, commits: threading.Event) -> None:
     names = ["a-0", "a-1", "a-2"]
-    async with training(*names, **asynchronous(maxStaleness=1)) as (table, players, tasks):
+    # Without mixing, a-2 would get its last task only after the leases of the others had expired.
+    async with training(*names, **asynchronous(maxStaleness=1, mixing="1")) as (table, players, tasks):
         await receive_the_first(players, tasks)
         for player, task in zip(players, tasks, strict=True):
             await player.delivers(task, weights(1.0))
