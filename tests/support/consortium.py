@@ -5,7 +5,6 @@ import json
 import os
 import re
 import shutil
-import socket
 import subprocess
 import sys
 from contextlib import chdir
@@ -16,6 +15,7 @@ from click.testing import CliRunner
 
 from metisfl_cli.main import main
 from metisfl_site.offers.folder import SiteFolder
+from tests.support.loopback import free_port
 from tests.support.waiting import HANG_SECONDS, eventually
 
 LEARNER = '''
@@ -147,8 +147,7 @@ class Consortium:
     def run(self, study, *options, prefix=(), **spec):
         (self.project / f"{study}.yaml").write_text(yaml.safe_dump(self.federation(study, **spec)))
         if study not in self.ports:
-            with socket.create_server(("127.0.0.1", 0)) as free:
-                self.ports[study] = free.getsockname()[1]
+            self.ports[study] = free_port()
         options = (*options, "--listen", f"127.0.0.1:{self.ports[study]}")
         return self.start(study, "run", f"{study}.yaml", "--output", self.root / study, *options, prefix=prefix)
 

@@ -3,19 +3,18 @@
 import json
 import re
 import shutil
-import socket
 import sys
 
 import yaml
 
 from metisfl_coordinator.folder import CoordinatorFolder
 from tests.support.consortium import Consortium
+from tests.support.loopback import free_port
 from tests.support.waiting import HANG_SECONDS
 
 
 def free_address():
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        return f"127.0.0.1:{free.getsockname()[1]}"
+    return f"127.0.0.1:{free_port()}"
 
 
 class ServedConsortium(Consortium):

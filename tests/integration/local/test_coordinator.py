@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import json
-import socket
 from pathlib import Path
 
 import pytest
@@ -17,6 +16,7 @@ from tests.support.coordinator import (
     LEARNER,
     Study,
 )
+from tests.support.loopback import free_port
 from tests.support.waiting import HANG_SECONDS, all_succeed
 
 FROZEN = """
@@ -142,8 +142,7 @@ def test_the_coordinator_sees_the_state_of_each_site(study: Study) -> None:
 
 
 def test_a_resumed_run_keeps_its_address_and_notices_changed_code(study: Study) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+    port = free_port()
     address = ("--listen", f"127.0.0.1:{port}", "--endpoint", f"localhost:{port}")
     spec = {"termination": {"maxRounds": 10_000}}
     run = study.run("a", *address, **spec)

@@ -33,11 +33,11 @@ from tests.integration.operator.control_plane import (
     PROGRAMS,
     RefusedError,
     Server,
-    free_port,
     kubeconfig_text,
     running_control_plane,
 )
 from tests.integration.operator.world import Controller, World
+from tests.support.loopback import free_port
 from tests.support.waiting import HANG_SECONDS, eventually
 
 _STOP = pytest.StashKey[Callable[[], None]]()

@@ -5,7 +5,6 @@ from __future__ import annotations
 import functools
 import json
 import os
-import socket
 import subprocess
 import sys
 from collections import Counter
@@ -19,6 +18,7 @@ import urllib3
 import yaml
 
 from metisfl_driver.cluster.crd import crd
+from tests.support.loopback import free_port
 from tests.support.waiting import HANG_SECONDS, eventually
 
 BINARIES = Path(os.environ.get("KUBEBUILDER_ASSETS") or Path(sys.prefix) / "kubernetes" / "bin")
@@ -34,13 +34,6 @@ rules: [{level: Metadata, users: [operator]}, {level: Metadata, userGroups: ["sy
 
 CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 CONTROLLERS = ("statefulset", "garbagecollector", "serviceaccount", "endpoint", "pvc-protection")
-
-
-def free_port() -> int:
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        port: int = listener.getsockname()[1]
-        return port
 
 
 class RefusedError(Exception):
