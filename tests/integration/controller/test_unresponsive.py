@@ -105,7 +105,8 @@ async def test_without_rounds_it_gets_no_task_before_it_returns(training: Scenes
         assert (await hanging.task("TRAIN")).model_version == 3
 
 
-async def test_the_end_does_not_wait_for_an_evaluator_whose_code_hangs(served: Scenes) -> None:
+async def test_the_end_does_not_wait_for_an_evaluator_whose_code_hangs(served: Scenes, stopped_clock: Any) -> None:
+    stopped_clock.start()
     groups = [{"name": "a", "replicas": 1}, {"name": "judge", "role": "Evaluator"}]
     async with served(learnerGroups=groups, termination={"maxRounds": 1}) as table:
         learner, judge = table.player("a-0"), table.player("judge-0")
@@ -116,5 +117,6 @@ async def test_the_end_does_not_wait_for_an_evaluator_whose_code_hangs(served: S
         await hangs(table, judge, [], group="evaluators", **SAYS_SO)
         await learner.delivers(await learner.task("TRAIN"))
         await learner.evaluate(await learner.task("EVALUATE"), accuracy=0.5)
+        stopped_clock.advance(15)  # An evaluator has this long to return.
         await learner.task("STOP")
         assert "judge-0 did not evaluate the last version" in (await table.status())["message"]

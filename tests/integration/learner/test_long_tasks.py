@@ -90,7 +90,7 @@ async def test_a_training_survives_hours_without_a_controller(controller, attach
         await controller.activities(pb.ACTIVITY_TRAINING)
         skipped.append(3 * 3600)
         await controller.stop()
-        await until(lambda: caplog.text.count("not connected") > 3, 30)
+        await until(lambda: caplog.text.count("not connected") > 3)
         await controller.start()
         assert (await controller.next_ready()).running_task == "t"
         held.go_on.release()
@@ -126,7 +126,7 @@ async def test_loading_does_not_count_towards_the_limit_for_connecting(controlle
 async def test_a_file_shows_that_code_runs_after_the_end(controller, attach, held, tmp_path):
     async with attach(controller.address, held, state_dir=tmp_path) as session:
         controller.tasks.put_nowait(pb.Task(kind=pb.TASK_KIND_STOP))
-        await until((tmp_path / FINISHING_FILE).exists, 30)
+        await until((tmp_path / FINISHING_FILE).exists)
         held.go_on.release()
         await session
     assert not (tmp_path / FINISHING_FILE).exists()
