@@ -173,7 +173,8 @@ def test_identity_keys_work_with_earlier_releases(controller, sites, warnings, r
     keys = [Ed25519PrivateKey.generate() for _ in sites]
     public = (key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH) for key in keys)
     (tmp_path / "peers").write_bytes(b"\n".join(public))
-    spec = MASKS | {
+    spec = {
+        "privacy": {"secureAggregation": MASKS["privacy"]["secureAggregation"] | {"minContributors": len(sites)}},
         "learner": {"entrypoint": "step_learner:StepLearner"},
         "learnerGroups": [{"name": "sites", "external": True, "maxLearners": len(sites)}],
         "selection": {"minLearners": len(sites)},
