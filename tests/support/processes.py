@@ -27,6 +27,9 @@ WITH_TORCH = ForkServer()
 WITH_TORCH.set_forkserver_preload(["tests.support.preloaded_torch"])
 
 _PR_SET_PDEATHSIG = 1
+# A Python that is built for old systems, such as conda's, has no functions for these system calls.
+_PIDFD_SEND_SIGNAL = 424
+_PIDFD_OPEN = 434
 
 # Numba reads the folder of the kernels when it is imported, which happens once, in the process that forks.
 compile_once()
@@ -61,7 +64,7 @@ class Process:
         if self.exit_status is None:
             for descriptor in _stop_tree(self.pid):
                 with suppress(ProcessLookupError):
-                    signal.pidfd_send_signal(descriptor, signal.SIGKILL)
+                    _system_call(_PIDFD_SEND_SIGNAL, descriptor, signal.SIGKILL, 0, 0)
                 select.select([descriptor], [], [], 60)
                 os.close(descriptor)
         self._process.join()
@@ -71,11 +74,19 @@ def _stop_tree(pid: int) -> list[int]:
     """Stop a process and its descendants, so that none reacts to the end of another. Returns their pidfds."""
     descriptors = []
     with suppress(ProcessLookupError, FileNotFoundError):
-        descriptors.append(os.pidfd_open(pid))
-        signal.pidfd_send_signal(descriptors[0], signal.SIGSTOP)
+        descriptors.append(_system_call(_PIDFD_OPEN, pid, 0))
+        _system_call(_PIDFD_SEND_SIGNAL, descriptors[0], signal.SIGSTOP, 0, 0)
         for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split():
             descriptors[:0] = _stop_tree(int(child))
     return descriptors
+
+
+def _system_call(number: int, *arguments: int) -> int:
+    result = ctypes.CDLL(None, use_errno=True).syscall(*map(ctypes.c_long, (number, *arguments)))
+    if result < 0:
+        error = ctypes.get_errno()
+        raise OSError(error, os.strerror(error))
+    return result
 
 
 def _run(main: Callable[[], int], environment: dict[str, str], log: str) -> None:
