@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import numpy as np
 import pytest
-from PIL import Image, TiffImagePlugin, features
+from PIL import Image, features
 
 from metisfl_learner.images import class_folders, describe_files, find_images, images_by_class, read_image
 
@@ -115,8 +115,7 @@ def test_a_tiff_with_several_pages_is_refused_unless_they_are_previews(tmp_path)
     with pytest.raises(ValueError, match=r"cut\.tif is damaged"), warnings.catch_warnings(action="ignore"):
         read_image(tmp_path / "cut.tif")
 
-    with TiffImagePlugin.AppendingTiffWriter(tmp_path / "photo.tif", new=True) as file:
-        red.save(file, "TIFF")
-        file.newFrame()
-        blue.resize((2, 2)).save(file, "TIFF", tiffinfo={254: 1})
+    preview = blue.resize((2, 2))
+    preview.encoderinfo = {"tiffinfo": {254: 1}}
+    red.save(tmp_path / "photo.tif", save_all=True, append_images=[preview])
     np.testing.assert_array_equal(read_image(tmp_path / "photo.tif"), red)
