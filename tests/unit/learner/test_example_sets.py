@@ -1,5 +1,6 @@
 """Misleading examples cause a warning, and honest ones cause none."""
 
+import multiprocessing
 import os
 import random
 from dataclasses import replace
@@ -24,8 +25,13 @@ X, Y = np.random.default_rng(0).normal(size=(200, 3)).astype(np.float32), np.ara
 ALL = np.arange(200)
 
 
+def global_noise():
+    """A pickled `random.random` would draw from a copy of the global generator."""
+    return random.random()
+
+
 class Augmented(Dataset):
-    def __init__(self, rows=ALL, noise=random.random, classes=""):
+    def __init__(self, rows=ALL, noise=global_noise, classes=""):
         self.rows, self.noise = rows, noise
         self.class_to_idx = {name: label for label, name in enumerate(classes)}
 
@@ -176,6 +182,14 @@ def test_a_data_set_with_workers_is_read_only_in_a_worker():
     found = ExampleSet.of(DataLoader(dataset, num_workers=1), 200)
     assert not hasattr(dataset, "reader")
     np.testing.assert_array_equal(found.fingerprints, ExampleSet.of(dataset, 200).fingerprints)
+
+
+@pytest.mark.filterwarnings("ignore:.*fork")
+def test_no_worker_is_left_if_a_data_set_has_no_fingerprints():
+    before = set(multiprocessing.active_children())
+    found = ExampleSet.of(DataLoader(Augmented(noise=random.Random().random), num_workers=1), 200)
+    assert len(found.fingerprints) == 0
+    assert set(multiprocessing.active_children()) <= before
 
 
 @pytest.mark.parametrize(("classes", "expected"), [("abc", []), ("ab", []), ("bc", ["ClassesDiffer"])])

@@ -16,6 +16,7 @@ import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from datetime import date
+from functools import partial
 from pathlib import PurePath
 from typing import Any, TypeAlias
 
@@ -182,16 +183,29 @@ def as_loader_reads(describe: Callable[[Any], Fingerprints], dataset: Any, loade
     if loader is None or not loader.num_workers:
         return describe(dataset)
     torch = sys.modules["torch"]
-    (fingerprints,) = torch.utils.data.DataLoader(
+    (outcome,) = torch.utils.data.DataLoader(
         [dataset],
         batch_size=None,
-        collate_fn=describe,
+        collate_fn=partial(_result_or_error, describe),
         num_workers=1,
         timeout=_WORKER_SECONDS,
         multiprocessing_context=loader.multiprocessing_context,
         generator=torch.Generator(),
     )
-    return np.asarray(fingerprints)
+    if isinstance(outcome, NoFingerprintsError):
+        raise outcome
+    return np.asarray(outcome)
+
+
+def _result_or_error(describe: Callable[[Any], Fingerprints], dataset: Any) -> Fingerprints | NoFingerprintsError:
+    """Return an error instead of raising it, so that the loader reaches its end and stops its worker.
+
+    Otherwise the garbage collector would stop the worker, which can hang with the fork server of Python 3.14.
+    """
+    try:
+        return describe(dataset)
+    except Exception as error:  # noqa: BLE001 - the user's data set can raise anything
+        return NoFingerprintsError(str(error))
 
 
 def _fingerprints_by_position(read: Callable[[int], Any], count: int) -> Fingerprints:
