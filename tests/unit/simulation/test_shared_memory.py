@@ -1,5 +1,6 @@
 """Messages between the coordination process and a local worker. Both ends are in this process."""
 
+from concurrent.futures import ThreadPoolExecutor
 from multiprocessing import Pipe
 
 import numpy as np
@@ -17,6 +18,15 @@ def ends():
         yield SharingConnection(one), SharingConnection(other)
 
 
+def passed(message, sender, receiver):
+    """On macOS and from Python 3.14 on, sending a new segment blocks until the other end has received it."""
+    with ThreadPoolExecutor(1) as thread:
+        sending = thread.submit(sender.send, message)
+        received = receiver.receive()
+        sending.result()
+    return received
+
+
 def lent_copy(connection, array):
     copy = connection.allocate(array.nbytes).view(array.dtype)
     copy[:] = array
@@ -26,8 +36,7 @@ def lent_copy(connection, array):
 def test_an_allocated_array_is_not_copied(ends):
     sender, receiver = ends
     array = lent_copy(sender, np.zeros(SHARED_BYTES))
-    sender.send(array)
-    received = receiver.receive()
+    received = passed(array, sender, receiver)
     array[-1] = 7
     assert received[-1] == 7
 
@@ -45,8 +54,7 @@ def test_arrays_stay_intact_while_a_view_refers_to_them(ends, seed, least, monke
         given = [lent_copy(sender, array) if rng.random() < 0.5 else array for array in sent]
         if rng.random() < 0.2:
             sender.allocate(SHARED_BYTES)[:] = 0
-        sender.send({"arrays": given})
-        for array, expected in zip(receiver.receive()["arrays"], sent, strict=True):
+        for array, expected in zip(passed({"arrays": given}, sender, receiver)["arrays"], sent, strict=True):
             assert array.nbytes < SHARED_BYTES or array.ctypes.data % 64 == 0
             held.append((array[1:].data, expected[1:]))
         held = [each for each in held if rng.random() < 0.8]
@@ -61,8 +69,7 @@ def test_segments_are_used_again_and_spare_ones_are_closed(ends, monkeypatch):
     def exchange():
         coordination.send("job")
         assert worker.receive() == "job"
-        worker.send(np.ones(SHARED_BYTES))
-        return coordination.receive()
+        return passed(np.ones(SHARED_BYTES), worker, coordination)
 
     assert len({exchange().ctypes.data for _ in range(10)}) == 1
     files = psutil.Process().num_fds()
@@ -74,6 +81,5 @@ def test_segments_are_used_again_and_spare_ones_are_closed(ends, monkeypatch):
 def test_an_array_outlives_the_connection():
     one, other = Pipe()
     with one, other:
-        SharingConnection(one).send(np.arange(SHARED_BYTES).reshape(4, -1).T)
-        received = SharingConnection(other).receive()
+        received = passed(np.arange(SHARED_BYTES).reshape(4, -1).T, SharingConnection(one), SharingConnection(other))
     np.testing.assert_array_equal(received, np.arange(SHARED_BYTES).reshape(4, -1).T)
