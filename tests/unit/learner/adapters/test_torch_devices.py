@@ -48,7 +48,7 @@ def test_a_model_that_its_owner_has_put_on_a_gpu_stays_there(make_context: Conte
     assert learner.model[0].weight.device.type == "meta"
 
 
-@pytest.mark.parametrize(("name", "reason"), [("gpu", "Expected one of cpu, cuda"), ("cuda", "CUDA")])
+@pytest.mark.parametrize(("name", "reason"), [("gpu", "Expected one of cpu, cuda"), ("cuda", "(CUDA|NVIDIA)")])
 def test_a_device_that_cannot_be_used_is_an_error_of_the_parameter(
     make_context: Context, name: str, reason: str
 ) -> None:
