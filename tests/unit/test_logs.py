@@ -5,6 +5,8 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
+
 PROGRAM = """
 import asyncio, logging
 from metisfl.logs import configure, logger
@@ -21,6 +23,7 @@ logging.getLogger("my_learner").debug("the user's")
 """
 
 
+@pytest.mark.extended
 def test_libraries_keep_their_internals_to_themselves() -> None:
     done = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, text=True, check=True)
     assert [line.split(maxsplit=2)[2] for line in done.stderr.splitlines()] == ["ours", "the user's"]

@@ -47,6 +47,7 @@ def test_the_excluded_paths_exist():
     assert [path for path in NEVER if not (ROOT / path).exists()] == []
 
 
+@pytest.mark.extended
 def test_no_test_starts_when_the_time_is_over(tmp_path):
     (tmp_path / "test_suite.py").write_text(SUITE)
     options = [

@@ -51,6 +51,7 @@ def test_points_and_tests_equal_those_of_the_pooled_rows(min_count):
     assert (result.stratified_log_rank.chi_square, result.stratified_log_rank.p) == pytest.approx(stratified)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(20))
 def test_no_small_count_and_no_single_time_is_shown(seed):
     frame = patients(30 + 24 * seed, seed)

@@ -23,6 +23,8 @@ from tests.support.analyses_in_memory import patients, reasons, run, table_of
 from tests.support.true_numbers import is_rounding
 from tests.unit.analyses.regressions import COX, LINEAR, LOGISTIC
 
+pytestmark = pytest.mark.extended
+
 SMALL_TRIAL = LINEAR | {"outcome": "y", "terms": ["treated", "before"], "sites": "Intercepts", "heterogeneity": True}
 BY_STAGE = {"terms": ["arm", "age"], "subgroups": {"of": "arm", "by": "stage"}}
 STAGES = ["I", "II", "III"]

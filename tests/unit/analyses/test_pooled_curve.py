@@ -12,6 +12,8 @@ from metisfl_analyses.regression.pooled_curve import CURVE, covering_curves
 from metisfl_driver.display.analyses import analyses_lines
 from tests.support.analyses_in_memory import analysis_of, patients, rows_of, run, table_of
 
+pytestmark = pytest.mark.extended
+
 CURVES = {"type": "KaplanMeier", "time": "time", "event": "died"}
 COX = CURVES | {"type": "Cox", "terms": ["age"]}
 

@@ -46,6 +46,7 @@ def test_coefficients_and_errors(tmp_path, masked, key, study):
         assert_values_of_r(key, name, result)
 
 
+@pytest.mark.extended
 def test_four_hospitals_confound_a_pooled_model_and_differ_in_their_estimates(tmp_path, masked):
     results = results_of(*published.heart(tmp_path), masked)
     compared = {"metaFbs": results.pop("metafbs"), "metaOldpeak": results.pop("metaoldpeak")}
@@ -71,6 +72,7 @@ def test_four_hospitals_confound_a_pooled_model_and_differ_in_their_estimates(tm
         assert [result["heterogeneity"][0][each] for each in fields] == pytest.approx(expected, rel=0, abs=1e-6)
 
 
+@pytest.mark.extended
 def test_a_trial_is_compared_with_an_external_control_arm(tmp_path, masked):
     for name, result in results_of(*published.external_control(tmp_path), masked).items():
         assert_values_of_r("breast", name, result)

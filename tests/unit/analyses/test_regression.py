@@ -12,6 +12,8 @@ from metisfl_driver.display.analyses import analyses_lines
 from tests.support.analyses_in_memory import analysis_of, patients, reasons, rows_of, run
 from tests.unit.analyses.regressions import COX, LINEAR, LOGISTIC, MODELS, POISSON, TERMS, pooled
 
+pytestmark = pytest.mark.extended
+
 
 def assert_agrees(result, frame, entry):
     expected, likelihood = pooled(frame, entry)

@@ -595,6 +595,7 @@ def test_what_a_bundle_lacks_is_told(
 # ---- install, names
 
 
+@pytest.mark.extended
 def test_install_prints_what_the_chart_would_make(metisfl: Metisfl) -> None:
     output = metisfl("install", "-n", "fl", "--operator-image", "r/op:1", "--learner-image", "r/learner:1").output
     objects = list(yaml.safe_load_all(output))

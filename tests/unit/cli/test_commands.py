@@ -104,6 +104,7 @@ def test_validate_tells_unreadable_from_invalid(tmp_path: Path) -> None:
     assert metisfl("validate", str(tmp_path)).exit_code == 2
 
 
+@pytest.mark.extended
 def test_crd_prints_the_definition_of_federation() -> None:
     document = yaml.safe_load(metisfl("crd").output)
     assert document["metadata"]["name"] == "federations.metisfl.dev"

@@ -478,6 +478,7 @@ yaml_pieces = st.sampled_from(
 yaml_like = st.lists(yaml_pieces, max_size=40).map("".join)
 
 
+@pytest.mark.extended
 @given(text=yaml_like | st.binary(max_size=60).map(lambda data: data.decode("latin-1")))
 @settings(max_examples=400)
 def test_arbitrary_text_never_gives_a_traceback(text: str, tmp_path_factory: pytest.TempPathFactory) -> None:

@@ -49,6 +49,7 @@ def test_what_cannot_become_a_hello_is_refused_at_once(start):
         Hello().add(start)
 
 
+@pytest.mark.extended
 def test_a_damaged_hello_is_refused_or_has_the_name_that_openssl_reads():
     numbers = random.Random(1)
     hellos = [hello_for(NAME), in_records(hello_for(NAME), 60), hello_for(None)]

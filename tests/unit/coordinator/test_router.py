@@ -140,6 +140,7 @@ def test_a_hello_that_never_ends_is_refused(port):
     assert [receive(served.connect(data), 1) for data in (b"", hello_for("study.test")[:-1])] == [b"", b""]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("sent", [b"", hello_for("study.test")], ids=["silent", "with a study's name"])
 def test_thousands_of_idle_connections_neither_stay_nor_keep_sites_out(port, sent):
     raise_limit()

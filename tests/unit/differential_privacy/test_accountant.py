@@ -11,6 +11,7 @@ from metisfl.differential_privacy.budget import Budget, BudgetSpentError
 DELTA = 1e-5
 
 
+@pytest.mark.extended
 @pytest.mark.filterwarnings("ignore:Optimal order is")
 @pytest.mark.parametrize(("rate", "noise"), list(product((0.001, 0.04, 0.3, 1.0), (0.5, 1.12, 8.0))))
 def test_epsilon_agrees_with_opacus(rate, noise):

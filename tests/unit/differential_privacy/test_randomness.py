@@ -35,12 +35,14 @@ def noise():
     return PrivateRng().normal(size=1 << 22)
 
 
+@pytest.mark.extended
 def test_moments_of_the_noise(noise):
     for power in range(1, 7):
         mean, square = stats.norm.moment(power), stats.norm.moment(2 * power)
         assert abs(stats.moment(noise, power, center=0) - mean) < SIGMAS * np.sqrt((square - mean**2) / noise.size)
 
 
+@pytest.mark.extended
 def test_shape_and_tails_of_the_noise(noise):
     assert stats.kstest(noise, "norm").pvalue > 1e-9
     for limit in (1, 2, 3, 4, 4.5):

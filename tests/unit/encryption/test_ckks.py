@@ -87,6 +87,7 @@ def test_encryption_is_random_and_decryption_has_no_noise() -> None:
     assert decrypt_model(KEY, first, layout).tobytes() == decrypt_model(KEY, second, layout).tobytes()
 
 
+@pytest.mark.extended
 def test_the_largest_sum_of_the_largest_digits_is_exact() -> None:
     cipher, digits = Cipher(KEY), np.full(ckks.DEGREE, -(2.0**32))
     total, one = np.zeros(ckks.RECORD_WORDS, np.uint64), np.empty(ckks.RECORD_WORDS, np.uint64)

@@ -30,6 +30,7 @@ def as_the_controller_reads(plan: PartitionPlan) -> PartitionPlan:
     return PartitionPlan.of_controller(json.dumps(plan.for_controller()))
 
 
+@pytest.mark.extended
 @given(st.integers(1, 20), st.lists(groups, min_size=1, max_size=6))
 def test_shares_are_never_moved_nor_given_twice(count: int, history: list[list[LearnerGroup]]) -> None:
     plan = undivided(count)

@@ -21,6 +21,8 @@ from metisfl_site.offers.table_jobs.site_table import problems
 from metisfl_site.offers.text import leaving, pages
 from tests.unit.offers.staged import SITE
 
+pytestmark = pytest.mark.extended
+
 MARKUP = "<script>alert(1)</script> & <img src=x>"
 STATED = {
     "purpose": f"Risk after surgery\n{MARKUP}\u202e",

@@ -112,6 +112,7 @@ def test_a_study_that_cannot_get_a_copy_cannot_be_approved(staged):
     assert "table.columns: " in stage.command("approve", "one", study.offer.short_digest, status=1)
 
 
+@pytest.mark.extended
 def test_the_steward_reads_which_columns_the_copy_really_has(staged):
     stage = staged()
     (stage.root / f"{SITE}.txt").write_text("id,sex,Age,weight\n1,0,61,70\n")

@@ -2,9 +2,12 @@
 
 import shutil
 
+import pytest
+
 from tests.unit.offers.staged import SITE
 
 
+@pytest.mark.extended
 def test_a_folder_of_images_is_described_without_a_remark_and_counts_beside_an_old_public_file(staged):
     stage = staged()
     (image := stage.root / "scans" / "healthy" / "1.png").parent.mkdir(parents=True)

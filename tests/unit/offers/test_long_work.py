@@ -5,6 +5,8 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
+
 from metisfl_site.offers.serving import service
 from tests.unit.offers.staged import Stage
 
@@ -26,6 +28,7 @@ def test_a_working_learner_keeps_its_place_while_its_controller_is_away(tmp_path
     assert list(stage.learning()) == [waiting.id]
 
 
+@pytest.mark.extended
 def test_a_table_job_that_gets_no_data_ends_with_the_cause():
     command = [sys.executable, "-m", "metisfl_site.offers.table_jobs", "site_headings", "0.2"]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as job:

@@ -13,6 +13,8 @@ from metisfl_site.offers.studies import Decision, Progress, Received, State
 from tests.support.consortium import LEARNER
 from tests.unit.offers.staged import SITE
 
+pytestmark = pytest.mark.extended
+
 
 def with_other_code(stage, action):
     (stage.project / "learner.py").write_text(f"{LEARNER}#")

@@ -36,6 +36,7 @@ def merged(patch: Any) -> Any:
     return {key: merged(value) for key, value in patch.items() if value is not None}
 
 
+@pytest.mark.extended
 @settings(max_examples=200, deadline=None)
 @given(situations())
 def test_every_status_fits_the_schema(situation: Situation) -> None:

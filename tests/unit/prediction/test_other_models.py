@@ -22,6 +22,8 @@ from tests.support import analyses_in_memory
 from tests.unit.analyses.boosted_trees import TREES, examples, loaded, matrix
 from tests.unit.prediction.stored_runs import command, edit, federation, project, train
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.mark.parametrize("has_method", [True, False], ids=["today", "earlier release"])
 def test_images_are_predicted_and_scored_by_their_folders(has_method, monkeypatch, capsys, caplog):

@@ -167,6 +167,7 @@ def test_text_stays_text_in_a_spreadsheet(patients, monkeypatch):
     assert set(written.prediction) <= {"'=1+1", "'@home"}
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("words", "message"),
     [

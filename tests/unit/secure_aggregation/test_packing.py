@@ -74,6 +74,7 @@ def test_multiples_of_the_step_are_not_rounded() -> None:
     assert np.array_equal(summed(one_tensor(1000, 9), updates), updates.sum(axis=0))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("shift", [0, WIDE])
 def test_every_wrap_is_noticed(shift: int) -> None:
     """Also errors that are large powers of two, and several that would cancel out with equal factors."""

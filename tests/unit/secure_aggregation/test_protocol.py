@@ -42,6 +42,7 @@ def test_the_sum_is_exact_while_enough_learners_remain_and_nothing_comes_out_oth
             play.unmask(play.upload(contributors), shared, contributors, answering)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("learners", [60, 130])
 def test_the_sum_is_exact_in_a_sparse_graph_with_a_fifth_lost(learners: int) -> None:
     play = Play(learners, min_contributors=learners // 2)

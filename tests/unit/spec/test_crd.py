@@ -118,10 +118,12 @@ def test_copies_are_fresh(copy: str, rules: bool) -> None:
     assert (ROOT / copy).read_text() == crd_yaml(rules=rules), f"{copy} is stale: run hack/crd"
 
 
+@pytest.mark.extended
 def test_without_rules_there_is_no_cel() -> None:
     assert "x-kubernetes-validations" in crd_yaml()
     assert "x-kubernetes-validations" not in crd_yaml(rules=False)
 
 
+@pytest.mark.extended
 def test_yaml_says_the_same() -> None:
     assert yaml.safe_load(crd_yaml()) == crd()

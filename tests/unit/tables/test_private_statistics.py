@@ -32,6 +32,7 @@ def columns_of(rng, rows):
     return {"age": rng.normal(60, 12, rows), "dose": dose, "stage": rng.integers(-1, 3, rows), "cost": rng.random(rows)}
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("deviation", [1.0, 1.5 * SCALE])
 def test_the_noise_has_the_distribution_of_the_discrete_gaussian(deviation):
     drawn = np.array(with_noise([7] * 6000, deviation)) - 7
@@ -124,6 +125,7 @@ def scored(seed, rows, spread=1.2):
     return targets, logits, [Predictions(scores=[part]).histogram(rows // 5) for part in parts]
 
 
+@pytest.mark.extended
 def test_the_auc_of_2500_rows_is_within_a_hundredth_and_errors_are_as_stated():
     errors, stated = [], []
     for seed in range(100):

@@ -89,6 +89,7 @@ def test_quantiles_of_counts_are_whole_numbers() -> None:
     assert list(column.quantiles.values()) == np.percentile(visits, [5, 25, 50, 75, 95], method="inverted_cdf").tolist()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(30))
 def test_quantiles_are_within_the_bounds_and_exact_if_enough_rows_share_them(seed: int) -> None:
     chance = np.random.default_rng(seed)
@@ -106,6 +107,7 @@ def test_quantiles_are_within_the_bounds_and_exact_if_enough_rows_share_them(see
         assert abs(found - expected) <= (0 if (values == expected).sum() >= 11 else 0.04 * values.std())
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(30))
 def test_every_small_number_of_missing_values_fits_the_mean(seed: int) -> None:
     chance = np.random.default_rng(seed)

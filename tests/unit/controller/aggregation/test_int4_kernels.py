@@ -54,6 +54,7 @@ def test_folding_gives_the_weighted_sum_however_it_is_divided(size, count, seed)
     np.testing.assert_array_equal(apart, together)
 
 
+@pytest.mark.extended
 @SEEDED
 @given(sizes, st.sampled_from([np.float32, np.float64]), seeds)
 def test_the_kernel_and_the_reference_read_the_exact_values(size, dtype, seed):

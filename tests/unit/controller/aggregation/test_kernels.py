@@ -131,6 +131,7 @@ def test_buffers_that_are_too_short_are_refused() -> None:
 # ---- generated code
 
 
+@pytest.mark.extended
 @pytest.mark.skipif(os.environ.get("NUMBA_CPU_NAME") != BASELINE, reason="the processor lacks AVX2 and FMA")
 @pytest.mark.parametrize(
     ("loop", "conversion"),

@@ -207,6 +207,7 @@ def test_released_pages_are_not_resident(tmp_path: Path) -> None:
     assert (buffer == 7).all()
 
 
+@pytest.mark.extended
 def test_large_writes_are_synced_as_they_go(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     synced = []
     monkeypatch.setattr(os, "fdatasync", synced.append)

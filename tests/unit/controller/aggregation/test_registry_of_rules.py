@@ -70,6 +70,7 @@ LARGE = Layout.of(
 )
 
 
+@pytest.mark.extended
 @pytest.mark.usefixtures("kernels")
 @pytest.mark.parametrize("layout", [LAYOUT, LARGE], ids=["small", "large"])
 @pytest.mark.parametrize("codec", Codec)

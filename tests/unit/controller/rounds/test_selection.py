@@ -53,6 +53,7 @@ def named(*learners: str) -> list[Candidate]:
     return [Candidate(learner) for learner in learners]
 
 
+@pytest.mark.extended
 @given(policies, candidates(), st.integers(1, 100), st.integers(0, 3))
 def test_a_selection_is_a_repeatable_subset_of_the_ready_learners(
     policy: Selection, ready: list[Candidate], number: int, extra: int
@@ -105,6 +106,7 @@ def test_every_set_is_as_likely_as_any_other() -> None:
     assert sum((count - expected) ** 2 / expected for count in drawn.values()) < 33.7
 
 
+@pytest.mark.extended
 @given(candidates(), st.integers(1, 50), st.data())
 def test_a_missing_learner_changes_at_most_one_of_the_selected(
     ready: list[Candidate], number: int, data: st.DataObject
@@ -193,6 +195,7 @@ def test_power_of_choice_prefers_learners_without_a_known_loss() -> None:
     assert set(PowerOfChoice(4, 3, "loss", 0).select(ready, 1)) == {"a-0", "a-2", "a-3"}
 
 
+@pytest.mark.extended
 @given(candidates(), st.integers(1, 10), st.integers(1, 10), st.integers(1, 50))
 def test_power_of_choice_selects_the_highest_losses_of_the_drawn(
     ready: list[Candidate], candidates_: int, learners: int, number: int

@@ -123,6 +123,7 @@ def test_a_changed_byte_is_noticed(tmp_path: Path) -> None:
         read_model(path, layout, sha256)
 
 
+@pytest.mark.extended
 def test_neither_way_holds_a_second_model(tmp_path: Path) -> None:
     """Of a model in a mapped file, no array in memory is ever as large as the model."""
     layout = Layout.of({"w": np.zeros((1000, 20_000), np.float32), "n": np.zeros(1, np.int8)})

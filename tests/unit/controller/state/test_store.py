@@ -226,6 +226,7 @@ os.kill(os.getpid(), signal.SIGKILL)
 """
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("moment", ["before-the-row", "in-transaction"])
 def test_a_kill_before_the_commit_point_loses_the_round_and_nothing_else(tmp_path: Path, moment: str) -> None:
     killed = subprocess.run([sys.executable, "-c", CRASH, tmp_path, moment], check=False, timeout=60)

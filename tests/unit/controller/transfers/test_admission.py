@@ -279,6 +279,7 @@ LEARNERS = st.lists(
 )
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("in_order", [False, True])
 @settings(deadline=None)
 @given(

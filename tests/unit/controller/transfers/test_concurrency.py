@@ -46,6 +46,7 @@ def test_uploads_behind_one_bottleneck_fill_it_without_occupying_more_memory(sha
     assert seconds < 1.1 * 200 * MODEL / shared
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("spare", [0, 1000], ids=["in files", "in memory"])
 @pytest.mark.parametrize("rate", [2 * MBIT, 10 * MBIT, 20 * MBIT])
 def test_sites_with_their_own_slow_links_upload_in_parallel(rate, spare):

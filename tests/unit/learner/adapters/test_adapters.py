@@ -107,6 +107,7 @@ def by_hand(start: nn.Module) -> dict[str, Any]:
     return {name: tensor.numpy() for name, tensor in start.state_dict().items()}
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("data", [tensors(), Pairs()], ids=["tensors", "data set"])
 def test_torch_loop_is_gradient_descent_over_the_tasks_batches(make_context: Context, data: Any) -> None:
     learner = torch_learner(make_context(), train=data)

@@ -81,6 +81,7 @@ def descended(learner, steps, rate, start=None):
     return learner.train(start or learner.initial_weights(), task).weights
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("estimator", "targets"),
     [
@@ -106,6 +107,7 @@ def test_without_noise_the_steps_reach_the_optimum_of_scikit_learn(context, esti
 SGD = {"penalty": None, "learning_rate": "constant", "eta0": 0.1}
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("estimator", "targets"),
     [

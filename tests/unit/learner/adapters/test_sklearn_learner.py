@@ -40,6 +40,7 @@ def assert_same(first: Mapping[str, Any], second: Mapping[str, Any], names: Sequ
         assert first[name].tobytes() == np.asarray(second[name]).tobytes(), name
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "estimator",
     [
@@ -63,6 +64,7 @@ def test_one_learner_trains_bit_for_bit_as_partial_fit_does(make_context: Contex
     assert weights["t_"] == alone.t_ == 1 + 4 * len(X)
 
 
+@pytest.mark.extended
 def test_neural_network_starts_from_its_own_random_weights(make_context: Context) -> None:
     network = MLPClassifier((16,), random_state=3, shuffle=False)
     learner = SklearnLearner(make_context(), network, (X, Y), (X, Y), classes=DIGITS)

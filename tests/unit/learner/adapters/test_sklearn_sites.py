@@ -29,6 +29,8 @@ from metisfl_learner.adapters.sklearn import SklearnLearner, load_model
 from metisfl_learner.checks.ignored_settings import DEFAULT_LEARNING_RATE
 from tests.unit.learner.adapters.sklearn_rounds import average, task
 
+pytestmark = pytest.mark.extended
+
 NOISE = np.random.default_rng(0).normal(size=(600, 3))
 HALVES = np.arange(600) % 2
 TABLE = pd.DataFrame(NOISE, columns=["age", "weight", "height"])

@@ -83,6 +83,7 @@ class BlockingCopies(TorchDispatchMode):
         return result
 
 
+@pytest.mark.extended
 @pytest.mark.filterwarnings("ignore:.*meta parameter:UserWarning")
 @pytest.mark.parametrize("options", [{}, {"micro_batch_size": 2}], ids=str)
 def test_nothing_waits_for_the_device_between_batches(make_context: Context, options: dict[str, Any]) -> None:

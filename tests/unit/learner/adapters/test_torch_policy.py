@@ -27,6 +27,7 @@ def site_with(folder, data, *layers, **policy):
     return GatedSite(folder, lambda context: TorchLearner(context, model, data, None), **policy), seen
 
 
+@pytest.mark.extended
 @pytest.mark.filterwarnings("ignore:This DataLoader will create", "ignore:.*fork")
 @pytest.mark.parametrize("work", [{"epochs": 2}, {"steps": 2}, {"steps": 5}], ids=str)
 @pytest.mark.parametrize("data", DATA)

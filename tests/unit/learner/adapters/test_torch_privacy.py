@@ -63,6 +63,7 @@ def by_hand(model, x, y, loss, clip):
 WEIGHTED = nn.CrossEntropyLoss(weight=torch.tensor([100.0, 1, 1]))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("model", "options", "batched"),
     [
@@ -95,6 +96,7 @@ def test_an_example_whose_gradient_is_not_finite_counts_as_zero(private):
     assert step(private(network(), broken)) == pytest.approx(step(private(network())), abs=1e-4)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("dtype", "precision"), [(np.float32, 1e-5), (np.float64, 1e-9), (np.float16, 5e-3), (ml_dtypes.bfloat16, 2e-2)]
 )
@@ -108,6 +110,7 @@ def test_clipping_and_noise_hold_for_all_magnitudes(private, dtype, precision):
     check_clipping(linear, dtype, precision)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("form", ["tensors", "micro-batches", "rows of two shapes"])
 def test_the_mean_gradient_of_each_person_is_clipped(private, form):
     class Mean(nn.Linear):

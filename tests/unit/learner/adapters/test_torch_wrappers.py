@@ -10,6 +10,8 @@ from torch import nn
 from metisfl_learner.adapters.torch import TorchLearner
 from tests.support.torch_samples import INPUTS, LABELS, assert_equal, network, task
 
+pytestmark = pytest.mark.extended
+
 DATA = INPUTS, LABELS
 
 

@@ -102,6 +102,7 @@ def test_naming_the_data_keeps_what_its_state_directory_has_spent_and_other_data
     assert counted(started(tmp_path, dataset="tumours"), 6) == 1
 
 
+@pytest.mark.extended
 def test_processes_that_count_at_once_never_exceed_a_limit(folder):
     code = (
         "import sys, pathlib; from metisfl.sites.record import Record; record = Record(pathlib.Path(sys.argv[1]));"

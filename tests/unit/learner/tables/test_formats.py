@@ -161,6 +161,7 @@ def test_a_table_beyond_the_limit_is_refused(name, tmp_path):
         read(tmp_path / "site", ["dose"], {"table.limit": "0.001"})
 
 
+@pytest.mark.extended
 def test_gzip_is_refused_before_its_end(tmp_path, monkeypatch):
     """The end is damaged, so a reader that got there would report that instead."""
     monkeypatch.setattr(files, "_STEP_BYTES", 1 << 20)

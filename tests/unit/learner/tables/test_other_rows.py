@@ -35,6 +35,7 @@ SUMMARIES = {
 }
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", SUMMARIES)
 def test_a_summary_is_refused_with_its_row(name, tmp_path):
     at, inserted = SUMMARIES[name]
@@ -67,6 +68,7 @@ def test_examples_with_such_words_are_read(labels, tmp_path):
     assert read(workbook(tmp_path, data=[HEADINGS, *rows]), ["age", "weight"]) == EXPECTED
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(3))
 def test_small_whole_numbers_are_not_taken_for_summaries(seed, tmp_path):
     chance = np.random.default_rng(seed)

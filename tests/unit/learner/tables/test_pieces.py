@@ -58,6 +58,7 @@ def in_pieces(file, options=None):
     return list(read_pieces(file, COLUMNS, options or FileOptions(), print, keep_unused=True))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", FILES)
 def test_the_pieces_add_up_to_the_table(tmp_path, name):
     file = tmp_path / "table"

@@ -41,6 +41,7 @@ def sent_in_round(prepared, number):
     return evaluation, [buffer.tobytes() for buffer in result.content.buffers]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("transport", [Transport(Codec.TOPK, 0.2), Transport(control=True)], ids=["TopK", "Scaffold"])
 def test_repeating_every_round_after_a_restart_changes_nothing(make_context, tmp_path, transport):
     def start(folder):

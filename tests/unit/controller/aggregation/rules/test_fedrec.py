@@ -98,6 +98,7 @@ def test_metisfl_defect_asynchronous_fedrec_only_ever_uses_the_first_learner(tmp
     assert all((one != other).any() for one, other in pairwise(models))
 
 
+@pytest.mark.extended
 def test_within_1e_6_of_recomputation_after_1000_replacements(tmp_path: Path) -> None:
     federation = Federation(fed_rec(tmp_path, every=10**6))
     for number in range(40):

@@ -30,7 +30,7 @@ from tests.unit.controller.aggregation.rules.samples import FLOATS, FROZEN, Arra
 
 FAST = settings(max_examples=20, deadline=None, suppress_health_check=WITH_FIXTURES)
 
-pytestmark = pytest.mark.usefixtures("kernels")
+pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("kernels")]
 
 
 @st.composite

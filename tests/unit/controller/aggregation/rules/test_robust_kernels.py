@@ -25,7 +25,7 @@ from tests.unit.controller.aggregation.rules.samples import FLOATS, dtype_of
 FAST = settings(max_examples=25, deadline=None, suppress_health_check=WITH_FIXTURES)
 DTYPES = (*FLOATS, "int8", "int16", "int32", "int64", "uint8", "bool")
 
-pytestmark = pytest.mark.usefixtures("kernels")
+pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("kernels")]
 
 counts = st.integers(1, 60)
 sizes = st.sampled_from([0, 1, 63, 65, 1000, 5000])
