@@ -14,7 +14,7 @@ from metisfl.api.client import ControllerClient
 from metisfl.api.requests import EndRequest, RequestedRoundDocument, RoundRequest
 from metisfl.api.transport import ControllerApiError, Response, StatusError
 from metisfl.backoff import Backoff
-from metisfl.time_limits import RECONNECT_SECONDS
+from metisfl.time_limits import LONG_WORK_SECONDS, RECONNECT_SECONDS
 from metisfl_learner.aggregator.group_controller import as_file, read_model
 from metisfl_learner.aggregator.warnings import forward_warnings
 from metisfl_learner.learner import LearnerContext, Progress, TaskCancelled, Weights
@@ -154,7 +154,9 @@ def _fraction(group_round: RequestedRoundDocument, seconds: float) -> float:
     """Return how far a round is after so many seconds. In a long one, that depends only on the slowest learner."""
     if group_round.seconds_left is not None:
         return seconds / (seconds + group_round.seconds_left)
-    return 0.0 if group_round.working else group_round.contributions / max(1, group_round.participants)
+    if seconds > LONG_WORK_SECONDS / 2:  # The parent is about to estimate the remaining time from the fraction.
+        return 0.0
+    return group_round.contributions / max(1, group_round.participants)
 
 
 def is_complete(status: FederationDocument) -> bool:

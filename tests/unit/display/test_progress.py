@@ -326,3 +326,11 @@ def test_long_work_is_shown_every_two_minutes_in_a_file_and_advice_once():
     assert file.getvalue().splitlines().count(line) == 2
     assert file.getvalue().count("task.report(fraction)") == 1
     assert "training 41 %, about 1 h 50 min left" in text_of(shown, width=80)
+
+
+def test_quick_versions_give_no_estimate_while_a_learner_needs_much_longer():
+    shown = snapshot(2)
+    assert time_left(shown.document, shown.rounds, None, shown.now) is not None
+    work = WorkDocument(activity="Training", fraction=0.2, seconds=120, silent_seconds=0, seconds_left=480)
+    slow = shown.document.learners[0].model_copy(update={"work": work})
+    assert time_left(snapshot(2, learners=[slow]).document, shown.rounds, None, shown.now) is None

@@ -144,6 +144,7 @@ class Progress:
         if work is not None and (work.activity, work.task) == (activity, task):
             if fraction != work.fraction:
                 work.fraction = fraction
+                work.first_fraction = min(work.first_fraction, fraction)
                 work.advance(now)
             return
 
