@@ -225,9 +225,10 @@ def test_a_plan_from_the_defaults() -> None:
         min_learners=3,
         quorum_percent=100,
         round_deadline=600,
+        waits_for_work=True,
         max_rounds=10,
         group_sizes=GROUP_SIZES,
-        merging=Merging(deadline=600),
+        merging=Merging(deadline=600, waits_for_work=True),
     )
 
 
@@ -258,9 +259,10 @@ def test_a_plan_from_everything() -> None:
         max_rounds=5,
         evaluate_every=2,
         max_duration=60,
+        keeps_best=True,
         target=Target("loss", at_most=-0.5),
         group_sizes=GROUP_SIZES,
-        merging=Merging(deadline=600),
+        merging=Merging(deadline=600, waits_for_work=True),
     )
     assert [version for version in range(6) if plan.evaluates(version)] == [0, 2, 4]
     assert Plan.of(spec(selection={"minLearners": 1})).min_learners == 1
