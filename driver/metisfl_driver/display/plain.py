@@ -74,6 +74,7 @@ class PlainDisplay(QuietDisplay):
         super().__init__(console)
         self._max_seconds: int | None = None
         self._unit = "round"
+        self._are_participants_secret = False
         self._state: FederationState | None = None
         self._remark = ""
         self._rounds_shown = 0
@@ -87,6 +88,7 @@ class PlainDisplay(QuietDisplay):
         super().open(federation, output)
         self._max_seconds = federation.spec.termination.max_duration_seconds
         self._unit = federation.spec.protocol.type.unit
+        self._are_participants_secret = federation.spec.noise.facts.secret_participants
         _print(self._console, f"federation {federation.metadata.name}: {shape(federation)}; {goal(federation)}")
         if output:
             _print(self._console, f"output in {output}")
@@ -125,7 +127,7 @@ class PlainDisplay(QuietDisplay):
             _print(self._console, _TRAINING)
         for entry in new_rounds:
             # Without participants, a version is a model that the parent of an aggregator's group has sent.
-            if entry.participants:
+            if entry.participants or self._are_participants_secret:
                 _print(self._console, _round_line(entry, snapshot, self._max_seconds, self._unit))
         self._rounds_shown = len(snapshot.rounds)
 

@@ -334,3 +334,19 @@ def test_quick_versions_give_no_estimate_while_a_learner_needs_much_longer():
     work = WorkDocument(activity="Training", fraction=0.2, seconds=120, silent_seconds=0, seconds_left=480)
     slow = shown.document.learners[0].model_copy(update={"work": work})
     assert time_left(snapshot(2, learners=[slow]).document, shown.rounds, None, shown.now) is None
+
+
+def test_a_round_with_secret_participants_gets_its_line():
+    document = yaml.safe_load(YAML)
+    document["spec"] |= {
+        "privacy": {"differentialPrivacy": {"unit": "Learner", "epsilon": "3", "clipNorm": "0.5"}},
+        "selection": {"type": "Poisson", "poisson": {"probability": "0.5"}},
+        "aggregation": {"weighting": "Participants"},
+        "termination": {"maxRounds": 5},
+    }
+    secret = rounds(1)[0].model_copy(update={"participants": [], "started_at": START, "ended_at": START})
+    file = io.StringIO()
+    display = PlainDisplay(Console(file=file))
+    display.open(parse_federation(document), "")
+    display.update(replace(snapshot(1), rounds=[secret]))
+    assert "participants are secret" in file.getvalue()
