@@ -36,8 +36,10 @@ KEY = _KEY.private_bytes(_PEM, serialization.PrivateFormat.PKCS8, serialization.
 _WEBSOCKET_SUFFIX = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
 
 
-def certificate(subject: str, issuer: str = "intermediate", *, is_authority: bool = False) -> str:
-    """Return a certificate in PEM. It has no key usage, like those that many guides create with OpenSSL."""
+def certificate(
+    subject: str, issuer: str = "intermediate", *, is_authority: bool = False, key_usage: bool = False
+) -> str:
+    """Return a certificate in PEM. By default it has no key usage, like those that many guides create."""
     now = datetime.now(UTC)
     builder = x509.CertificateBuilder(
         issuer_name=x509.Name.from_rfc4514_string(f"CN={issuer}"),
@@ -47,6 +49,11 @@ def certificate(subject: str, issuer: str = "intermediate", *, is_authority: boo
         not_valid_before=now - timedelta(hours=1),
         not_valid_after=now + timedelta(hours=9),
     ).add_extension(x509.BasicConstraints(is_authority, None), critical=True)
+    builder = builder.add_extension(x509.SubjectKeyIdentifier(subject.encode()), critical=False)
+    builder = builder.add_extension(x509.AuthorityKeyIdentifier(issuer.encode(), None, None), critical=False)
+    if key_usage:
+        signs_certificates = x509.KeyUsage(*[False] * 5, True, *[False] * 3)
+        builder = builder.add_extension(signs_certificates, critical=True)
     if subject == "server":
         names = [x509.IPAddress(ip_address("127.0.0.1")), x509.DNSName(REMOTE)]
         builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
@@ -54,7 +61,9 @@ def certificate(subject: str, issuer: str = "intermediate", *, is_authority: boo
 
 
 ROOT = certificate("root", "root", is_authority=True)
-INTERMEDIATE = certificate("intermediate", "root", is_authority=True)
+INTERMEDIATE = certificate("intermediate", "root", is_authority=True, key_usage=True)
+STRICT_ROOT = certificate("root", "root", is_authority=True, key_usage=True)
+"""From Python 3.13 on, the Kubernetes client requires a key usage of an identity provider's authority."""
 
 
 class Server(ThreadingHTTPServer):

@@ -106,7 +106,7 @@ ACCEPTED = {
     "a plug-in that is not needed": Case({"certificate": "user"}, user=OWN_CERTIFICATE | plugin("exit 1")),
     "an identity provider": Case({"token": id_token(2**32)}, user=oidc(2**32)),
     "an identity provider that renews the token": Case(
-        {"token": id_token(2**32)}, user=oidc(1, **{"idp-certificate-authority-data": encoded(ROOT)})
+        {"token": id_token(2**32)}, user=oidc(1, **{"idp-certificate-authority-data": encoded(paths.STRICT_ROOT)})
     ),
     "a proxy with a password": Case(TOKEN, REMOTE_SERVER | {"proxy-url": f"http://{LOGIN}@<http>"}, through="http"),
     "a proxy with TLS": Case(TOKEN, REMOTE_SERVER | {"proxy-url": f"https://{LOGIN}@<https>"}, through="https"),
