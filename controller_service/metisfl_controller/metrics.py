@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Container, Mapping
+from collections.abc import Container, Iterable, Mapping
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
@@ -172,10 +172,15 @@ class ControllerMetrics:
         for group, count in counts.items():
             self._awaited_sites.labels(self._federation, group).set(count)
 
-    def long_work(self, works: Mapping[str, WorkDocument]) -> None:
-        """Export the long work of learners, beginning with what has stalled. Other learners lose their series."""
+    def long_work(self, works: Mapping[str, WorkDocument], stalled_members: Iterable[str] = ()) -> None:
+        """Export the long work of learners, beginning with what has stalled. Other learners lose their series.
+
+        `stalled_members` are learners behind aggregators, of which nothing else is known.
+        """
         for gauge in (self._work_seconds, self._work_ratio, self._work_remaining, self._work_stalled):
             gauge.clear()
+        for member in stalled_members:
+            self._work_stalled.labels(self._federation, member, "").set(1)
         for learner in sorted(works, key=lambda name: not works[name].stalled)[:MAX_WORK_SERIES]:
             work = works[learner]
             labels = (self._federation, learner, work.activity)

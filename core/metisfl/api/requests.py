@@ -95,7 +95,7 @@ class RequestedRoundDocument(_Document):
     evaluate: bool = Field(default=True, description="Whether the request asked for an evaluation")
     evaluation: EvaluationSummary | None = Field(default=None, description="Metrics of the given model, once known")
     warnings: list[WarningDocument] = Field(
-        default=[], description="The group's list, once the round has ended or while a learner has stalled"
+        default=[], description="The group's list, once the round has ended or while work takes long"
     )
     result: TrainingSummary | None = None
     budget_spent: bool = Field(default=False, description="Whether it has failed because the privacy budget is spent")

@@ -110,7 +110,7 @@ class Group:
         while True:
             group_round = self.call(poll, progress)
             repeat_failed = False
-            if group_round.ended or group_round.warnings:
+            if group_round.ended or group_round.working or group_round.warnings:
                 forward_warnings(group_round.warnings, self.context.warnings)
 
             if until_evaluated and group_round.evaluation is not None:

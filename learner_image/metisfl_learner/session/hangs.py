@@ -10,12 +10,15 @@ from __future__ import annotations
 
 import asyncio
 import faulthandler
+import math
+import os
 import time
 import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 from metisfl.logs import ContextLogger
+from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.time_limits import HANG_SECONDS, STALLED_SECONDS
 from metisfl.user_code.script_command import SLOWER_FACTOR
 from metisfl_learner.connection.lease import Lease
@@ -28,6 +31,8 @@ POLL_SECONDS = 0.1
 
 SLOW_SECONDS = 60.0
 """How long creating a learner may take before the log says where its code is."""
+
+_USERS_ACTIVITIES = (pb.ACTIVITY_INITIALISING, pb.ACTIVITY_EVALUATING, pb.ACTIVITY_TRAINING)
 
 
 class HangWatch:
@@ -45,6 +50,8 @@ class HangWatch:
         self._lease = lease
         self._log = log
         self._overdue_call: Call | None = None
+        self._last_beat = pb.Heartbeat()
+        self._stalls_at = math.inf
 
     @property
     def unresponsive(self) -> bool:
@@ -58,6 +65,21 @@ class HangWatch:
         """
         while True:
             await self._wait_for(await self._worker.abandoned.get())
+
+    def observe(self, beat: pb.Heartbeat, now: float) -> None:
+        """Log once where the learner's code is, if its heartbeats have shown no progress for STALLED_SECONDS."""
+        if beat.advanced or beat != self._last_beat:
+            self._last_beat = beat
+            self._stalls_at = now + STALLED_SECONDS
+        elif now >= self._stalls_at and beat.activity in _USERS_ACTIVITIES:
+            self._stalls_at = math.inf
+            self._log.info(
+                "the task has reported no progress for %.0f min. If it hangs, end process %d with `kill -9`, or delete "
+                "its pod; the learner gets the task again after its restart. It is at:\n%s",
+                STALLED_SECONDS / 60,
+                os.getpid(),
+                _stack_text(self._worker),
+            )
 
     def patience_for(self, call: Call) -> float:
         """Return the number of seconds for which a call may continue after it was cancelled."""

@@ -8,6 +8,7 @@ controller is back, it decides which results it still needs from the information
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager, suppress
 from dataclasses import replace
@@ -183,6 +184,7 @@ class TaskRunner:
                 progress=self._running.fraction(),
                 advanced=self._running.steps.progress.take_advance(),
             )
+            self._watch.observe(beat, time.monotonic())
         elif self._uploads:
             task_id = min(self._uploads)
             sent = self._client.sent_fractions.get(task_id, 0.0)

@@ -310,6 +310,17 @@ async def test_a_group_waits_for_its_learners_and_tells_its_aggregator(served, t
         await slow.delivers(task)
 
 
+async def test_a_learner_that_stalls_behind_an_aggregator_causes_the_alert_and_ends_the_estimate(training, time):
+    async with training(**LEASE) as (table, (aggregator,), (task,)):
+        await time.passes(30, works(aggregator, task, 0, 0.25))
+        beat = works(aggregator, task, 0.25, 0.25)
+        warning = pb.LearnerWarning(reason="NoProgress", member="ward-1", message="it is training")
+        await aggregator.tell(pb.LearnerMessage(heartbeat=beat(0)[1], warnings=[warning]))
+        await time.passes(5, beat)
+        assert "secondsLeft" not in (await table.status())["learners"][0]["work"]
+        assert 'learner="a-0/ward-1"} 1.0' in (await table.get("/metrics")).text
+
+
 async def test_secret_rounds_show_no_work_and_say_if_their_deadline_is_too_short(training, time):
     spec = {
         "privacy": {"differentialPrivacy": {"unit": "Learner", "epsilon": "3", "clipNorm": "0.5"}},

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from metisfl.api.documents import LearnerActivity, WorkDocument
 from metisfl.api.reasons import RunReason
@@ -30,6 +30,8 @@ class LongWork:
     connections: Connections
     metrics: ControllerMetrics
     _watched_at: float = 0.0
+    _stalled_members: list[str] = field(default_factory=list)
+    """The learners behind aggregators that have stalled, as AGGREGATOR/LEARNER."""
 
     def document(self, learner: str) -> WorkDocument | None:
         """Describe a learner's work. Returns None if it is short, or must not be shown."""
@@ -50,22 +52,23 @@ class LongWork:
         if self.machine.phase is Phase.ENDED:
             self.metrics.long_work({})
             return
-        self.metrics.long_work(self.documents())
         self.update_warnings()
+        self.metrics.long_work(self.documents(), self._stalled_members)
         self._end_if_loading_hangs(now)
 
     def update_warnings(self) -> None:
         """Warn of each learner that has stalled, and withdraw the warnings of those that have recovered."""
         warnings = self.connections.committed.warnings
         stalled = {name: work for name, work in self.documents().items() if work.stalled}
-        for warning in warnings:
-            is_from_group = "/" in warning.learner
+        warned = [warning.learner for warning in warnings if warning.reason == WarningReason.NO_PROGRESS]
+        self._stalled_members = [name for name in warned if "/" in name]
+        for name in warned:
             # A warning without a learner stands for those that the list has no room for.
-            is_current = warning.learner in stalled if warning.learner else bool(stalled)
-            if warning.reason == WarningReason.NO_PROGRESS and not is_current and not is_from_group:
-                warnings.withdraw(warning.reason, warning.learner)
+            is_current = name in stalled if name else bool(stalled)
+            if not is_current and name not in self._stalled_members:
+                warnings.withdraw(WarningReason.NO_PROGRESS, name)
         for name, work in stalled.items():
-            parts = [f"it is {work_text(work)}", "if it hangs, restart it", advice(work)]
+            parts = [f"it is {work_text(work)}", "read its log, and restart it if it hangs", advice(work)]
             warnings.add(WarningReason.NO_PROGRESS, "; ".join(filter(None, parts)), learner=name)
 
     def documents(self) -> dict[str, WorkDocument]:
@@ -88,7 +91,8 @@ class LongWork:
             LearnerActivity.ANALYSING,
         ) and not self.connections.has_stream(learner):
             return None
-        seconds_left = work.seconds_left(now)
+        has_stalled_member = any(name.startswith(f"{learner}/") for name in self._stalled_members)
+        seconds_left = None if has_stalled_member else work.seconds_left(now)
         return WorkDocument(
             activity=work.activity,
             fraction=work.fraction,

@@ -133,7 +133,7 @@ class RequestedRound:
             seconds_left=max(estimates) if works and len(estimates) == len(works) else None,
             evaluate=self.asked.evaluate,
             evaluation=_evaluation_summary(metrics, totals) if metrics or totals else None,
-            warnings=list(committed.warnings) if self.ended or any(work.stalled for work in works) else [],
+            warnings=list(committed.warnings) if self.ended or works else [],
             result=_training_summary(self.record, self.spent, self.noise_range) if self.record else None,
             budget_spent=self.budget_spent and bool(self.failure),
         )

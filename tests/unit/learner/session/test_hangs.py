@@ -115,3 +115,11 @@ def test_code_that_lets_nothing_else_run_is_told_all_the_same() -> None:
         assert any("in <module>" in line for line in process.stderr)
         process.communicate(timeout=60)
     assert process.returncode == 0
+
+
+@pytest.mark.parametrize(("advanced", "lines"), [(False, 1), (True, 0)])
+async def test_the_log_says_once_where_a_task_without_progress_is(watch, caplog, advanced, lines):
+    caplog.set_level("INFO")
+    for minute in range(90):
+        watch.observe(pb.Heartbeat(activity=pb.ACTIVITY_TRAINING, advanced=advanced), 60 * minute)
+    assert caplog.text.count("no progress for 30 min") == lines
