@@ -58,6 +58,7 @@ async def test_rounds_go_on_without_a_learner_whose_code_hangs(training: Scenes,
         # The first round, in which it has a part, does not wait for the deadline.
         await one.delivers(first)
         await two.delivers(second)
+        assert (await hanging.task("DISCARD")).task_id == old.task_id
         # In the second it has none.
         first, second = await one.task("TRAIN"), await two.task("TRAIN")
         status = await table.status()
@@ -102,6 +103,7 @@ async def test_without_rounds_it_gets_no_task_before_it_returns(training: Scenes
         status = await table.until_status(lambda s: s["metrics"])
         assert status["metrics"][0]["version"] == 0
         await tell(hanging, activity=pb.ACTIVITY_IDLE)
+        await hanging.task("DISCARD")
         assert (await hanging.task("TRAIN")).model_version == 3
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Set
 
+from metisfl.api.documents import LearnerActivity
 from metisfl.api.warnings import WarningReason
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.progress import Progress
@@ -111,5 +112,6 @@ class Learners:
 
     def discard(self, task: TaskId, reason: str) -> None:
         """Tell the task's learner, if it is connected, that the result is not needed any more."""
-        if task.learner in self.ready:
+        # An unresponsive learner counts as lost, but would begin this task as soon as its code returns.
+        if task.learner in self.ready or self.progress.is_doing(task.learner, LearnerActivity.UNRESPONSIVE):
             self.emit(m.Discard(task.learner, str(task), reason))

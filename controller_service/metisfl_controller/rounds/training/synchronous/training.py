@@ -199,7 +199,8 @@ class RoundTraining:
             self._late_tasks = {
                 learner: task for learner, task in unfinished.items() if task.base_version == closed.base_version
             }
-        for learner in closed.having(Standing.PENDING):
+        unready = [learner for learner in closed.having(Standing.LOST) if learner not in self._learners.ready]
+        for learner in (*closed.having(Standing.PENDING), *unready):
             if learner not in self._late_tasks:
                 self._learners.discard(closed.participants[learner].task, "the round closed without it")
 
