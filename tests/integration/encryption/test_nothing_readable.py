@@ -50,7 +50,8 @@ async def recorded(address, received):
         directions = pass_on(reader, requests, sent), pass_on(answers, writer, bytearray())
         await asyncio.gather(*directions, return_exceptions=True)
 
-    async with await asyncio.start_server(connect, "127.0.0.1", 0) as server:
+    # From Python 3.12 on, `async with` would wait until gRPC has closed its idle connections.
+    with closing(await asyncio.start_server(connect, "127.0.0.1", 0)) as server:
         yield f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
 
 

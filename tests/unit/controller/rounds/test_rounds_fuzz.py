@@ -45,6 +45,8 @@ class World:
     started_at: float | None = None
     evaluated: set[int] = field(default_factory=set)
     ended: m.End | None = None
+    result: int | None = None
+    """The version that this controller is about to publish."""
     connected: set[str] = field(default_factory=set)
     work: dict[str, m.Dispatch] = field(default_factory=dict)
     """What each learner is doing."""
@@ -67,6 +69,7 @@ class World:
 
     def start_controller(self) -> None:
         self.incarnation += 1
+        self.result = None
         self.connected.clear()
         self.folded, self.committing = [], None
         if self.committed is not None:
@@ -76,8 +79,13 @@ class World:
         self.machine = Machine(self.plan, "uid", self.incarnation, resumed, self.now)
 
     def handle(self, event: m.Event) -> None:
-        for command in self.machine.handle(event, self.now):
+        commands = self.machine.handle(event, self.now)
+        for command in commands:
             self.obey(command)
+        for command in commands:
+            if isinstance(command, m.FindResult):
+                self.result = command.published
+                self.handle(m.ResultFound(command.published, frozenset()))
 
     def obey(self, command: m.Command) -> None:
         assert self.ended is None, f"{command} after the end"
@@ -87,7 +95,8 @@ class World:
                 self.failed.discard(learner)
                 if learner in EVALUATORS:
                     assert self.machine.evaluators.present[learner].ready
-                    assert (task.kind, task.base_version) == (Kind.EVALUATE, self.committed)
+                    wanted = self.committed if self.result is None else self.result
+                    assert (task.kind, task.base_version) == (Kind.EVALUATE, wanted)
                     self.work[learner] = command
                     return
                 assert learner in self.machine.ready
