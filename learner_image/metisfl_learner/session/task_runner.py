@@ -39,6 +39,7 @@ from metisfl_learner.session.handlers import RunningTask
 from metisfl_learner.session.hangs import HangWatch, log_when_slow
 from metisfl_learner.session.outbox import Outbox
 from metisfl_learner.session.overlap import OverlappingHandlers
+from metisfl_learner.session.progress_log import ProgressLog
 from metisfl_learner.session.published import ModelOutput
 from metisfl_learner.session.task_tracker import (
     Accepted,
@@ -97,6 +98,7 @@ class TaskRunner:
         self._worker = worker
         self._lease = lease
         self._outbox = outbox
+        self._progress_log = ProgressLog(log)
         self._watch = watch
         self._log = log
         self._share_errors = share_errors
@@ -184,7 +186,9 @@ class TaskRunner:
                 progress=self._running.fraction(),
                 advanced=self._running.steps.progress.take_advance(),
             )
-            self._watch.observe(beat, time.monotonic())
+            now = time.monotonic()
+            self._watch.observe(beat, now)
+            self._progress_log.observe(beat, now)
         elif self._uploads:
             task_id = min(self._uploads)
             sent = self._client.sent_fractions.get(task_id, 0.0)

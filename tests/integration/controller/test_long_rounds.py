@@ -122,6 +122,7 @@ async def test_a_hang_is_named_after_half_an_hour_and_ends_the_run_after_a_day(t
     async with training(**LEASE) as (table, (hanging,), (task,)):
         await time.passes(10, works(hanging, task, 0, 0.25))
         await time.passes(25, works(hanging, task, 0.25, 0.25))
+        assert "secondsLeft" not in (await table.status())["learners"][0]["work"]
         assert not stalled(await table.status())
         await time.passes(5, works(hanging, task, 0.25, 0.25))
         assert "training: 25 %, no progress for 30 min" in stalled(await table.status())["a-0"]

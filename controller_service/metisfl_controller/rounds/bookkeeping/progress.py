@@ -20,7 +20,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
 from metisfl.api.documents import LearnerActivity
-from metisfl.time_limits import HANG_SECONDS, RECONNECT_SECONDS, STALLED_SECONDS
+from metisfl.time_limits import HANG_SECONDS, LONG_WORK_SECONDS, RECONNECT_SECONDS, STALLED_SECONDS
 
 SILENT_SECONDS = 6 * 3600.0
 PAUSE_FACTOR = 3
@@ -83,14 +83,15 @@ class Work:
     def seconds_left(self, now: float) -> float | None:
         """Estimate the remaining time from the speed so far, or else from the previous duration.
 
-        Returns None if neither is known, or if the work has stalled or takes longer than they suggest.
+        Returns None if neither is known, or if the work pauses or takes longer than they suggest.
         """
         done = self.fraction - self.first_fraction
         if done > 0:
             ends_at = self.advanced_at + (self.advanced_at - self.began_at) * (1 - self.fraction) / done
         else:
             ends_at = self.began_at + self.previous_seconds
-        return ends_at - now if now < min(ends_at, self.stalls_at) else None
+        usual_pause = max(LONG_WORK_SECONDS / 2, PAUSE_FACTOR * (self.longest_pause or 0.0))
+        return ends_at - now if now < min(ends_at, self.advanced_at + usual_pause) else None
 
 
 @dataclass(slots=True)
