@@ -42,7 +42,7 @@ class ControllerMetrics:
         """Sources that have reached the maximum number of names."""
         labels = {"federation": federation}
 
-        def gauge(name: str, text: str, *names: str) -> Gauge:
+        def gauge(name: str, text: str, *names: str, registry: CollectorRegistry | None = registry) -> Gauge:
             return Gauge(name, text, ("federation", *names), registry=registry)
 
         def counter(name: str, text: str, *names: str, registry: CollectorRegistry | None = registry) -> Counter:
@@ -91,12 +91,21 @@ class ControllerMetrics:
             f"Duration so far of a learner's activity that has lasted a minute, for up to {MAX_WORK_SERIES} learners",
             "learner",
             "activity",
+            registry=round_registry,
         )
         self._work_ratio = gauge(
-            "metisfl_work_progress_ratio", "How far a long activity is, from 0 to 1, if known", "learner", "activity"
+            "metisfl_work_progress_ratio",
+            "How far a long activity is, from 0 to 1, if known",
+            "learner",
+            "activity",
+            registry=round_registry,
         )
         self._work_remaining = gauge(
-            "metisfl_work_remaining_seconds", "Estimated time that a long activity still needs", "learner", "activity"
+            "metisfl_work_remaining_seconds",
+            "Estimated time that a long activity still needs",
+            "learner",
+            "activity",
+            registry=round_registry,
         )
         self._work_stalled = gauge(
             "metisfl_work_stalled", "1 if a long activity has not advanced for unusually long", "learner", "activity"

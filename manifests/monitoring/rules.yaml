@@ -102,7 +102,7 @@ spec:
         reason=~"Starting|WaitingForSites|LearnersMissing"} and on (federation_namespace, federation) metisfl_operator_federation_condition{condition="ControllerAvailable",
         status="True"} unless (metisfl_operator_federation_condition{reason=~"WaitingForSites|LearnersMissing"} and on (federation_namespace,
         federation) label_replace(metisfl_awaited_sites > 0, "federation_namespace", "$1", "namespace", "(.*)")) unless on
-        (federation_namespace, federation) label_replace(metisfl_work_seconds{activity="Loading"}, "federation_namespace",
+        (federation_namespace, federation) label_replace(metisfl_work_stalled{activity="Loading"}, "federation_namespace",
         "$1", "namespace", "(.*)") )[65m:1m]) > 60
       labels:
         namespace: '{{ $labels.federation_namespace }}'

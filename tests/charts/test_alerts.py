@@ -207,7 +207,7 @@ HISTORIES: dict[str, tuple[dict[str, str], dict[str, int]]] = {
     "a first round after a long pause": (first_round(140, 50, 20), {}),
     "a learner that loads its data for three hours": (
         conditions((180, STARTING), (20, {}))
-        | {f'metisfl_work_seconds{{{FEDERATION}, learner="west-0", activity="Loading"}}': "_ 60+60x178 stale"},
+        | {f'metisfl_work_stalled{{{FEDERATION}, learner="west-0", activity="Loading"}}': "_ 0x178 stale"},
         {},
     ),
     "a first round that passes its deadline": (first_round(0, 180, 150), {"MetisflRoundsStalled": 26}),

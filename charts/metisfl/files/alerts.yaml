@@ -85,7 +85,7 @@ groups:
           and on (federation_namespace, federation)
           label_replace(metisfl_awaited_sites > 0, "federation_namespace", "$1", "namespace", "(.*)"))
           unless on (federation_namespace, federation)
-          label_replace(metisfl_work_seconds{activity="Loading"}, "federation_namespace", "$1", "namespace", "(.*)")
+          label_replace(metisfl_work_stalled{activity="Loading"}, "federation_namespace", "$1", "namespace", "(.*)")
           )[65m:1m]) > 60
         labels: {severity: warning, namespace: "{{ $labels.federation_namespace }}"}
         annotations:

@@ -27,6 +27,8 @@ class Sampled(Synchronous):
 class SampledTraining(RoundTraining):
     """Trains in rounds whose status and records reveal neither the participants nor their number."""
 
+    _has_had_updates = False
+
     @property
     def status(self) -> RoundStatus | None:
         status = super().status
@@ -44,13 +46,16 @@ class SampledTraining(RoundTraining):
         return self._protocol.open(version, chosen, now)
 
     def commit(self) -> None:
-        """Close the round, and warn if the default deadline has cut off all of its training.
+        """Close the round, and warn if the deadline has cut off all training so far.
 
-        The warning names no learner or round. It is left out if the duration of rounds must show nothing.
+        The warning names no learner or round. A deadline that the user has set is only judged in the last round. There
+        is no warning if the duration of rounds must show nothing.
         """
         assert self.round is not None
-        has_only_late_work = not self.round.done and not self.round.all_reported
-        if has_only_late_work and self._plan.waits_for_work and not self._plan.waits_for_deadline:
+        self._has_had_updates |= self.round.done > 0
+        is_judged = self._plan.waits_for_work or self.round.number == self._plan.max_rounds
+        has_only_late_work = not self._has_had_updates and not self.round.all_reported
+        if has_only_late_work and is_judged and not self._plan.waits_for_deadline:
             message = (
                 f"no training of a round finished within {self._plan.round_deadline:g} s, so that it added only noise; "
                 "with secret participants, set roundDeadlineSeconds above the time that learners need"
