@@ -362,7 +362,7 @@ def _state_of_training(conductor: Conductor) -> _State:
 
 
 def _state_of_delayed_round(conductor: Conductor, status: RoundStatus) -> _State | None:
-    """Return the state if the round waits for sites or for a learner that merges, and None otherwise."""
+    """Return the state if the round waits for sites or a learner that merges, or cannot wait, and None otherwise."""
     machine = conductor.machine
     if machine.awaited:
         return _waiting(conductor, f"{conductor.federation.spec.protocol.type.unit} {status.number} is on hold")
@@ -370,7 +370,14 @@ def _state_of_delayed_round(conductor: Conductor, status: RoundStatus) -> _State
         who = f"{status.merger} is merging" if status.merger else "waiting for a learner that may merge"
         return FederationState.TRAINING, "", f"round {status.number}: {who}"
     if conductor.privacy.noise.facts.secret_participants:
-        return None
+        if not machine.plan.waits_for_work or machine.termination.remark:
+            return None
+        # This depends only on the spec, because a remark on late learners would show that they were drawn.
+        message = (
+            f"participants are secret, so training that takes over {machine.plan.round_deadline:g} s is dropped "
+            "without a warning; roundDeadlineSeconds sets this limit"
+        )
+        return FederationState.TRAINING, "", message
     lacks_learners = max(len(machine.ready), status.contributions) < status.quorum
     if lacks_learners and (away := _away(conductor)):
         return FederationState.TRAINING, "", f"round {status.number} needs {status.quorum} updates{away}"

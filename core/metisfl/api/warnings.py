@@ -18,7 +18,7 @@ class WarningReason(StrEnum):
     MOCK_RUN = "MockRun"
     """`metisfl run --mock` has invented the rows, so the results say nothing about any real data."""
     NEVER_CONTRIBUTED = "NeverContributed"
-    """No update of this learner is in the model."""
+    """No update of this learner is in the model. With secret participants: no update of any learner is."""
     LEARNER_LOST = "LearnerLost"
     """A learner that had contributed has failed or stopped responding, and rounds were committed without it. With
     masks, a learner that restarts before its upload can still take part, because all learners then exchange new keys

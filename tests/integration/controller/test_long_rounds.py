@@ -322,17 +322,18 @@ async def test_a_learner_that_stalls_behind_an_aggregator_causes_the_alert_and_e
         assert 'learner="a-0/ward-1"} 1.0' in (await table.get("/metrics")).text
 
 
-@pytest.mark.parametrize(("deadline", "rounds"), [({}, 2), ({"roundDeadlineSeconds": 400}, 1)])
-async def test_secret_rounds_show_no_work_and_say_if_their_deadline_is_too_short(training, time, deadline, rounds):
+@pytest.mark.parametrize("deadline", [{}, {"roundDeadlineSeconds": 400}])
+async def test_secret_rounds_show_no_work_and_say_if_their_deadline_is_too_short(training, time, deadline):
     spec = {
         "protocol": {"synchronous": deadline},
-        "termination": {"maxRounds": rounds},
+        "termination": {"maxRounds": 1},
         "privacy": {"differentialPrivacy": {"unit": "Learner", "epsilon": "3", "clipNorm": "0.5"}},
         "selection": {"type": "Poisson", "poisson": {"probability": "1"}},
         "aggregation": {"weighting": "Participants"},
     }
     async with training("a-0", "a-1", arrays={"w": MODEL["w"]}, **spec, **LEASE) as (table, players, tasks):
         await time.passes(5, *map(works, players, tasks))
+        assert ("over 600 s is dropped" in (await table.status())["message"]) == (not deadline)
         assert not any("work" in learner for learner in (await table.status())["learners"])
         assert not any(name.startswith("metisfl_work") for name in await gauges(table))
         await time.passes(5, *map(works, players, tasks))

@@ -27,7 +27,7 @@ class Sampled(Synchronous):
 class SampledTraining(RoundTraining):
     """Trains in rounds whose status and records reveal neither the participants nor their number."""
 
-    _has_had_updates = False
+    _empty_rounds = 0
 
     @property
     def status(self) -> RoundStatus | None:
@@ -46,21 +46,19 @@ class SampledTraining(RoundTraining):
         return self._protocol.open(version, chosen, now)
 
     def commit(self) -> None:
-        """Close the round, and warn if the deadline has cut off all training so far.
+        """Close the round, and warn if the whole run has had no update.
 
-        The warning names no learner or round. A deadline that the user has set is only judged in the last round. There
-        is no warning if the duration of rounds must show nothing.
+        A warning about a single round, or about late learners, would reveal something about who was drawn.
         """
         assert self.round is not None
-        self._has_had_updates |= self.round.done > 0
-        is_judged = self._plan.waits_for_work or self.round.number == self._plan.max_rounds
-        has_only_late_work = not self._has_had_updates and not self.round.all_reported
-        if has_only_late_work and is_judged and not self._plan.waits_for_deadline:
+        if not self.round.done:
+            self._empty_rounds += 1
+        if self._empty_rounds == self._plan.max_rounds:
             message = (
-                f"no training of a round finished within {self._plan.round_deadline:g} s, so that it added only noise; "
-                "with secret participants, set roundDeadlineSeconds above the time that learners need"
+                "no update has arrived in any round, so the run has added only noise; if learners need more than "
+                f"{self._plan.round_deadline:g} s, raise roundDeadlineSeconds"
             )
-            self._emit(m.Warn(WarningReason.UPDATE_REFUSED, message))
+            self._emit(m.Warn(WarningReason.NEVER_CONTRIBUTED, message))
         super().commit()
 
     def _closing_command(self, closed: OpenRound) -> m.Command:
