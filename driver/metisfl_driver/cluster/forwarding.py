@@ -93,10 +93,10 @@ class _PortForward(ws_client.PortForward):  # type: ignore[misc]
 
     def _proxy(self) -> None:
         try:
-            super()._proxy()
-        except OSError:
-            self.websocket.shutdown()
+            with suppress(OSError):
+                super()._proxy()
         finally:
+            self.websocket.shutdown()  # The library leaves the socket open if the server has closed first.
             for port in self.local_ports.values():
                 port.python.close()
 
