@@ -34,7 +34,7 @@ unexport PYTHONDONTWRITEBYTECODE
 CODE   := core analytics operator controller_service learner_image driver site_service simulation cli benchmarks tests examples hack/_cluster hack/cluster hack/images hack/release hack/docs_links.py hack/requirements hack/torch-index hack/check-python hack/_generate hack/manifests hack/dashboards hack/chart-readme hack/api-docs hack/settings-docs hack/site-docs hack/metrics-docs hack/image-packages hack/python-docs hack/compatibility-docs hack/screenshots hack/_coverage hack/line-coverage
 
 .DEFAULT_GOAL := help
-.PHONY: help venv run apiserver kernels test first-checks quick-unit quick-processes test-full lint lint-macos format unit adapters main-adapters jax-adapter keras-adapter flower-adapter tracking frameworks examples ray extended processes outcomes slow-outcomes slow slow-share coverage earlier-xgboost oldest-kubernetes newest-python lowest-versions integration charts browser e2e e2e-together e2e-alone kind images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
+.PHONY: help venv run apiserver kernels test first-checks quick-unit quick-processes test-full lint lint-macos format unit adapters main-adapters jax-adapter keras-adapter flower-adapter tracking frameworks examples ray extended processes processes-together processes-alone outcomes slow-outcomes slow slow-share coverage earlier-xgboost oldest-kubernetes newest-python lowest-versions integration charts browser e2e e2e-together e2e-alone kind images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
 
 ##@ Everyday
 
@@ -86,7 +86,12 @@ extended: $(READY) ## The costly unit tests that `make test` leaves out
 	$(PYTEST) $(TWO_WORKERS) -m "extended and not slow" $(UNIT_TESTS)
 
 processes: $(READY) apiserver ## The tests with real processes or an API server that `make test` leaves out
+	$(MAKE) --no-print-directory --jobs 1 processes-together processes-alone
+
+processes-together: $(READY)
 	$(PYTEST) $(SIDE_BY_SIDE) -m "not quick and not slow and not alone" $(PROCESS_TESTS)
+
+processes-alone: $(READY)
 	$(PYTEST) -m "alone and not slow" $(shell grep -rl --include 'test_*.py' mark.alone $(PROCESS_TESTS))
 
 adapters: main-adapters jax-adapter keras-adapter flower-adapter ## Test the adapters for PyTorch, JAX, Keras, Lightning, Transformers and Flower
