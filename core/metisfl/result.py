@@ -6,6 +6,8 @@ from typing import TypeVar
 
 T = TypeVar("T")
 
+UNTRAINED = "the result is untrained: it is version 0, and no round has improved on these initial weights"
+
 
 def choose_result(*, last: T, best: T | None, has_personal_tensors: bool) -> T:
     """Return `best` if the run keeps a best version, and otherwise `last`, which is the final or the newest version.
@@ -14,3 +16,8 @@ def choose_result(*, last: T, best: T | None, has_personal_tensors: bool) -> T:
     for the last version, so no complete model of an earlier one exists.
     """
     return last if best is None or has_personal_tensors else best
+
+
+def is_untrained(version: int | None, *, initial_model_is_given: bool) -> bool:
+    """Return whether a version has a learner's initial weights. A given model counts as trained."""
+    return version == 0 and not initial_model_is_given

@@ -300,8 +300,8 @@ class CommittedState:
         task.without_ties = self.without_ties
         task.frozen_sha256 = bytes.fromhex(self.unsent.frozen_sha256)
 
-    async def commit_initial(self, layout: Layout, model: Buffer, unsent: UnsentTensors) -> StoredVersion:
-        return await self.in_store(lambda: self.store.commit_initial(layout, model, unsent, self.input_names))
+    async def commit_initial(self, layout: Layout, model: Buffer, unsent: UnsentTensors, origin: str) -> StoredVersion:
+        return await self.in_store(lambda: self.store.commit_initial(layout, model, unsent, self.input_names, origin))
 
     async def replace_frozen(self, file: BinaryIO) -> None:
         """Replace the frozen tensors by those in the file: see `frozen_replacement`. Raises ValueError and

@@ -257,12 +257,17 @@ class Store:
     # ---- writing
 
     def commit_initial(
-        self, layout: Layout, model: Buffer, unsent: UnsentTensors = ALL_SENT, names: InputNames = NO_NAMES
+        self,
+        layout: Layout,
+        model: Buffer,
+        unsent: UnsentTensors = ALL_SENT,
+        names: InputNames = NO_NAMES,
+        origin: str = "",
     ) -> StoredVersion:
         """Commit version 0, the layout of all versions, and the unsent tensors. The file with the frozen tensors must
-        already exist."""
+        already exist. `origin` is a `ModelOrigin`."""
         self._versions.use(layout, unsent)
-        stored = self._write_version_file(0, layout, model, names)
+        stored = self._write_version_file(0, layout, model, names, origin)
         with transaction(self._database):
             self._database.execute("UPDATE federation SET layout = ?", (layout.to_proto().SerializeToString(),))
             self._versions.insert_unsent(unsent)
@@ -376,10 +381,12 @@ class Store:
             (outcome.state, outcome.reason, outcome.message, outcome.completed_at, outcome.published_version),
         )
 
-    def _write_version_file(self, version: int, layout: Layout, model: Buffer, names: InputNames) -> StoredVersion:
+    def _write_version_file(
+        self, version: int, layout: Layout, model: Buffer, names: InputNames, origin: str = ""
+    ) -> StoredVersion:
         """Write the model file of a version, and return the record with which the version can be committed."""
         path = self.directory / "models" / model_file(version)
-        metadata = version_metadata(version, layout, names, self.preparation, mock=self._is_mock)
+        metadata = version_metadata(version, layout, names, self.preparation, mock=self._is_mock, origin=origin)
         if self.encryption is not None:
             layout, encryption_metadata = self.encryption.file_of(version, layout, self._versions.ties)
             metadata |= encryption_metadata

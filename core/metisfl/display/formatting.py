@@ -12,6 +12,8 @@ from metisfl.spec.termination import MetricSource
 from metisfl.spec.transport import CodecName, CompressionType, TransportSpec
 from metisfl.text import plural
 
+_LEADING_METRICS = ("auc", "recall", "precision")
+
 
 def duration(span: timedelta) -> str:
     """Format a duration, as in `0.4 s`, `28 s`, `3 min 20 s` or `2 h 5 min`."""
@@ -69,6 +71,12 @@ def has_problem(learner: LearnerDocument) -> bool:
     """Whether a learner is lost, has stalled or has a message. Loading data or declining is no problem."""
     is_lost = learner.state == LearnerState.LOST if learner.state else not learner.connected
     return is_lost or bool(learner.message) or bool(learner.work and learner.work.stalled)
+
+
+def metric_order(name: str) -> tuple[int, str]:
+    """Return the key by which metrics are sorted. Accuracy does not lead, because it hides a missed rare class."""
+    rank = _LEADING_METRICS.index(name) if name in _LEADING_METRICS else len(_LEADING_METRICS)
+    return rank, name
 
 
 def training_name(name: str) -> str:

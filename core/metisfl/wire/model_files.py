@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Mapping
+from enum import StrEnum
 from pathlib import Path
 from typing import Any, BinaryIO
 
@@ -20,6 +21,7 @@ _VERSION = "metisfl.version"
 _INPUT_NAMES = "metisfl.input_names"
 _PREPARATION = "metisfl.preparation"
 _MOCK = "metisfl.dev/mock"
+_ORIGIN = "metisfl.origin"
 _ORDER = "metisfl.order"
 """The metadata key with the names of the tensors in the model's order.
 
@@ -34,6 +36,13 @@ PERSONAL_FILE = "personal.safetensors"
 
 PUBLISHED_FOLDER = "published"
 """The folder in a learner's state directory that gets its final models, unless the site has chosen another."""
+
+
+class ModelOrigin(StrEnum):
+    """Where version 0 comes from. Later versions, and files of releases up to 0.7.0, state no origin."""
+
+    UNTRAINED = "untrained"
+    GIVEN = "given"
 
 
 class Model(dict[str, NDArray[Any]]):
@@ -102,21 +111,31 @@ def check_input_names(weights: Mapping[str, object], own: InputNames) -> None:
 
 def read_preparation(path: str | os.PathLike[str]) -> str:
     """How a table becomes the model's inputs, as JSON; empty if the file does not say. Raises as `read_model`."""
-    with Path(path).open("rb") as file:
-        try:
-            return preparation_in(read_header(file).metadata or {})
-        except (ValueError, TypeError) as error:
-            raise ValueError(f"{path} is not a complete safetensors file: {error}") from error
+    return preparation_in(_read_metadata(path))
 
 
 def read_version(path: str | os.PathLike[str]) -> int | None:
     """The number of the version in a file; None if the file does not say. Raises as `read_model`."""
+    stated = _read_metadata(path).get(_VERSION)
+    return None if stated is None else int(stated)
+
+
+def is_untrained_model(path: str | os.PathLike[str]) -> bool:
+    """Return whether a file says that it has a learner's initial weights. Raises as `read_model`."""
+    return origin_in(_read_metadata(path)) == ModelOrigin.UNTRAINED
+
+
+def _read_metadata(path: str | os.PathLike[str]) -> Mapping[str, str]:
     with Path(path).open("rb") as file:
         try:
-            stated = (read_header(file).metadata or {}).get(_VERSION)
-            return None if stated is None else int(stated)
+            return read_header(file).metadata or {}
         except (ValueError, TypeError) as error:
             raise ValueError(f"{path} is not a complete safetensors file: {error}") from error
+
+
+def origin_in(metadata: Mapping[str, str]) -> str:
+    """Return the value of a `ModelOrigin`, or an empty text."""
+    return metadata.get(_ORIGIN, "")
 
 
 def preparation_in(metadata: Mapping[str, str]) -> str:
@@ -124,9 +143,12 @@ def preparation_in(metadata: Mapping[str, str]) -> str:
 
 
 def is_trained_version(metadata: Mapping[str, str]) -> bool:
-    """Return whether a file's metadata shows that a federation has published it after training, and not as version
-    0.
+    """Return whether a file's metadata shows that a federation may have trained it.
+
+    A given version 0 counts, because it can be the result of an earlier federation.
     """
+    if origin := origin_in(metadata):
+        return origin == ModelOrigin.GIVEN
     return any(key.startswith("metisfl.") for key in metadata) and metadata.get(_VERSION) != "0"
 
 
@@ -143,7 +165,13 @@ def is_of_mock_run(file: BinaryIO) -> bool:
 
 
 def version_metadata(
-    version: int, layout: Layout, input_names: InputNames, preparation: str = "", *, mock: bool = False
+    version: int,
+    layout: Layout,
+    input_names: InputNames,
+    preparation: str = "",
+    *,
+    mock: bool = False,
+    origin: str = "",
 ) -> dict[str, str]:
     """The metadata for the file of a version. `preparation`: JSON of `metisfl.tables.preparation`."""
     metadata = {_VERSION: str(version), "metisfl.layout": layout.digest}
@@ -153,6 +181,8 @@ def version_metadata(
         metadata[_INPUT_NAMES] = input_names.to_json()
     if preparation:
         metadata[_PREPARATION] = preparation
+    if origin:
+        metadata[_ORIGIN] = origin
     if mock:
         metadata[_MOCK] = "trained on invented rows"
     return metadata
@@ -161,7 +191,7 @@ def version_metadata(
 def published_metadata(of_version: Mapping[str, str]) -> dict[str, str]:
     """The metadata for a file that has a version's tensors and the unsent ones. Its checksum is stored, so the result
     for a given version must never change."""
-    kept = (_INPUT_NAMES, _PREPARATION, _MOCK, METADATA_KEY)
+    kept = (_INPUT_NAMES, _PREPARATION, _MOCK, _ORIGIN, METADATA_KEY)
     # PyTorch programs write this format, and Transformers refuses files without it.
     return {"format": "pt", **{key: value for key, value in of_version.items() if key in kept}}
 

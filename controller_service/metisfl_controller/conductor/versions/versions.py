@@ -16,7 +16,7 @@ from metisfl.logs import ContextLogger
 from metisfl.tables.preparation import change_of
 from metisfl.wire.codecs import CodecError, Encoding
 from metisfl.wire.layout import Buffer, Layout, LayoutError
-from metisfl.wire.model_files import preparation_in
+from metisfl.wire.model_files import ModelOrigin, origin_in, preparation_in
 from metisfl.wire.tensor_files import read_header
 from metisfl.wire.unsent import UnsentTensors
 from metisfl_controller.aggregation.engine import Engine
@@ -79,7 +79,7 @@ class Versions:
         model = self.uploads.keep(upload)
         try:
             self.committed.take_layout(layout, upload.unsent)
-            await self._commit_initial(layout, model, upload.unsent, task.learner)
+            await self._commit_initial(layout, model, upload.unsent, ModelOrigin.UNTRAINED, task.learner)
         except (CodecError, LayoutError) as error:
             return m.AggregationFailed(f"the initial model: {error}")
         del self.accepted[task]
@@ -100,7 +100,8 @@ class Versions:
                 raise ValueError(f"the learners have other input names than the file: {'; '.join(differences)}")
             committed.input_names = file_input_names.extended_by(committed.input_names)
 
-            file_preparation = preparation_in(read_header(file).metadata or {})
+            metadata = read_header(file).metadata or {}
+            file_preparation = preparation_in(metadata)
             if file_preparation and committed.store.preparation:
                 change = change_of(file_preparation, committed.store.preparation)
                 if change:
@@ -112,17 +113,19 @@ class Versions:
 
             # Reading the file may have changed what is known about the unsent tensors.
             committed.take_layout(layout, unsent)
-            await self._commit_initial(layout, model, unsent, "")
+            await self._commit_initial(layout, model, unsent, origin_in(metadata) or ModelOrigin.GIVEN)
         except ValueError as error:  # also CodecError and LayoutError
             return m.InitialModelUnusable(f"the initial model does not fit the learners' model: {error}")
         return m.Committed(0)
 
-    async def _commit_initial(self, layout: Layout, model: Buffer, unsent: UnsentTensors, learner: str) -> None:
+    async def _commit_initial(
+        self, layout: Layout, model: Buffer, unsent: UnsentTensors, origin: str, learner: str = ""
+    ) -> None:
         """Compile the kernels, commit version 0, and serve it. Raises CodecError and LayoutError."""
         await self.compile_for(layout)
         rule = await self._make_rule()
         version = await self.serving.encode(0, model, rule.control())
-        stored = await self.committed.commit_initial(layout, model, unsent)
+        stored = await self.committed.commit_initial(layout, model, unsent, origin)
         self.serving.begin(stored, version, keep_base=rule.needs_base)
         self.log.info("initial model committed", extra={"learner": learner, "parameters": layout.parameters})
 
