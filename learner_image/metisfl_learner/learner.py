@@ -32,7 +32,7 @@ from metisfl_learner.context.parameters import unobserved, with_prefix
 from metisfl_learner.context.persons import PersonIds
 from metisfl_learner.context.reporter import Reporter
 from metisfl_learner.context.row_tally import RowTally
-from metisfl_learner.context.sources import SourcePartitions, parameters_naming
+from metisfl_learner.context.sources import SourcePartitions
 from metisfl_learner.context.timeline import Timeline
 from metisfl_learner.context.usage import Usage
 from metisfl_learner.prediction import Predictor, TrainedModel
@@ -207,7 +207,8 @@ class LearnerContext:
         `source` is the path that a learner parameter names, such as `parameters["data"]`, or a path inside that folder.
         Any other value, such as a DataFrame, counts as the parameter `data`. If no other learner was given the source,
         the result is partition 0 of 1, and the learner should use all of the data. That is always the case at an
-        external site. In a cluster, equal paths on different volumes are different sources.
+        external site. In a cluster, equal paths on different volumes are different sources, and a path that no
+        parameter names is divided among the learners that mount its volume.
 
         `partition`, in contrast, numbers all learners of the federation, whatever data they have.
         """
@@ -227,19 +228,13 @@ class LearnerContext:
         return splitting.held_out_only or splitting.trained_on.get(normpath(path), True)
 
     def _place_in(self, source: Any) -> tuple[str, PartitionPlace]:
-        """Return the parameter that names a source, and this learner's partition of it."""
+        """Return the name of a source, and this learner's partition of it."""
         planned = (self.partition.index, self.partition.count)
-        names = parameters_naming(source, self.parameters)
+        names = self.sources.names_of(source, self.parameters, planned)
         # Of several paths, the learner's data is the one that the fewest learners share.
         name = min(names, key=lambda parameter: self.sources.place(parameter, planned)[1])
-        if self.sources.is_unclear(name):
-            self.warn(
-                "ExamplesRepeated",
-                f"this site uses all data at the path in the parameter {name}, which other learners are given too; if "
-                "they read the same data, its examples count several times. If the data is the site's own, confirm "
-                f"this by setting the parameter in its learner group, or by joining with -p {name}=PATH",
-                harmless=True,
-            )
+        if doubt := self.sources.doubt(name):
+            self.warn("ExamplesRepeated", doubt, harmless=True)
         place = PartitionPlace(*self.sources.place(name, planned))
         self.row_tally.partitions.add(place.count)
         return name, place

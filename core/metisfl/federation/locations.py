@@ -9,16 +9,16 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import PurePosixPath
-from posixpath import join, normpath
+from posixpath import dirname, join, normpath
 from typing import NamedTuple, TypeAlias
 
 from metisfl.workspace import DIRECTORY as WORKSPACE
 
 IMAGE = "image"
 SCRATCH = "scratch"
-_KINDS_WITHOUT_DATA = {IMAGE, SCRATCH, "project", "machine", "secret", "projected", "downwardAPI"}
+_KINDS_WITHOUT_DATA = {IMAGE, SCRATCH, "project", "machine", "url", "secret", "projected", "downwardAPI"}
 """Volumes of these kinds do not show that a site has data of its own, unless a parameter names a path in them."""
 
 
@@ -47,43 +47,70 @@ ONE_MACHINE: Mounts = {"/": Location("machine")}
 PROJECT = Location("project")
 
 
-def locate(mounts: Mounts, value: str) -> Location | None:
-    """Return where a parameter's value leads, or None if that differs between the learners of the group."""
-    if mounts == ONE_MACHINE:
-        return Location("machine", normpath(value))
-    if "://" in value and mounts != OWN_MACHINES:
-        return Location("url", value)
+class FileSystem:
+    """Resolves the paths of one group's learners. A result of None means that each learner has its own data."""
 
-    path = PurePosixPath(normpath(join(WORKSPACE, value)))
-    # The innermost mount hides the others.
-    folder = max((folder for folder in mounts if path.is_relative_to(folder)), key=len, default="/")
-    root = mounts[folder]
-    if root is None:
-        return None
-    location = Location(root.volume, normpath(PurePosixPath(root.path) / path.relative_to(folder)))
+    def __init__(self, mounts: Mounts) -> None:
+        self._mounts = mounts
+        self.data_mounts = data_mounts(mounts)
 
-    # The content of a folder also depends on the volumes that are mounted inside of it.
-    inner_mounts = {
-        str(PurePosixPath(inner).relative_to(path)): volume
-        for inner, volume in data_mounts(mounts).items()
-        if path in PurePosixPath(inner).parents
-    }
-    if None in inner_mounts.values():
-        return None
-    return Location.of("folder", [location, inner_mounts]) if inner_mounts else location
+    def locate(self, value: str) -> Location | None:
+        """Return where a parameter's value leads."""
+        if self._mounts == ONE_MACHINE:
+            return Location("machine", normpath(value))
+        if "://" in value and self._mounts != OWN_MACHINES:
+            return Location("url", value)
 
+        path = normpath(join(WORKSPACE, value))
+        location = self._in_volume(path)
+        # The content of a folder also depends on the volumes that are mounted inside of it.
+        prefix = join(path, "")
+        inner_mounts = {
+            inner.removeprefix(prefix): volume for inner, volume in self.data_mounts.items() if inner.startswith(prefix)
+        }
+        if location is None or None in inner_mounts.values():
+            return None
+        return Location.of("folder", [location, inner_mounts]) if inner_mounts else location
 
-def locate_unnamed(mounts: Mounts) -> Location | None:
-    """Return the location of the data that no parameter names. The code may read it from any volume."""
-    volumes = [volume for _, volume in sorted(data_mounts(mounts).items())]
-    if None in volumes:
-        return None
-    return Location.of("volumes", volumes) if volumes else PROJECT
+    def locate_folder(self, folder: str, unnamed: Location | None) -> Location | None:
+        """Return where the paths in a folder lead that no parameter names. Only the mount that holds it counts.
+
+        `unnamed` is the result of `locate_unnamed`, from which the code must have made what is in an empty volume.
+        """
+        location = self._in_volume(folder)
+        if location is None or is_on_volume(location):
+            return location
+        return unnamed if location.kind == SCRATCH else Location(PROJECT.volume, folder)
+
+    def locate_unnamed(self, others: Iterable[FileSystem]) -> Location | None:
+        """Return the location of the data whose path is unknown. The code may read it from any volume.
+
+        If another group runs the same code with only some of these mounts, the further ones do not hold the data.
+        """
+        parts = [other.data_mounts for other in others if other.data_mounts.items() <= self.data_mounts.items()]
+        needed = min(filter(None, parts), key=len, default=self.data_mounts)
+        volumes = [volume for _, volume in sorted(needed.items())]
+        if None in volumes:
+            return None
+        return Location.of("volumes", volumes) if volumes else PROJECT
+
+    def may_have_same_data(self, other: FileSystem) -> bool:
+        """Return whether both mount one volume, or `other` has no volume and so reads files that all pods have."""
+        common_volumes = set(self.data_mounts.values()) & set(other.data_mounts.values())
+        return any(common_volumes) or not other.data_mounts
+
+    def _in_volume(self, path: str) -> Location | None:
+        """Return the location of an absolute path in the innermost mount, which hides the others."""
+        folder = path = "/" + path.lstrip("/")
+        while folder not in self._mounts:
+            folder = dirname(folder)
+        root = self._mounts[folder]
+        return root and Location(root.volume, normpath(join(root.path, path.removeprefix(folder).lstrip("/"))))
 
 
 def is_on_volume(location: Location) -> bool:
     """Return whether a location is on a volume that a group mounts for its data."""
-    return location.kind not in {*_KINDS_WITHOUT_DATA, "url"}
+    return location.kind not in _KINDS_WITHOUT_DATA
 
 
 def data_mounts(mounts: Mounts) -> Mounts:

@@ -146,7 +146,9 @@ class PartitionPlan(BaseModel):
 
     def _blocks(self, group: str) -> list[tuple[int, str]]:
         """First ordinal and name of each block of a group, in order."""
-        return sorted((_parse_block(name)[1], name) for name in self.offsets if _group_of_block(name) == group)
+        prefix = group + _BLOCK_SEPARATOR
+        names = [name for name in self.offsets if name == group or name.startswith(prefix)]
+        return sorted((_parse_block(name)[1], name) for name in names)
 
     @property
     def _partitions(self) -> dict[str, int]:

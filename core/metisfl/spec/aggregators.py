@@ -70,7 +70,7 @@ class ParentSpec(SpecModel):
     """The partition of the parent federation's data that is assigned to this group. The group's learners divide it
     among themselves."""
 
-    source_partitions: Annotated[dict[str, SourcePartitionSpec], Field(max_length=65)] | None = None
+    source_partitions: Annotated[dict[str, SourcePartitionSpec], Field(max_length=130)] | None = None
     """The group's partition of the data that a learner parameter names, by the parameter's name. It is set if not all
     learners of the parent were given the same data."""
 

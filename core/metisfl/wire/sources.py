@@ -4,6 +4,10 @@ DATA = "data"
 """The learner parameter that usually names the data. A site's data set is passed in it."""
 
 UNNAMED = "*"
-"""Stands for the data that no parameter names, such as a path in the learner's code."""
+"""Stands for the data that no parameter names, and whose path is unknown."""
+
+ROOT = "/"
+"""A key that begins with this is a folder of a learner's pod. It stands for the paths in it that no parameter names,
+except for those in another such folder."""
 
 FINGERPRINT_PARTS = 32

@@ -23,7 +23,6 @@ from metisfl_operator.resources.expose import exposure
 from metisfl_operator.resources.groups import for_earlier_controller, group_federations
 from metisfl_operator.resources.learners import learner_claims, learner_set
 from metisfl_operator.resources.metadata import Manifest, Owner, stamped
-from metisfl_operator.resources.mounts import sources_in_pods
 from metisfl_operator.resources.network import network_policies
 from metisfl_operator.resources.pod_settings import Upgrade
 from metisfl_operator.resources.rollback import fields_annotation, stored_plan
@@ -80,7 +79,7 @@ def desired(
     federation: Federation,
     owner: Owner,
     settings: Settings,
-    plan: PartitionPlan,
+    sources: Sources,
     stage: Lifecycle,
     observed: Observed | None = None,
     rollout: Rollout | None = None,
@@ -90,7 +89,7 @@ def desired(
     """Return the objects that the federation should have in this stage, fitted to those that exist."""
     rollout = rollout or Rollout()
     edition = rollout.edition
-    sources = sources_in_pods(federation.spec, plan)
+    plan = sources.plan
     annotations = _annotations(rollout, placement, upgrade) | fields_annotation(sources, settings)
     configuration = config_map(owner, controller_config(federation, owner), sources, annotations)
 
@@ -107,12 +106,15 @@ def desired(
     manifests.append(controller_set(owner, federation, controller_settings, replicas, edition))
 
     # The learners. A group only grows, or gets other volumes, once the controller has read the new configuration.
+    running = None
+    if observed is not None and not _has_read(observed, configuration):
+        running = _running_replicas(observed, owner, sources)
     for group in federation.spec.learner_groups:
         if group.external or group.aggregator is not None:
             continue
         size = _awaited_in_group(group, plan, stage)
-        if observed is not None and not _has_read(observed, configuration):
-            size = min(size, _running_replicas(observed, owner, group, sources))
+        if running is not None:
+            size = min(size, running.get(group.name, 0))
         claims = learner_claims(owner, group, size)
         manifests += claims
         if not blocked_by_claims(claims, observed):
@@ -210,15 +212,16 @@ def _has_read(observed: Observed, configuration: Manifest) -> bool:
     return document is None or document.configuration in ("", *digests_of(configuration))
 
 
-def _running_replicas(observed: Observed, owner: Owner, group: LearnerGroup, sources: Sources) -> int:
-    """Return how many of a group's learners may run until the controller has read a changed configuration.
+def _running_replicas(observed: Observed, owner: Owner, sources: Sources) -> dict[str, int]:
+    """Return how many of each group's learners may run until the controller has read a changed configuration.
 
     Learners with other volumes than before must wait, because the controller would still divide their data as before.
     """
-    stateful_set = observed.child("StatefulSet", names.learners_name(owner.name, group.name))
     stored = stored_sources(observed.child("ConfigMap", names.controller_name(owner.name)))
-    mounts = sources.mounts[group.name]
-    earlier_mounts = stored.mounts.get(group.name, mounts) if stored else mounts
-    if not stateful_set or data_mounts(earlier_mounts) != data_mounts(mounts):
-        return 0
-    return int(stateful_set["spec"].get("replicas", 0))
+    replicas = {}
+    for group, mounts in sources.mounts.items():
+        stateful_set = observed.child("StatefulSet", names.learners_name(owner.name, group))
+        earlier_mounts = stored.mounts.get(group, mounts) if stored else mounts
+        if stateful_set and data_mounts(earlier_mounts) == data_mounts(mounts):
+            replicas[group] = int(stateful_set["spec"].get("replicas", 0))
+    return replicas

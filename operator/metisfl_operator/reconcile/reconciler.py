@@ -174,13 +174,14 @@ class Reconciler:
             problem = Problem(Reason.PLAN_UNREADABLE, f"PersistentVolumeClaim of {owner.name}", str(error))
             queued = while_blocked(self.kube, owner, situation.manifest, problem.reason, problem.message, situation.now)
             return replace(situation, refused=[*situation.refused, problem], queued=queued)
+        sources = sources_in_pods(situation.federation.spec, plan)
         if situation.pod_settings(self.settings).template_version >= KNOWS_SOURCES:
-            plan = sources_in_pods(situation.federation.spec, plan).extended().plan
-        return replace(situation, plan=plan)
+            sources = sources.extended()
+        return replace(situation, sources=sources)
 
     def _apply_desired(self, situation: Situation) -> Situation:
         """Build the objects of the federation's stage, and apply those that differ. Without a plan, apply nothing."""
-        if situation.plan is None:
+        if situation.sources is None:
             return situation
         owner = situation.owner
         stage = situation.stage
@@ -188,7 +189,7 @@ class Reconciler:
             federation=situation.federation,
             owner=owner,
             settings=situation.pod_settings(self.settings),
-            plan=situation.plan,
+            sources=situation.sources,
             stage=stage,
             observed=situation.observed,
             rollout=situation.rollout,
@@ -199,7 +200,7 @@ class Reconciler:
         problems = list(situation.refused)
         if not stage.learners_run:
             keep_logs(self.kube, owner, situation.observed)
-        if situation.loss is None and (unusable := adopt(self.kube, situation, situation.plan)):
+        if situation.loss is None and (unusable := adopt(self.kube, situation, situation.sources.plan)):
             problems.append(unusable)
         else:
             problems += self._apply(owner, situation.federation, situation.observed, wanted.manifests)

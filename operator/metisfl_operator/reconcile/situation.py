@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 
 from metisfl.api import FederationDocument, LearnerDocument
-from metisfl.federation.partitions import PartitionPlan
+from metisfl.federation.sources import Sources
 from metisfl.spec import Federation
 from metisfl.spec.status import FederationStatus
 from metisfl_operator import names
@@ -49,8 +49,8 @@ class Situation:
     loss: Judgement | None = None
     """The condition that reports a lost state, if it is lost."""
     rollout: Rollout = field(default_factory=Rollout)
-    plan: PartitionPlan | None = None
-    """None until it has been read, and if it is unreadable."""
+    sources: Sources | None = None
+    """Who reads which data. None until the partition plan has been read, and if that is unreadable."""
     queued: Judgement | None = None
     """The condition Queued, if the federation names a queue."""
     placement: Placement | None = None

@@ -7,6 +7,7 @@ from metisfl.federation.sources import Sources
 from metisfl.spec import API_GROUP, Federation
 from metisfl.spec.aggregators import ParentSpec
 from metisfl.variables import LearnerVariable
+from metisfl.wire.sources import ROOT
 from metisfl_operator import names
 from metisfl_operator.resources import pod
 from metisfl_operator.resources.edition import FIRST_EDITION, Edition
@@ -48,9 +49,10 @@ def group_federations(
 
 
 def for_earlier_controller(group_federation: Manifest) -> Manifest:
-    """Return a group's Federation without the ranges of partitions, which controllers up to 0.6.0 would refuse."""
+    """Return a group's Federation without ranges of partitions and folders, for controllers up to 0.6.0."""
     parent = dict(group_federation["spec"]["parent"])
-    if known := {name: given for name, given in parent.pop("sourcePartitions", {}).items() if "size" not in given}:
+    sources = parent.pop("sourcePartitions", {}).items()
+    if known := {name: given for name, given in sources if "size" not in given and not name.startswith(ROOT)}:
         parent["sourcePartitions"] = known
     return {**group_federation, "spec": {**group_federation["spec"], "parent": parent}}
 

@@ -35,9 +35,10 @@ def _mounts(spec: FederationSpec, group: LearnerGroup) -> Mounts:
         mounts[workspace.DIRECTORY] = PROJECT
 
     variables = {variable.name: variable.value for variable in group.env if variable.value is not None}
+    effects = [_effect(group, container) for container in group.init_containers]
     for mount in group.volume_mounts:
         folder = normpath(join("/", str(mount.get("mountPath"))))
-        volume = _volume(group, mount.get("name"))
+        volume = _volume(group, mount.get("name"), effects)
         sub_path = _sub_path(mount, variables)
         if sub_path is None:
             mounts[folder] = None
@@ -54,8 +55,8 @@ def _sub_path(mount: Manifest, variables: Mapping[str, str]) -> str | None:
     return _VARIABLE.sub(lambda match: variables[match[1]], expression) or str(mount.get("subPath", ""))
 
 
-def _volume(group: LearnerGroup, name: object) -> Location:
-    """Return the root of a volume of the group's pods."""
+def _volume(group: LearnerGroup, name: object, effects: list[object]) -> Location:
+    """Return the root of a volume of the group's pods. `effects` has the `_effect` of each init container."""
     kind, fields = _declaration(group, name)
     # Volumes such as nfs name a folder of a larger file system.
     path = str(fields.pop("path", "."))
@@ -69,7 +70,7 @@ def _volume(group: LearnerGroup, name: object) -> Location:
     mounted_names = [mount.get("name") for container in group.init_containers for mount in _volume_mounts(container)]
     if name not in mounted_names:
         return Location(SCRATCH) if kind == "emptyDir" else Location.of(kind, initial_content)
-    return Location.of(kind, [initial_content, [_effect(group, container) for container in group.init_containers]])
+    return Location.of(kind, [initial_content, effects])
 
 
 def _declaration(group: LearnerGroup, name: object) -> tuple[str, Manifest]:

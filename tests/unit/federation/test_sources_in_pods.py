@@ -28,7 +28,7 @@ OWN = "each learner has its own"
 
 
 def federation(*groups, project=True, data="data/table.csv", **learner):
-    learner |= {"entrypoint": "mine:Mine", "parameters": {"data": data, "threads": "2"}}
+    learner |= {"entrypoint": "mine:Mine", "parameters": {"threads": "2"} | ({"data": data} if data else {})}
     if project:
         learner["sourceRef"] = {"name": "code"}
     spec = {"learner": learner, "table": TABLE, "learnerGroups": list(groups)}
@@ -274,3 +274,112 @@ def test_the_operator_recognises_the_digests_of_this_and_earlier_controllers():
     earlier = read_by_controller({name: text for name, text in data.items() if name != SOURCES_FILE})
     assert digests_of({"data": data}) == [today.digest, earlier.digest]
     assert (today.plan.room("b"), earlier.plan.room("b")) == (1, 0)
+
+
+def mounting(name, volumes, **fields):
+    """A group with these volumes, by their folders."""
+    declared = [{"name": f"v{number}", **volume} for number, volume in enumerate(volumes.values())]
+    mounts = [{"name": f"v{number}", "mountPath": folder} for number, folder in enumerate(volumes)]
+    return {"name": name, "volumes": declared, "volumeMounts": mounts, **fields}
+
+
+def contexts_of(found):
+    sources = deployed(found)
+    contexts = [context for below in groups_of(found, sources).values() for context in contexts_of(below)]
+    for group in found.spec.learner_groups:
+        if group.aggregator is None:
+            terms = [Terms.of(terms_of(sources, group.name, ordinal)) for ordinal in range(group.size)]
+            contexts += [local_context(each, {}) for each in terms]
+    return contexts
+
+
+def places_in(found, source):
+    return [astuple(context.partition_of(source)) for context in contexts_of(found)]
+
+
+further_mounts = st.dictionaries(
+    st.sampled_from(["/cache", "/etc/settings", "/data/cache", "/data-2"]),
+    st.sampled_from([claim("cache-1"), claim("cache-2"), {"configMap": {"name": "settings"}}, {"emptyDir": {}}]),
+    max_size=2,
+)
+
+
+@settings(max_examples=60, derandomize=True)
+@given(
+    st.lists(st.tuples(st.sampled_from(["x", "y", None]), further_mounts, st.integers(1, 2)), min_size=2, max_size=3),
+    st.sampled_from([None, "/data", "/data/table.csv"]),
+)
+def test_only_the_mount_that_holds_a_path_decides_who_divides_it(drawn, data):
+    drawn = [("x", {}, 1), *drawn]
+    groups = [
+        mounting(f"g{number}", further | ({"/data": claim(site)} if site else {}), replicas=replicas)
+        for number, (site, further, replicas) in enumerate(drawn)
+    ]
+    files = [site for site, _, replicas in drawn for _ in range(replicas)]
+    expected = [(files[:number].count(file), files.count(file)) for number, file in enumerate(files)]
+    assert places_in(federation(*groups, data=data), "/data/table.csv") == expected
+
+
+def with_caches(*names, **fields):
+    return [mounting(name, {"/common": claim("common"), "/own": claim(name)}, **fields) for name in names]
+
+
+@pytest.mark.parametrize(
+    ("data", "path", "count"),
+    [
+        (None, "/common/rows.csv", 2),
+        (None, "/own/rows.csv", 1),
+        pytest.param(None, "/etc/passwd", 2, id="a file of the image"),
+        ("/own/rows.csv", "/common/rows.csv", 2),
+        ("/own/rows.zip", "/tmp", 1),
+        ("/common/rows.zip", "/own/unpacked", 2),
+    ],
+)
+def test_each_path_of_a_learner_has_its_own_partition(data, path, count, caplog):
+    assert places_in(federation(*with_caches("a", "b"), data=data), path) == [(0, count), (count - 1, count)]
+    assert not caplog.text
+
+
+def test_learners_behind_an_aggregator_divide_a_mount_with_the_others():
+    found = federation(*with_caches("a", aggregator={"learners": 2}), *with_caches("b"), data=None)
+    assert places_in(found, "/common/rows.csv") == [(0, 3), (1, 3), (2, 3)]
+    assert places_in(found, "/own/rows.csv") == [(0, 2), (1, 2), (0, 1)]
+
+
+def test_a_volume_is_divided_although_groups_mount_it_at_different_folders():
+    found = federation(*(mounting(name, {f"/{name}": claim("common")}) for name in "ab"), data=None)
+    a, b = contexts_of(found)
+    assert [astuple(a.partition_of("/a/rows.csv")), astuple(b.partition_of("/b/rows.csv"))] == [(0, 2), (1, 2)]
+
+
+def test_loaded_data_is_divided_despite_a_further_mount_and_gets_a_warning_if_its_volume_is_unknown(caplog):
+    plain = mounting("b", {"/common": claim("common")}, replicas=2)
+    assert places_in(federation(*with_caches("a"), plain, data=None), [1, 2]) == [(0, 3), (1, 3), (2, 3)]
+    assert places_in(federation(*own_claims("a", "b"), data=None), [1, 2]) == [(0, 1), (0, 1)]
+    assert not caplog.text
+    places_in(federation(*with_caches("a", "b"), data=None), [1, 2])
+    assert "the path of this site's data is unknown" in caplog.text
+
+
+def test_an_added_site_is_warned_if_it_reads_a_mount_that_the_others_divide(caplog):
+    plan = deployed(federation(*with_caches("a", "b"), data=None)).plan
+    sources = deployed(federation(*with_caches("a", "b", "c"), data=None), plan)
+    context = local_context(Terms.of(terms_of(sources, "c")), {})
+    assert (context.partition_of("/own/rows.csv").count, caplog.text) == (1, "")
+    context.partition_of("/common/rows.csv")
+    assert "uses all of its data in /common" in caplog.text
+
+
+def test_rows_move_if_another_group_begins_to_divide_a_mount():
+    groups = [*with_caches("a", "b"), *own_claims("c")]
+    before = deployed(federation(*groups, data=None, partitions=4))
+    after = deployed(federation(*groups, *with_caches("d"), data=None, partitions=4), before.plan)
+    assert after.moves(["a-0"], before.plan, before.division)
+    assert not after.moves(["c-0"], before.plan, before.division)
+
+
+@pytest.mark.parametrize("source", ["/common/rows.csv", [1, 2]])
+def test_a_group_that_names_its_own_data_takes_no_share_of_the_default(source):
+    plain = mounting("a", {"/common": claim("common")}, replicas=2)
+    found = federation(plain, *with_caches("b", parameters={"data": "/own/rows.csv"}), data=None)
+    assert places_in(found, source)[:2] == [(0, 2), (1, 2)]

@@ -11,7 +11,6 @@ from typing import Any
 import kubernetes_validate
 import pytest
 
-from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import Federation, parse_federation
 from metisfl.user_code import script_command
 from metisfl.variables import PREFIX, ControllerVariable, LearnerVariable
@@ -28,6 +27,7 @@ from metisfl_operator.resources.learners import learner_set
 from metisfl_operator.resources.metadata import DIGEST_ANNOTATION, Owner
 from metisfl_operator.resources.source import SourceConfigMap
 from metisfl_operator.settings import Settings
+from tests.support.deployed import deployed
 from tests.support.pod_security import violations
 
 Build = Callable[..., Federation]
@@ -81,7 +81,7 @@ FULL: dict[str, Any] = {
 def objects(federation: Build, owner: Owner, settings: Settings) -> Callable[..., Objects]:
     def build(stage: Lifecycle = Lifecycle.RUNNING, **spec: Any) -> Objects:
         found = federation(**spec)
-        wanted = desired(found, owner, settings, PartitionPlan.of(found.spec), stage)
+        wanted = desired(found, owner, settings, deployed(found), stage)
         return {(m["kind"], m["metadata"]["name"]): m for m in wanted.manifests}
 
     return build
@@ -287,7 +287,7 @@ def test_users_can_be_left_to_the_platform(federation: Build, owner: Owner, sett
     """OpenShift's restricted-v2 gives pods a user, and volumes a group, of the namespace's own; it takes no other."""
     found = federation(**FULL)
     chosen = replace(settings, run_as_user=None)
-    wanted = desired(found, owner, chosen, PartitionPlan.of(found.spec), Lifecycle.RUNNING)
+    wanted = desired(found, owner, chosen, deployed(found), Lifecycle.RUNNING)
     workloads = [manifest for manifest in wanted.manifests if manifest["kind"] == "StatefulSet"]
     assert len(workloads) == 2
     for workload in workloads:
@@ -300,7 +300,7 @@ def test_a_finished_controller_is_not_restarted_for_other_logs(
 ) -> None:
     def controller(settings: Settings, stage: Lifecycle, observed: Observed | None = None) -> dict[str, Any]:
         found = federation()
-        wanted = desired(found, owner, settings, PartitionPlan.of(found.spec), stage, observed)
+        wanted = desired(found, owner, settings, deployed(found), stage, observed)
         (workload,) = [
             m for m in wanted.manifests if m["metadata"]["name"] == "demo-controller" and m["kind"] == "StatefulSet"
         ]
@@ -323,7 +323,7 @@ def test_the_learners_behind_an_aggregator_are_a_federation_of_their_own(
     assert manifest["metadata"]["ownerReferences"][0]["name"] == "demo"
     below = parse_federation(manifest)
     theirs = Owner("demo-north-0", "lab", "u-2")
-    wanted = desired(below, theirs, settings, PartitionPlan.of(below.spec), Lifecycle.RUNNING)
+    wanted = desired(below, theirs, settings, deployed(below), Lifecycle.RUNNING)
     sets = {m["metadata"]["name"]: m["spec"] for m in wanted.manifests if m["kind"] == "StatefulSet"}
     assert sets["demo-north-0-learners"]["replicas"] == 3
     pod = sets["demo-north-0-controller"]["template"]["spec"]

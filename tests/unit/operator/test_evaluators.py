@@ -22,6 +22,7 @@ from metisfl_operator.reconcile.situation import Situation
 from metisfl_operator.reconcile.status import status_of
 from metisfl_operator.resources.metadata import Owner
 from metisfl_operator.settings import Settings
+from tests.support.deployed import deployed
 
 GROUPS = [{"name": "judge", "role": "Evaluator", "replicas": 2}, {"name": "a", "replicas": 2}]
 
@@ -71,7 +72,7 @@ def situation(with_evaluators: Federation, owner: Owner) -> Situation:
 def test_evaluators_have_pods_and_no_shares(with_evaluators: Federation, owner: Owner, settings: Settings) -> None:
     plan = PartitionPlan.of(with_evaluators.spec)
     assert (plan.count, plan.offsets) == (2, {"a": 0})
-    wanted = desired(with_evaluators, owner, settings, plan, Lifecycle.RUNNING)
+    wanted = desired(with_evaluators, owner, settings, deployed(with_evaluators, plan), Lifecycle.RUNNING)
     assert (wanted.learners, wanted.short_of_partitions) == (2, {})
     replicas = {m["metadata"]["name"]: m["spec"]["replicas"] for m in wanted.manifests if m["kind"] == "StatefulSet"}
     assert replicas["demo-judge"] == 2
@@ -125,7 +126,7 @@ def test_evaluators_alone_count_as_the_learners(
     federation: Callable[..., Federation], situation: Situation, owner: Owner, settings: Settings
 ) -> None:
     alone = federation(learnerGroups=GROUPS[:1], initialModel={"from": "Federation", "federation": "earlier"})
-    wanted = desired(alone, owner, settings, PartitionPlan.of(alone.spec), Lifecycle.RUNNING)
+    wanted = desired(alone, owner, settings, deployed(alone), Lifecycle.RUNNING)
     replicas = {m["metadata"]["name"]: m["spec"]["replicas"] for m in wanted.manifests if m["kind"] == "StatefulSet"}
     assert (wanted.learners, replicas["demo-judge"]) == (2, 2)
     waiting = document(learners=[], state=FederationState.WAITING_FOR_LEARNERS)

@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
-from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import Federation
 from metisfl_operator.reconcile.desired import desired
 from metisfl_operator.reconcile.lifecycle import Lifecycle
 from metisfl_operator.resources.metadata import Owner
 from metisfl_operator.settings import Settings
+from tests.support.deployed import deployed
 
 GROUPS = [{"name": "a", "replicas": 3}, {"name": "judge", "role": "Evaluator"}]
 
@@ -30,7 +30,7 @@ def test_only_learners_and_evaluators_mount_the_key(
     federation: Callable[..., Federation], owner: Owner, settings: Settings, spec: dict[str, Any], secret: str | None
 ) -> None:
     made = federation(learnerGroups=GROUPS, **spec)
-    manifests = desired(made, owner, settings, PartitionPlan.of(made.spec), Lifecycle.RUNNING).manifests
+    manifests = desired(made, owner, settings, deployed(made), Lifecycle.RUNNING).manifests
     pods = {m["metadata"]["name"]: m["spec"]["template"]["spec"] for m in manifests if m["kind"] == "StatefulSet"}
     with_key = {name: pod for name, pod in pods.items() if "model-key" in json.dumps(pod)}
     assert with_key.keys() == ({"demo-a", "demo-judge"} if secret else set())

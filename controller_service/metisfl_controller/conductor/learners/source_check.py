@@ -10,7 +10,7 @@ from metisfl.api.reasons import RunReason
 from metisfl.api.warnings import WarningReason
 from metisfl.federation.locations import Location
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.wire.sources import FINGERPRINT_PARTS, UNNAMED
+from metisfl.wire.sources import FINGERPRINT_PARTS, ROOT, UNNAMED
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.registry import Learner, Registry
@@ -52,17 +52,21 @@ class SourceCheck:
         if learner.parameters != sources.parameters.get(learner.group):
             return  # The spec has changed since the learner joined, and it will join again.
         for fingerprint in fingerprints:
-            location = sources.locations[learner.group].get(fingerprint.parameter)
+            if fingerprint.parameter not in sources.names(learner.group):
+                continue
+            location = sources.location(learner.group, fingerprint.parameter)
             if location is None or len(fingerprint.parts) != FINGERPRINT_PARTS:
                 continue
-            source = (location, fingerprint.parameter, fingerprint.key_id)
+            # Groups may mount one volume at different folders.
+            parameter = UNNAMED if fingerprint.parameter.startswith(ROOT) else fingerprint.parameter
+            source = (location, parameter, fingerprint.key_id)
             other = self._readers.get(source)
             if other is None or other.learner is learner or other.learner.lease != other.lease:
                 self._readers[source] = _Reader(learner, learner.lease, list(fingerprint.parts))
                 continue
             equal_parts = sum(own == others for own, others in zip(fingerprint.parts, other.parts, strict=True))
             if equal_parts < _LEAST_EQUAL_PARTS:
-                self._report(sorted([learner.id, other.learner.id]), fingerprint.parameter)
+                self._report(sorted([learner.id, other.learner.id]), parameter)
 
     def _report(self, learners: list[str], parameter: str) -> None:
         source = "a source that no parameter names" if parameter == UNNAMED else f"the source in parameter {parameter}"

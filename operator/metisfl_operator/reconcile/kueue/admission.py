@@ -42,11 +42,11 @@ _log = logging.getLogger(__name__)
 
 def wait_for_quota(kube: Kube, situation: Situation, settings: Settings) -> Situation:
     """Ask the federation's queue, if it has one, and enter the stage QUEUED until it has quota. Raises KubeError."""
-    if situation.plan is None:
+    if situation.sources is None:
         return situation
     owner = situation.owner
     settings = situation.pod_settings(settings)
-    pod_sets = partial(pod_sets_of, owner, situation.federation, settings, situation.plan, situation.rollout.edition)
+    pod_sets = partial(pod_sets_of, owner, situation.federation, settings, situation.sources, situation.rollout.edition)
     gate = QuotaGate(
         kube, owner, situation.manifest, situation.observed, pod_sets, situation.now, settings.require_queue
     )

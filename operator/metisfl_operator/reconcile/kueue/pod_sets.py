@@ -10,6 +10,7 @@ from dataclasses import replace
 
 from metisfl.federation.groups import AGGREGATORS, LEARNERS, groups_of
 from metisfl.federation.partitions import PartitionPlan
+from metisfl.federation.sources import Sources
 from metisfl.spec import Federation
 from metisfl_operator.names import CONTROLLER
 from metisfl_operator.resources.controller import controller_set
@@ -37,13 +38,13 @@ def names_in_parent(group: str) -> dict[str, str]:
 
 
 def pod_sets(
-    owner: Owner, federation: Federation, settings: Settings, plan: PartitionPlan, edition: Edition
+    owner: Owner, federation: Federation, settings: Settings, sources: Sources, edition: Edition
 ) -> list[Manifest]:
     """Return the federation's pod sets, in the form of `spec.podSets` of a Workload."""
     all_sets = [_pod_set(CONTROLLER, controller_set(owner, federation, settings, 1, edition))]
-    group_federations = groups_of(federation, sources_in_pods(federation.spec, plan))
+    group_federations = groups_of(federation, sources)
     for group in federation.spec.learner_groups:
-        count = group.pods if group.evaluates_only else min(group.pods, plan.room(group.name))
+        count = group.pods if group.evaluates_only else min(group.pods, sources.plan.room(group.name))
         if group.external or not count:
             continue
         if group.aggregator is None:
@@ -55,9 +56,8 @@ def pod_sets(
         group_federation = group_federations[f"{group.name}-0"]
         parent_names = names_in_parent(group.name)
         group_owner = replace(owner, name=group_federation.metadata.name)
-        for pod_set in pod_sets(
-            group_owner, group_federation, settings, PartitionPlan.of(group_federation.spec), edition
-        ):
+        group_sources = sources_in_pods(group_federation.spec, PartitionPlan.of(group_federation.spec))
+        for pod_set in pod_sets(group_owner, group_federation, settings, group_sources, edition):
             all_sets.append({**pod_set, "name": parent_names[pod_set["name"]], "count": pod_set["count"] * count})
     return all_sets
 
