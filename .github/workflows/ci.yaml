@@ -114,7 +114,7 @@ jobs:
       # The learner's image is stored four times: as layers, as an archive, and in both nodes.
       - name: Make room for the images
         run: sudo rm -rf /usr/share/dotnet /usr/local/lib/android /opt/ghc
-      - name: Create the cluster and run the tests, which also run the README's commands as written
+      - name: Create the cluster and run the tests and the manual's commands
         run: make kind KUBERNETES=${{ matrix.kubernetes }}
       - name: What the cluster says when a test has failed
         if: failure()

@@ -1,6 +1,8 @@
 # Add this to a Flux Kustomization, so that it waits for the end of a federation: docs/operations/cluster.md.
 spec:
   wait: true
+  # Choose more than the run takes. By default, Flux reports a failure after about one `interval`.
+  timeout: 24h
   healthCheckExprs:
     - apiVersion: metisfl.dev/v1alpha1
       kind: Federation
