@@ -81,6 +81,9 @@ persistence:
 networkPolicy:
   # Create a NetworkPolicy that blocks connections to the learners. They only need outgoing connections.
   enabled: true
+  # If not empty, the only destinations that the pods may connect to, as in a NetworkPolicy. In a namespace that denies
+  # all traffic, list DNS and the controller or coordinator.
+  egress: []
 
 # Log format: `json` or `text`.
 logFormat: json

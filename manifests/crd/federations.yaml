@@ -2784,7 +2784,7 @@ spec:
                       index: 0
                       count: 1
                   sourcePartitions:
-                    maxProperties: 65
+                    maxProperties: 130
                     type: object
                     description: The group's partition of the data that a learner parameter names, by the parameter's name.
                       It is set if not all learners of the parent were given the same data.

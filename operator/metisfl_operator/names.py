@@ -17,6 +17,8 @@ LABEL_INSTANCE = "app.kubernetes.io/instance"
 LABEL_GROUP = f"{API_GROUP}/group"
 LABEL_COMPONENT = "app.kubernetes.io/component"
 LABEL_MANAGED_BY = "app.kubernetes.io/managed-by"
+WITHOUT_FEDERATION = f"!{LABEL_FEDERATION}"
+"""The label selector for objects that belong to no federation."""
 
 CONTROLLER = "controller"
 LEARNER = "learner"

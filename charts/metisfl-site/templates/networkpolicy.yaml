@@ -9,6 +9,9 @@ metadata:
 spec:
   podSelector:
     matchLabels: {{- include "site.selector" . | nindent 6 }}
-  policyTypes: [Ingress]
+  policyTypes: [Ingress{{ if .Values.networkPolicy.egress }}, Egress{{ end }}]
+  {{- with .Values.networkPolicy.egress }}
+  egress: {{- toYaml . | nindent 4 }}
+  {{- end }}
   ingress: []
 {{- end }}

@@ -9,8 +9,18 @@ metadata:
 spec:
   podSelector:
     matchLabels: {{- include "metisfl.selector" . | nindent 6 }}
-  # Egress is not limited: the addresses of the API server are unknown here, and controllers can be in any namespace.
-  policyTypes: [Ingress]
+  policyTypes: [Ingress, Egress]
+  egress:
+    - to:
+        - namespaceSelector: {}
+          podSelector:
+            matchLabels: {app.kubernetes.io/managed-by: metisfl-operator, app.kubernetes.io/component: controller}
+      ports:
+        - {port: 8080, protocol: TCP}
+    {{- /* After `--reuse-values`, operatorEgress is missing. */}}
+    {{- with dig "operatorEgress" (list dict) .Values.networkPolicies }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
   ingress:
     # The kubelet's probes.
     - ports:

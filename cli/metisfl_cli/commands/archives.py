@@ -73,7 +73,8 @@ def export(name: str, output: Path | None, namespace: str | None, kube_context: 
     "--size", metavar="QUANTITY", help="Size of the volume.  [default: three times the size of the archive, in Gi]"
 )
 @click.option("--storage-class", metavar="NAME", help="StorageClass of the volume.  [default: the cluster's default]")
-@click.option("--image", help="Controller image, used to unpack the archive.  [default: that of this release]")
+@click.option("--image", help="Controller image, used to unpack the archive.  [default: the operator's]")
+@click.option("--pull-secret", metavar="NAME", help="Secret with which the pod pulls its image.")
 @click.option(
     "--timeout",
     metavar="SECONDS",
@@ -89,6 +90,7 @@ def restore(
     size: str | None,
     storage_class: str | None,
     image: str | None,
+    pull_secret: str | None,
     timeout: float,
     namespace: str | None,
     kube_context: str | None,
@@ -99,11 +101,11 @@ def restore(
     instead, use `metisfl run FILE --from ARCHIVE`. If the archive's Federation exists and has lost its volume, the
     command creates the claim of that Federation, which then continues.
 
-    The archive is unpacked in a temporary pod, which the API server must reach on port 8080. In a namespace that denies
-    all incoming traffic, add a NetworkPolicy for pods with the label app.kubernetes.io/name=metisfl-restore.
+    The archive is verified before it is sent, and again in the temporary pod that unpacks it. If anything fails, no
+    claim is left behind.
 
-    The archive is verified before it is sent and again in the pod. If anything fails, no claim is left behind. You need
-    permission to create, get and delete pods and persistentvolumeclaims, and to update pods/proxy.
+    You need the permissions of the role edit: to get, list, create and delete pods, persistentvolumeclaims and
+    federations, to list limitranges, and either to get and create pods/portforward or to update pods/proxy.
 
     \b
     Examples:
@@ -123,7 +125,7 @@ def restore(
     archive_bytes = archive.stat().st_size
     with connected_cluster(kube_context, namespace) as cluster:
         from metisfl_driver.cluster.federations import retry
-        from metisfl_driver.cluster.install import default_image
+        from metisfl_driver.cluster.pod_runtime import PodChoices
         from metisfl_driver.cluster.restoring import Archive, lost_claim, restore
         from metisfl_driver.cluster.volume_pods import Claim
 
@@ -137,8 +139,9 @@ def restore(
             new_claim = Claim(claim or f"{manifest.federation}-restored", size or default_size, storage_class)
 
         verified = Archive(path=archive, bytes=archive_bytes, sha256=sha256, manifest=manifest)
+        click.echo("starting a pod, and sending the archive to it", err=True)
         try:
-            cleanup_advice = restore(cluster, verified, new_claim, image or default_image("controller"), timeout)
+            cleanup_advice = restore(cluster, verified, new_claim, PodChoices(image, pull_secret, timeout))
         except OSError as error:
             raise click.ClickException(f"{archive} cannot be read: {error.strerror or error}") from error
 

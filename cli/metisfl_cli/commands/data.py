@@ -67,8 +67,8 @@ def put(
     with the same content are not sent again, and no file is deleted. Symbolic links are followed. Learners may use the
     claim meanwhile.
 
-    You need the permissions of the role edit: to get, create and delete persistentvolumeclaims and jobs, to patch jobs,
-    to list pods and events, and to get and create pods/portforward.
+    You need the permissions of the role edit: to get, create and delete persistentvolumeclaims, jobs and federations,
+    to patch jobs, to list federations, pods, events and limitranges, and to get and create pods/portforward.
 
     \b
     Examples:
@@ -89,6 +89,7 @@ def put(
     target = PurePosixPath(folder) if source.is_dir() else PurePosixPath(folder, name or source.name)
 
     with connected_cluster(kube_context, namespace) as cluster:
+        from metisfl_driver.cluster.pod_runtime import PodChoices
         from metisfl_driver.cluster.put import putting
         from metisfl_driver.cluster.put.files import SourceError, list_files
         from metisfl_driver.cluster.volume_pods import Claim
@@ -98,9 +99,7 @@ def put(
             new_claim=Claim(claim, new_size, storage_class) if new_size else None,
             overwrite=overwrite,
             node=node,
-            image=image,
-            pull_secret=pull_secret,
-            start_seconds=timeout,
+            pod=PodChoices(image, pull_secret, timeout),
         )
         try:
             listing = list_files(source, target)

@@ -25,7 +25,7 @@ from metisfl_driver.cluster.connection.kubeconfig import (
     read_context,
 )
 from metisfl_driver.cluster.connection.proxies import CONNECT_SECONDS, Address
-from metisfl_driver.cluster.forwarding import ForwardedPort, ForwardingError, UnauthorizedError
+from metisfl_driver.cluster.forwarding import ForwardedPort, ForwardingError, UnauthorizedError, upload
 
 FIELD_MANAGER = "metisfl"
 """The name under which the API server records the fields that `Cluster.apply` sets."""
@@ -132,6 +132,13 @@ class Cluster:
             with stream:
                 raise _refusal_error(response.status, str(response.reason), b"".join(stream.chunks()))
         return stream
+
+    def send_to_pod(self, pod: str, port: int, content: BinaryIO, size: int) -> None:
+        """PUT a file of this size to a server in a pod through a forwarded port. Raises as `stream_from_pod`."""
+        pod_path = f"/api/v1/namespaces/{self.namespace}/pods/{pod}"
+        code, body = upload(self._connection(), pod_path, port, content, size, _DISK_SECONDS)
+        if code >= 400:
+            raise _refusal_error(code, "", body)
 
     def forward(self, pod: str, port: int) -> ForwardedPort:
         """Connect to a port of a pod. Raises ForwardingError, or ClusterError if there are no credentials."""

@@ -75,7 +75,8 @@ ADVICE: Mapping[str, str] = {
     "LearnerCodeFailed": "the learner's own code failed; read its log: metisfl logs NAME -n NS --learner LEARNER",
     "RefusedByPolicy": "the message names the field of the site's policy: change the federation, or ask the site",
     "LearnerRefused": "the message gives the reason: a different model, an unsupported release, or a certificate",
-    "ControllerUnreachable": "check the network between learners and controller, including NetworkPolicies",
+    "ControllerUnreachable": "check the network between learners and controller; for NetworkPolicies, see "
+    "docs/operations/cluster.md#namespaces-that-deny-all-traffic",
     "LearnerUnresponsive": "the learner's own code hangs; its log shows where: "
     "metisfl logs NAME -n NS --learner LEARNER --previous",
     "LearnerLost": "read its log: metisfl logs NAME -n NS --learner LEARNER",
@@ -89,7 +90,8 @@ ADVICE: Mapping[str, str] = {
     "certificate -n NS",
     "ModelKeyMissing": "create the Secret as the message says",
     "CertificatesUnusable": "restore the Secret that the message names; if you replace it, sites need new bundles",
-    "NoAnswer": "read the controller's log: metisfl logs NAME -n NS",
+    "NoAnswer": "read the controller's log: metisfl logs NAME -n NS; if it serves, a NetworkPolicy may keep the "
+    "operator from its port 8080: kubectl get networkpolicies -n NS",
     "DeliveryFailed": "check spec.output.url and the Secret of spec.output.secretRef; training continues",
     "LearnersMissing": "wait, or lower spec.selection.minLearners",
     "LearnersFailed": "fix the learners' code: the message contains the exception",

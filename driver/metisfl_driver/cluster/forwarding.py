@@ -7,19 +7,24 @@ connects from an address that depends on the cluster's network plugin, which a p
 from __future__ import annotations
 
 import http.client
+import re
 import socket
 from collections.abc import Mapping
 from contextlib import suppress
+from typing import BinaryIO
 
 from kubernetes.stream import ws_client
 from urllib3 import HTTPResponse
 from urllib3.exceptions import HTTPError
-from websocket import WebSocket, WebSocketBadStatusException, WebSocketException
+from websocket import WebSocket, WebSocketBadStatusException, WebSocketConnectionClosedException, WebSocketException
 
 from metisfl_driver.cluster.connection.building import Connection
 
 _CLOSE_SECONDS = 2
 _PROTOCOL = "v4.channel.k8s.io"
+_DATA_CHANNEL = b"\0"
+"""The first byte of the messages with a port's data. The first such message has the port's number."""
+_MESSAGE_BYTES = 1 << 18
 
 
 class ForwardingError(Exception):
@@ -86,6 +91,36 @@ class ForwardedPort:
             while self._socket.recv(1 << 16):
                 pass
         self._socket.close()
+
+
+def upload(
+    connection: Connection, pod: str, port: int, content: BinaryIO, size: int, seconds: float
+) -> tuple[int, bytes]:
+    """PUT a file to a server in a pod, and return the status and the body of its response.
+
+    `seconds` limits each write and read. This does not use `ForwardedPort`, whose library would take the whole file
+    into memory if the network is slower than the disk. Raises ForwardingError.
+    """
+    websocket = _open(connection, pod, port)
+    piece = f"PUT / HTTP/1.0\r\nContent-Length: {size}\r\n\r\n".encode()
+    received = b""
+    try:
+        websocket.settimeout(seconds)
+        while piece:
+            websocket.send_binary(_DATA_CHANNEL + piece)
+            piece = content.read(_MESSAGE_BYTES)
+        with suppress(WebSocketConnectionClosedException, ConnectionError):
+            while isinstance(message := websocket.recv(), bytes):
+                if message.startswith(_DATA_CHANNEL):
+                    received += message.removeprefix(_DATA_CHANNEL)
+    except (OSError, WebSocketException) as error:
+        raise ForwardingError(str(error)) from error
+    finally:
+        websocket.shutdown()  # type: ignore[no-untyped-call]
+    response = re.search(rb"HTTP/1\.\d (\d{3}).*?\r\n\r\n(.*)", received, re.DOTALL)
+    if response is None:
+        raise ForwardingError("the pod has closed the connection without a response")
+    return int(response[1]), response[2]
 
 
 class _PortForward(ws_client.PortForward):  # type: ignore[misc]

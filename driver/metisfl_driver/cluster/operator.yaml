@@ -516,6 +516,18 @@ spec:
       app.kubernetes.io/instance: metisfl
   policyTypes:
   - Ingress
+  - Egress
+  egress:
+  - to:
+    - namespaceSelector: {}
+      podSelector:
+        matchLabels:
+          app.kubernetes.io/managed-by: metisfl-operator
+          app.kubernetes.io/component: controller
+    ports:
+    - port: 8080
+      protocol: TCP
+  - {}
   ingress:
   - ports:
     - port: 8081

@@ -8,21 +8,18 @@ from dataclasses import dataclass
 from uuid import uuid4
 
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
+from metisfl_driver.cluster.pod_runtime import Runtime
+from metisfl_operator.resources import pod as pods
+from metisfl_operator.resources.metadata import decorated
 
 MOUNT = "/var/lib/metisfl"
 """The folder in which the pod mounts the volume."""
 NOT_FOUND = (404, 409)
 """Responses to a DELETE if there is no object of this name, or another one than the given uid says."""
 
-_USER = 10001
 _RUN_LABEL = "metisfl.dev/command"
 """Identifies the objects that this run of a command has created."""
-_RESTRICTED = {
-    "allowPrivilegeEscalation": False,
-    "readOnlyRootFilesystem": True,
-    "runAsNonRoot": True,
-    "capabilities": {"drop": ["ALL"]},
-}
+_IMAGE_FAILURES = ("ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName")
 
 
 @dataclass(frozen=True)
@@ -41,41 +38,39 @@ class Claim:
         return {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": meta, "spec": spec}
 
 
-def pod_spec(container: Json, claim: str, user: int | None) -> Json:
-    """Return the spec of a pod that runs `container` once, with the claim's volume at MOUNT.
+def pod_template(runtime: Runtime, labels: Mapping[str, str], claim: str, container: Json) -> Json:
+    """Return the metadata and the spec of a pod that runs once, with the claim's volume at MOUNT.
 
-    It meets the Pod Security level restricted. `user` is the user id of the federation's pods, or None if the platform
-    assigns one.
+    `container` has its name and its command. Like a federation's pods, it meets the Pod Security level restricted.
     """
-    defaults = {
-        "securityContext": _RESTRICTED,
-        "resources": {"requests": {"cpu": "50m", "memory": "128Mi"}},
-        "terminationMessagePolicy": "FallbackToLogsOnError",
-        "volumeMounts": [{"name": "state", "mountPath": MOUNT}],
-    }
-    ids = {} if user is None else {"runAsUser": user, "runAsGroup": user, "fsGroup": user}
-    return {
-        "automountServiceAccountToken": False,
-        "enableServiceLinks": False,
-        "restartPolicy": "Never",
-        "securityContext": {
-            "runAsNonRoot": True,
-            **ids,
-            "fsGroupChangePolicy": "OnRootMismatch",
-            "seccompProfile": {"type": "RuntimeDefault"},
-        },
-        "containers": [{**defaults, **container}],
-        "volumes": [{"name": "state", "persistentVolumeClaim": {"claimName": claim}}],
-    }
+    completed = pods.container(
+        image=runtime.image,
+        pull_policy=runtime.pull_policy,
+        resources=runtime.resources,
+        volumeMounts=[pods.mount("state", MOUNT)],
+        **container,
+    )
+    volumes = [{"name": "state", "persistentVolumeClaim": {"claimName": claim}}]
+    spec = pods.pod_spec(completed, volumes, grace_seconds=30, user=runtime.user)
+    spec |= {"restartPolicy": "Never", "imagePullSecrets": [{"name": name} for name in runtime.pull_secrets]}
+    return labelled({"metadata": {"labels": labels}, "spec": spec}, runtime)
 
 
-def default_user(cluster: Cluster) -> int | None:
-    """Return the chart's default user id, or None on OpenShift, which only accepts the ids that it assigns."""
-    try:
-        cluster.get("/apis/security.openshift.io")
-    except RefusedError:
-        return _USER
-    return None
+def labelled(manifest: Json, runtime: Runtime) -> Json:
+    """Return an object with the labels and annotations that the operator gives to all of its own."""
+    return decorated(manifest, runtime.labels, runtime.annotations)
+
+
+def check_can_start(pod: Json, subject: str) -> None:
+    """Raise ClusterError if it is no use waiting for the pod, which the message calls `subject`."""
+    cause = why_not_ready(pod)
+    if pod.get("status", {}).get("phase") in ("Succeeded", "Failed"):
+        raise ClusterError(f"{subject} has ended: {cause}")
+    if cause.startswith(_IMAGE_FAILURES):
+        raise ClusterError(
+            f"{subject} cannot get its image: {cause}; name the operator's controller image with --image, or a Secret "
+            "for its registry with --pull-secret"
+        )
 
 
 def collection(cluster: Cluster, resource: str, api: str = "/api/v1") -> str:

@@ -48,8 +48,9 @@ _ROWS = (
     ResourceKind("Secret", "", "v1", "secrets", _MANAGED, watched=True, owned=True, pruned=True),
     ResourceKind("Service", "", "v1", "services", _MANAGED, watched=True, owned=True, pruned=True),
     ResourceKind("StatefulSet", "apps", "v1", "statefulsets", _MANAGED, watched=True, owned=True, pruned=True),
+    # The policies of others decide whether learners need more of the operator's.
     ResourceKind(
-        "NetworkPolicy", "networking.k8s.io", "v1", "networkpolicies", _MANAGED, watched=True, owned=True, pruned=True
+        "NetworkPolicy", "networking.k8s.io", "v1", "networkpolicies", "", watched=True, owned=True, pruned=True
     ),
     ResourceKind("Ingress", "networking.k8s.io", "v1", "ingresses", _MANAGED, watched=True, owned=True, pruned=True),
     ResourceKind("PodDisruptionBudget", "policy", "v1", "poddisruptionbudgets", _MANAGED, owned=True, pruned=True),

@@ -40,7 +40,8 @@ The chart therefore contains the CRD with and without rules, both generated from
 chooses one by the server's version. The operator checks every rule itself on all versions.
 
 NetworkPolicies restrict incoming connections, because the operator knows who needs to connect. They do not
-restrict the outgoing connections of learners, because only the site knows where its data is.
+restrict the outgoing connections of learners, because only the site knows where its data is. If another policy
+does, the operator adds what learners need to reach their controller.
 
 The policies admit the operator by its pod labels, from any namespace. They cannot select its namespace, because
 namespaces have a label with their name only since Kubernetes 1.21. The REST API also requires a token.

@@ -23,7 +23,7 @@ from metisfl_operator.resources.expose import exposure
 from metisfl_operator.resources.groups import for_earlier_controller, group_federations
 from metisfl_operator.resources.learners import learner_claims, learner_set
 from metisfl_operator.resources.metadata import Manifest, Owner, stamped
-from metisfl_operator.resources.network import network_policies
+from metisfl_operator.resources.network import network_policies, policies_for_isolated_learners
 from metisfl_operator.resources.pod_settings import Upgrade
 from metisfl_operator.resources.rollback import fields_annotation, stored_plan
 from metisfl_operator.resources.service import controller_service
@@ -128,6 +128,9 @@ def desired(
         manifests = [upgrade.pods.completed(manifest, owner) for manifest in manifests]
     if placement is not None:
         manifests = [placement.applied_to(manifest) for manifest in manifests]
+    if observed is not None and settings.network is not None:
+        policies = policies_for_isolated_learners(owner, manifests, observed.other_policies, settings.network)
+        manifests = [*policies, *manifests]
     conflicts = [class_conflict(manifest, observed) for manifest in manifests]
     return Desired(
         manifests=[stamped(fit_to_existing(manifest, observed), owner) for manifest in manifests],

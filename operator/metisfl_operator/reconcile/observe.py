@@ -43,6 +43,8 @@ class Observed:
     """The pods of the federations behind its aggregators, on all levels."""
     pod_warnings: list[Manifest] = field(default_factory=list)
     """The warnings and preemptions among the events of its pods, also of those that have been replaced."""
+    other_policies: list[Manifest] = field(default_factory=list)
+    """The NetworkPolicies of the namespace that belong to no federation."""
 
     def child(self, kind: str, name: str) -> Manifest | None:
         return self.children.get((kind, name))
@@ -81,6 +83,7 @@ def observe(kube: Kube, controllers: ControllerApi, owner: Owner, spec: Federati
         parent=read_status(parent) if parent else None,
         pods_below=_pods_of_groups(kube, owner.namespace, groups),
         pod_warnings=_pod_warnings(kube, owner, children),
+        other_policies=kube.list("NetworkPolicy", owner.namespace, labels=names.WITHOUT_FEDERATION),
     )
 
 

@@ -43,6 +43,7 @@ from metisfl_operator.reconcile.problem import Judgement, Problem
 from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.reconcile.reporting import write_status
 from metisfl_operator.reconcile.schedule import ACTIVE_SECONDS, STARTING_SECONDS, next_pass_seconds
+from metisfl_operator.reconcile.settings_requests import answer_request
 from metisfl_operator.reconcile.situation import Situation
 from metisfl_operator.reconcile.stage import check_prerequisites, decide_stage
 from metisfl_operator.reconcile.start_deadline import check_start_deadline
@@ -57,6 +58,7 @@ from metisfl_operator.resources.metadata import Manifest, Owner
 from metisfl_operator.resources.mounts import sources_in_pods
 from metisfl_operator.resources.pull_secret import pull_secrets
 from metisfl_operator.resources.rollback import unknown_fields
+from metisfl_operator.resources.settings_request import is_settings_request
 from metisfl_operator.settings import KNOWS_SOURCES, Settings
 
 log = logging.getLogger(__name__)
@@ -121,6 +123,8 @@ class Reconciler:
             # The children are deleted through their owner references. Creating them again would interfere.
             self._memories.pop((namespace, name), None)
             return None
+        if is_settings_request(manifest):
+            return answer_request(self.kube, manifest, self.settings, self.now())
         if not is_ours(manifest):
             return None
 

@@ -5,6 +5,7 @@ They only have an effect if the cluster's network enforces them.
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Sequence
 from urllib.parse import urlsplit
 
 from metisfl.spec import Federation
@@ -12,6 +13,7 @@ from metisfl.spec.aggregators import ParentSpec
 from metisfl.spec.expose import ExposeType
 from metisfl.spec.initial_model import InitialModelSpec
 from metisfl_operator import names
+from metisfl_operator.resources.egress_rules import limits_egress, lists_port
 from metisfl_operator.resources.metadata import Manifest, Owner, metadata
 from metisfl_operator.settings import NetworkSettings
 
@@ -42,13 +44,10 @@ def network_policies(owner: Owner, federation: Federation, settings: NetworkSett
     controller_labels = names.selector_labels(owner.name, names.CONTROLLER)
     learner_labels = names.selector_labels(owner.name, names.LEARNER)
     grpc_sources = {} if _is_exposed(federation) else {"from": [{"podSelector": {"matchLabels": learner_labels}}]}
-    dns_rule = {
-        "ports": [{"port": port, "protocol": protocol} for port in settings.dns_ports for protocol in ("UDP", "TCP")]
-    }
+    dns_rule = _to_dns(settings)
     learner_egress = None
     if settings.learner_egress is not None:
-        to_controller = {"to": [{"podSelector": {"matchLabels": controller_labels}}], "ports": [_tcp(names.GRPC_PORT)]}
-        learner_egress = [dns_rule, to_controller, *settings.learner_egress]
+        learner_egress = [dns_rule, _to_controller(owner), *settings.learner_egress]
     return [
         _policy(
             owner,
@@ -69,6 +68,55 @@ def network_policies(owner: Owner, federation: Federation, settings: NetworkSett
         ),
         _policy(owner, names.LEARNER, learner_labels, ingress=[], egress=learner_egress),
     ]
+
+
+def policies_for_isolated_learners(
+    owner: Owner, manifests: Iterable[Manifest], other_policies: Sequence[Manifest], settings: NetworkSettings
+) -> list[Manifest]:
+    """Return the policies that let learners reach their controller and DNS if `other_policies` limit their egress.
+
+    They only select the groups among `manifests` that are already limited, because the others would lose all further
+    access. If the namespace has its own rule for DNS, it is not widened.
+    """
+    if settings.learner_egress is not None:
+        return []
+    isolated, without_dns = [], []
+    for pod in (manifest["spec"]["template"] for manifest in manifests if manifest["kind"] == "StatefulSet"):
+        labels = pod["metadata"]["labels"]
+        specs = [policy["spec"] for policy in other_policies if limits_egress(policy["spec"], labels)]
+        if specs and labels[names.LABEL_COMPONENT] == names.LEARNER:
+            isolated.append(labels[names.LABEL_GROUP])
+            rules = [rule for spec in specs for rule in spec.get("egress", ())]
+            if not any(lists_port(rule, port, "UDP") for rule in rules for port in settings.dns_ports):
+                without_dns.append(labels[names.LABEL_GROUP])
+
+    needs = [("to-controller", isolated, _to_controller(owner)), ("to-dns", without_dns, _to_dns(settings))]
+    return [_egress_policy(owner, purpose, groups, rule) for purpose, groups, rule in needs if groups]
+
+
+def _egress_policy(owner: Owner, purpose: str, groups: list[str], rule: Manifest) -> Manifest:
+    selector = {
+        "matchLabels": names.selector_labels(owner.name, names.LEARNER),
+        "matchExpressions": [{"key": names.LABEL_GROUP, "operator": "In", "values": groups}],
+    }
+    name = f"{names.all_learners_name(owner.name)}-{purpose}"
+    return {
+        "apiVersion": "networking.k8s.io/v1",
+        "kind": "NetworkPolicy",
+        "metadata": metadata(owner, name, names.labels(owner.name, names.LEARNER)),
+        "spec": {"podSelector": selector, "policyTypes": ["Egress"], "egress": [rule]},
+    }
+
+
+def _to_dns(settings: NetworkSettings) -> Manifest:
+    return {
+        "ports": [{"port": port, "protocol": protocol} for port in settings.dns_ports for protocol in ("UDP", "TCP")]
+    }
+
+
+def _to_controller(owner: Owner) -> Manifest:
+    pods = {"podSelector": {"matchLabels": names.selector_labels(owner.name, names.CONTROLLER)}}
+    return {"to": [pods], "ports": [_tcp(names.GRPC_PORT)]}
 
 
 def _is_exposed(federation: Federation) -> bool:

@@ -20,5 +20,10 @@ def pull_secrets(owner: Owner, manifests: Iterable[Manifest], credentials: Mappi
     pod_specs = (manifest["spec"]["template"]["spec"] for manifest in manifests if manifest["kind"] == "StatefulSet")
     if not any({"name": name} in pod.get("imagePullSecrets", ()) for pod in pod_specs):
         return []
+    return [pull_secret(owner, credentials)]
+
+
+def pull_secret(owner: Owner, credentials: Mapping[str, Any]) -> Manifest:
+    name = names.pull_secret(owner.name)
     content = {".dockerconfigjson": json.dumps({"auths": credentials}, sort_keys=True).encode()}
-    return [stamped({**secret(owner, name, content), "type": "kubernetes.io/dockerconfigjson"}, owner)]
+    return stamped({**secret(owner, name, content), "type": "kubernetes.io/dockerconfigjson"}, owner)

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 
 from metisfl_operator.api_server.kinds import SELECTORS
 from metisfl_operator.api_server.kube import Kube
+from metisfl_operator.names import WITHOUT_FEDERATION
 from metisfl_operator.reconcile.kueue.workload import WORKLOAD
 from metisfl_operator.resources.metadata import Manifest
 from metisfl_operator.watching.object_store import ObjectStore, name_of, version_of
@@ -125,6 +126,9 @@ class ObjectCache:
             with self._lock_for_listing(kind, scope):  # only the first of many threads has to ask
                 if (kind, scope) not in self._complete:
                     self._list_again(kind, scope)
+        if labels == WITHOUT_FEDERATION:
+            with self._lock:
+                return self._stores[kind].without_federation(namespace)
         wanted_labels = dict(label.split("=", 1) for label in labels.split(",") if label)
         return [*self.known(kind, namespace, wanted_labels)]
 

@@ -51,6 +51,10 @@ class ObjectStore:
         candidates = (json.loads(self._entries[name].text) for name in sorted(names) if namespace in ("", name[0]))
         return [manifest for manifest in candidates if labels.items() <= manifest["metadata"].get("labels", {}).items()]
 
+    def without_federation(self, namespace: str) -> list[Manifest]:
+        """Return the objects of a namespace that have no federation in their labels."""
+        return [json.loads(self._entries[name].text) for name in sorted(self._by_federation.get((namespace, ""), ()))]
+
     def versions(self, namespace: str) -> dict[Name, int]:
         """Return each object's version by its name. An empty namespace means all namespaces."""
         return {name: entry.version for name, entry in self._entries.items() if namespace in ("", name[0])}

@@ -167,9 +167,24 @@ class Operator:
 
 
 @pytest.fixture(scope="session")
-def operator(kubectl: Any, kubeconfig: Path, images: Mapping[str, str], shared: Shared) -> Iterator[Operator]:
+def installed_images(cluster: Any, images: Mapping[str, str], shared: Shared) -> Mapping[str, str]:
+    """In hack/cluster, the images get the names of a registry, so that no command finds them by its defaults."""
+    if not cluster.is_ours:
+        return images
+    renamed = {role: f"registry.test/team/metisfl-{role}:1" for role in images}
+    ctr = ["ctr", "-a", str(cluster.kubeconfig.parent / "containerd.sock"), "-n", "k8s.io", "images", "tag", "--force"]
+
+    def rename() -> str:
+        return "".join(subprocess.check_output([*ctr, images[role], renamed[role]], text=True) for role in images)
+
+    shared.once("renamed-images", rename)
+    return renamed
+
+
+@pytest.fixture(scope="session")
+def operator(kubectl: Any, kubeconfig: Path, installed_images: Mapping[str, str], shared: Shared) -> Iterator[Operator]:
     """The chart, installed for the whole session; nothing of it is left afterwards."""
-    values = {"images": {**images, "pullPolicy": "IfNotPresent"}, "logFormat": "text"}
+    values = {"images": {**installed_images, "pullPolicy": "IfNotPresent"}, "logFormat": "text"}
     with (
         Config(kubeconfig_path=kubeconfig, namespace=RELEASE_NAMESPACE) as helm,
         Chart.load(ROOT / "charts" / "metisfl") as chart,

@@ -2,12 +2,21 @@
 
 import base64
 import json
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from dataclasses import replace
+from datetime import UTC, datetime
 
 import pytest
 
+from metisfl_driver.cluster.access import connect
+from metisfl_driver.cluster.pod_runtime import PodChoices, pod_runtime
+from metisfl_driver.cluster.volume_pods import pod_template
+from metisfl_operator.resources.settings_request import settings_request
 from metisfl_operator.settings import MetadataSettings
 from tests.integration.operator.control_plane import RefusedError
+from tests.support.network_policies import Peer, admits
+from tests.support.waiting import eventually
 
 KINDS = (
     "statefulsets",
@@ -97,3 +106,84 @@ def test_only_a_ready_controller_blocks_a_drain(world):
         evict(healthy=1)
     space.patch("pods", pod, {"status": {"conditions": [{"type": "Ready", "status": "False"}]}}, "status")
     assert evict(healthy=0) == "Success"
+
+
+def answered_runtime(world, stack):
+    """Return what a command finds for its pod, while the test lets the operator answer."""
+    cluster = connect(None, world.space.name, world.space.server.kubeconfig)
+    with ThreadPoolExecutor() as threads:
+        found = threads.submit(stack.enter_context, pod_runtime(cluster, PodChoices(None, None, 60)))
+        (request,) = eventually(lambda: set(world.space.names("federations")) - {"demo"}, "there is a request")
+        world.reconciler.reconcile(world.space.name, request)
+        return found.result()
+
+
+def test_a_commands_pod_gets_the_operators_settings_in_a_new_namespace(world, tmp_path):
+    space = world.space
+    (tmp_path / "00.json").write_text('{"auths": {"example.test": {"auth": "one"}}}')
+    chosen = {"pull_secrets": tmp_path, "run_as_user": 77, "metadata": MetadataSettings(labels={"team": "a"})}
+    world.reconciler.settings = replace(world.reconciler.settings, **chosen)
+    rule = {"type": "Container", "max": {"cpu": "300m"}, "min": {"memory": "1G"}, "maxLimitRequestRatio": {"cpu": "2"}}
+    limit_range = {"metadata": {"name": "sizes"}, "spec": {"limits": [rule]}}
+    space.server.request("POST", f"/api/v1/namespaces/{space.name}/limitranges", limit_range)
+
+    with ExitStack() as stack:
+        template = pod_template(answered_runtime(world, stack), {}, "data", {"name": "put"})
+        pod = space.create("pods", template | {"metadata": template["metadata"] | {"name": "put"}})
+        (secret,) = pod["spec"]["imagePullSecrets"]
+        assert b'"one"' in base64.b64decode(space.get("secrets", secret["name"])["data"][".dockerconfigjson"])
+    (container,) = pod["spec"]["containers"]
+    assert container["image"] == "example.test/controller:1"
+    assert container["resources"] == {kind: {"cpu": "300m", "memory": "1G"} for kind in ("requests", "limits")}
+    assert (pod["metadata"]["labels"], pod["spec"]["securityContext"]["runAsUser"]) == ({"team": "a"}, 77)
+    assert not space.names("federations")
+    assert not space.names("statefulsets")
+
+
+def test_a_commands_pod_gets_the_pull_secret_of_a_federation_without_pods(world):
+    world.federate(controller={"imagePullSecrets": [{"name": "own"}]})
+    with ExitStack() as stack:
+        assert answered_runtime(world, stack).pull_secrets == ["own"]
+
+
+def test_the_request_of_a_killed_command_is_deleted(world):
+    world.space.create("federations", settings_request("demo"))
+    world.clock[0] = datetime.now(UTC)
+    world.later(world.next_pass_seconds() + 1)
+    assert world.space.names("federations")
+    world.reconcile()
+    assert not world.space.names("federations")
+
+
+def test_learners_reach_their_controller_and_dns_under_a_policy_that_denies_all(world):
+    space = world.space
+
+    def pod(name):
+        return Peer("10.0.0.1", space.name, space.get("statefulsets", name)["spec"]["template"]["metadata"]["labels"])
+
+    def reached_by(group):
+        world.reconcile()
+        policies = [space.get("networkpolicies", name) for name in space.names("networkpolicies")]
+        targets = {
+            "controller": (pod("demo-controller"), 50051),
+            "dns": (Peer("10.0.0.2", "kube-system"), 53, "UDP"),
+            "other dns": (Peer("192.0.2.1"), 53, "UDP"),
+            "web": (Peer("192.0.2.1"), 443),
+        }
+        return {name for name, target in targets.items() if admits(policies, "egress", pod(f"demo-{group}"), *target)}
+
+    def edit(**spec):
+        space.patch("networkpolicies", "rule", {"spec": spec})
+
+    everything = {"controller", "dns", "other dns", "web"}
+    world.federate(learnerGroups=[{"name": "a", "podLabels": {"zone": "closed"}}, {"name": "b"}])
+    assert reached_by("a") == everything
+    deny = {"podSelector": {}, "policyTypes": ["Ingress", "Egress"]}
+    space.create("networkpolicies", {"metadata": {"name": "rule"}, "spec": deny})
+    assert reached_by("a") == reached_by("b") == everything - {"web"}
+
+    own_dns = {"to": [{"namespaceSelector": {}}], "ports": [{"port": 53, "protocol": "UDP"}]}
+    edit(podSelector={"matchLabels": {"zone": "closed"}}, egress=[own_dns])
+    assert (reached_by("a"), reached_by("b")) == ({"controller", "dns"}, everything)
+    edit(policyTypes=["Ingress"])
+    assert reached_by("a") == everything

@@ -17,6 +17,7 @@ import pytest
 from metisfl.archive import verify
 from metisfl.federation.partitions import PartitionPlan
 from metisfl_driver.cluster.access import ClusterError, connect
+from metisfl_driver.cluster.pod_runtime import PodChoices
 from metisfl_driver.cluster.restoring import Archive, Claim, restore
 from tests.integration.operator.control_plane import free_port
 from tests.integration.operator.world import World
@@ -41,12 +42,13 @@ def address() -> str:
 @pytest.fixture
 def restoring(control_plane: Any, world: World, monkeypatch: pytest.MonkeyPatch) -> Restore:
     monkeypatch.setattr("metisfl_driver.cluster.restoring._PORT", free_port())
+    monkeypatch.setattr("metisfl_driver.cluster.pod_runtime._ANSWER_SECONDS", 0)  # No operator runs.
 
     def run(file: Path) -> None:
         manifest, sha256 = verify(file)
         cluster = connect(None, world.space.name, control_plane.kubeconfig)
         found = Archive(file, file.stat().st_size, sha256, manifest)
-        restore(cluster, found, Claim("restored", "1Gi"), "image:1", 60)
+        restore(cluster, found, Claim("restored", "1Gi"), PodChoices("image:1", None, 60))
 
     return run
 

@@ -202,7 +202,7 @@ ENDED = pod(phase="Failed", containerStatuses=[{"state": {"terminated": {"reason
         pytest.param(
             READY, {PODS: status(403, "exceeded quota")}, "exceeded quota", [f"{CLAIMS}/digits-restored"], id="quota"
         ),
-        pytest.param(PULLING, {}, "was not ready within 1 s: ImagePullBackOff: no such image", None, id="image"),
+        pytest.param(PULLING, {}, "cannot get its image: ImagePullBackOff: no such image", None, id="image"),
         pytest.param(UNSCHEDULABLE, {}, "was not ready within 1 s: 0/3 nodes are available", None, id="nodes"),
         pytest.param(ENDED, {}, "ended: Error: no room", None, id="ended"),
         pytest.param(

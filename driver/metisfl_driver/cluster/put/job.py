@@ -1,4 +1,4 @@
-"""The Job that receives the files: its image, its node and its manifest. Pure."""
+"""The Job that receives the files: its node and its manifest. Pure."""
 
 from __future__ import annotations
 
@@ -8,11 +8,10 @@ import math
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from metisfl.federation.names import LABEL_FEDERATION
-from metisfl.variables import OperatorVariable
 from metisfl_driver.cluster.access import ClusterError, Json
+from metisfl_driver.cluster.pod_runtime import Runtime
 from metisfl_driver.cluster.put import receiver
-from metisfl_driver.cluster.volume_pods import MOUNT, pod_spec
+from metisfl_driver.cluster.volume_pods import MOUNT, labelled, pod_template
 
 PORT = 8080
 LABELS = {"app.kubernetes.io/name": "metisfl-data", "app.kubernetes.io/managed-by": "metisfl"}
@@ -22,53 +21,12 @@ _KEPT_SECONDS = 10
 
 
 @dataclass(frozen=True)
-class Runtime:
-    """The image and the user of the pod. `user` is None if the platform assigns one."""
-
-    image: str
-    user: int | None
-    pull_policy: str = "IfNotPresent"
-    pull_secrets: Sequence[str] = ()
-
-
-@dataclass(frozen=True)
 class Placement:
     """Where the pod must run, and the group that the volume's files must keep. Both may be None."""
 
     node: str | None = None
     tolerations: Sequence[Json] = ()
     fs_group: int | None = None
-
-
-def runtime_of_operator(deployments: Iterable[Json], namespace: str) -> Runtime | None:
-    """Return what the operator that serves `namespace` gives its controllers, or None if there is no such operator."""
-    for deployment in deployments:
-        container = deployment["spec"]["template"]["spec"]["containers"][0]
-        variables = {entry["name"]: entry.get("value", "") for entry in container.get("env", [])}
-        served = variables.get(OperatorVariable.NAMESPACES) or namespace
-        if variables.get(OperatorVariable.CONTROLLER_IMAGE) and namespace in served.split(","):
-            user = variables.get(OperatorVariable.RUN_AS_USER)
-            return Runtime(
-                image=variables[OperatorVariable.CONTROLLER_IMAGE],
-                user=int(user) if user else None,
-                pull_policy=variables.get(OperatorVariable.IMAGE_PULL_POLICY) or Runtime.pull_policy,
-            )
-    return None
-
-
-def runtime_of_controller(pods: Iterable[Json]) -> Runtime | None:
-    """Return the image and the user of a controller among the pods, or None if there is no controller."""
-    for pod in pods:
-        labels = pod["metadata"].get("labels", {})
-        if LABEL_FEDERATION in labels and labels.get("app.kubernetes.io/component") == "controller":
-            spec = pod["spec"]
-            return Runtime(
-                image=spec["containers"][0]["image"],
-                user=spec["securityContext"].get("runAsUser"),
-                pull_policy=spec["containers"][0]["imagePullPolicy"],
-                pull_secrets=[secret["name"] for secret in spec.get("imagePullSecrets", [])],
-            )
-    return None
 
 
 def placement(claim: Json, pods: Iterable[Json], node: str | None) -> Placement:
@@ -106,14 +64,9 @@ def job_name(claim: str) -> str:
 
 def job_manifest(claim: str, runtime: Runtime, place: Placement, start_seconds: float) -> Json:
     """Return the Job. It ends after `start_seconds`, unless that deadline is removed once its pod runs."""
-    container = {
-        "name": "put",
-        "image": runtime.image,
-        "imagePullPolicy": runtime.pull_policy,
-        "command": ["python", "-I", "-X", "utf8", "-c", inspect.getsource(receiver), MOUNT, str(PORT)],
-    }
-    pod = pod_spec(container, claim, runtime.user)
-    pod["imagePullSecrets"] = [{"name": name} for name in runtime.pull_secrets]
+    command = ["python", "-I", "-X", "utf8", "-c", inspect.getsource(receiver), MOUNT, str(PORT)]
+    template = pod_template(runtime, LABELS, claim, {"name": "put", "command": command})
+    pod = template["spec"]
     pod["tolerations"] = list(place.tolerations)
     if place.fs_group is not None:
         pod["securityContext"]["fsGroup"] = place.fs_group
@@ -122,7 +75,7 @@ def job_manifest(claim: str, runtime: Runtime, place: Placement, start_seconds: 
         term = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [place.node]}]}
         required = {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}}
         pod["affinity"] = {"nodeAffinity": required}
-    return {
+    job = {
         "apiVersion": "batch/v1",
         "kind": "Job",
         "metadata": {"name": job_name(claim), "labels": LABELS},
@@ -130,9 +83,10 @@ def job_manifest(claim: str, runtime: Runtime, place: Placement, start_seconds: 
             "backoffLimit": 0,
             "activeDeadlineSeconds": math.ceil(start_seconds) + _KEPT_SECONDS,
             "ttlSecondsAfterFinished": _KEPT_SECONDS,
-            "template": {"metadata": {"labels": LABELS}, "spec": pod},
+            "template": template,
         },
     }
+    return labelled(job, runtime)
 
 
 def _has_mounted(pod: Json, claim: str) -> bool:

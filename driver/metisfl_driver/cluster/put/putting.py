@@ -5,20 +5,26 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
 from metisfl_driver.cluster.forwarding import ForwardingError
-from metisfl_driver.cluster.install import CHART_NAMESPACE, default_image
+from metisfl_driver.cluster.pod_runtime import PodChoices, pod_runtime
 from metisfl_driver.cluster.put import job
 from metisfl_driver.cluster.put.files import Listing
 from metisfl_driver.cluster.put.transfer import CopiedFiles, Progress, Receiver, transfer
-from metisfl_driver.cluster.volume_pods import Claim, collection, create_or_roll_back, default_user, why_not_ready
+from metisfl_driver.cluster.volume_pods import (
+    Claim,
+    check_can_start,
+    collection,
+    create_or_roll_back,
+    labelled,
+    why_not_ready,
+)
 
 _POLL_SECONDS = 0.5
 _LISTENING_SECONDS = 60
 _REMOVAL_SECONDS = 60
-_IMAGE_FAILURES = ("ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName")
 _PERMISSIONS = "`metisfl data put --help` lists the permissions that you need, which the role edit has"
 
 
@@ -30,9 +36,7 @@ class PutRequest:
     new_claim: Claim | None
     overwrite: bool
     node: str | None
-    image: str | None
-    pull_secret: str | None
-    start_seconds: float
+    pod: PodChoices
 
 
 def put(cluster: Cluster, listing: Listing, request: PutRequest, progress: Progress) -> CopiedFiles:
@@ -54,17 +58,20 @@ def _put(cluster: Cluster, listing: Listing, request: PutRequest, progress: Prog
     claim = existing or _new_claim(cluster, request)
     pods = cluster.get(collection(cluster, "pods"))["items"]
     place = job.placement(claim, pods, request.node)
-    manifest = job.job_manifest(request.claim, _runtime(cluster, pods, request), place, request.start_seconds)
 
     progress("starting a pod", 0, 0)
     # The Job comes first, so that a command that finds another one at work does not delete the claim that both need.
-    with _temporary_job(cluster, manifest) as uid, ExitStack() as stack:
+    with (
+        pod_runtime(cluster, request.pod) as runtime,
+        _temporary_job(cluster, job.job_manifest(request.claim, runtime, place, request.pod.start_seconds)) as uid,
+        ExitStack() as stack,
+    ):
         if existing is None:
-            stack.enter_context(create_or_roll_back(cluster, claims, claim, {403: _PERMISSIONS}))
+            stack.enter_context(create_or_roll_back(cluster, claims, labelled(claim, runtime), {403: _PERMISSIONS}))
             if any(job.uses_claim(pod, request.claim) for pod in pods):
                 # Keep the claim in any case. These pods would block its deletion, and so a second attempt.
                 stack.close()
-        deadline = time.monotonic() + request.start_seconds
+        deadline = time.monotonic() + request.pod.start_seconds
         pod = _running_pod(cluster, request.claim, uid, deadline)
         # From now on, the receiver ends by itself when the connection closes or is silent.
         cluster.merge(f"{_jobs(cluster)}/{job.job_name(request.claim)}", {"spec": {"activeDeadlineSeconds": None}})
@@ -80,27 +87,6 @@ def _new_claim(cluster: Cluster, request: PutRequest) -> Json:
             "such as --create 1Gi"
         )
     return request.new_claim.manifest(labels=job.LABELS)
-
-
-def _runtime(cluster: Cluster, pods: list[Json], request: PutRequest) -> job.Runtime:
-    """Return the image and the user of the operator's pods, as far as they can be read, or what the options name."""
-    runtime = (
-        job.runtime_of_operator(_operators(cluster), cluster.namespace)
-        or job.runtime_of_controller(pods)
-        or job.Runtime(default_image("controller"), default_user(cluster))
-    )
-    pull_secrets = [request.pull_secret] if request.pull_secret else runtime.pull_secrets
-    return replace(runtime, image=request.image or runtime.image, pull_secrets=pull_secrets)
-
-
-def _operators(cluster: Cluster) -> list[Json]:
-    """Return the Deployments of operators that the user may list."""
-    selector = {"labelSelector": "app.kubernetes.io/name=metisfl-operator"}
-    for scope in ("", f"/namespaces/{cluster.namespace}", f"/namespaces/{CHART_NAMESPACE}"):
-        with suppress(RefusedError):
-            if found := cluster.get(f"/apis/apps/v1{scope}/deployments", selector)["items"]:
-                return list(found)
-    return []
 
 
 @contextmanager
@@ -133,13 +119,8 @@ def _running_pod(cluster: Cluster, claim: str, job_uid: str, deadline: float) ->
                 raise ClusterError(f"the pod that receives the files cannot be created: {rejection}")
         elif pod["status"].get("phase") == "Running":
             return str(pod["metadata"]["name"])
-        elif pod["status"].get("phase") in ("Succeeded", "Failed"):
-            raise ClusterError(f"the pod that receives the files has ended: {why_not_ready(pod)}")
-        elif why_not_ready(pod).startswith(_IMAGE_FAILURES):
-            raise ClusterError(
-                f"the pod that receives the files cannot get its image: {why_not_ready(pod)}; name the operator's "
-                "controller image with --image, or a Secret for its registry with --pull-secret"
-            )
+        else:
+            check_can_start(pod, "the pod that receives the files")
         if time.monotonic() > deadline:
             raise ClusterError(
                 f"the pod that receives the files did not start in time: {_delay(cluster, claim, pod)}; "
