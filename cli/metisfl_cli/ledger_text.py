@@ -60,6 +60,13 @@ def _action_and_details(entry: Entry) -> tuple[str, list[str]]:
         case "ready":
             sizes = _fields(entry, "trainExamples", "testExamples", "usableRows", "partitions")
             return "sent sizes", [*sizes, _listed("names of", entry.get("inputNames", []), "kind")]
+        case "total":
+            sites = f"over {entry['sites']} sites"
+            return "asked for a total", [f"version {entry['modelVersion']}", *entry["names"], sites]
+        case "maskedMetrics":
+            return "sent masked sums", [size(entry["bytes"]), f"sha256 {entry['sha256'][:12]}"]
+        case "evaluation" if "held" in entry:
+            return "sent metric names", [*_fields(entry, "examples"), "no values"]
         case "evaluation":
             sums = _listed("sums for", entry.get("sums", []), "name")
             return "sent metrics", [*_fields(entry, "examples"), *_metric_details(entry), sums]

@@ -89,6 +89,7 @@ FEATURES = (
         "tables without statistics", "columns", _TABLE | {"table.statistics": "Disabled", "table.scaling": "Range"}
     ),
     Feature("masks", "masks", {"privacy.secureAggregation.type": "Masks"}),
+    Feature("masked metrics", "masks", {"privacy.secureAggregation.metrics": "Masked"}),
     Feature("CKKS", "encryption", {"privacy.secureAggregation.type": "Ckks"}),
     Feature("differential privacy for examples", "differential-privacy", _PRIVATE),
     Feature("differential privacy for persons", "differential-privacy", _PRIVATE | _PERSONS),

@@ -150,7 +150,10 @@ class LearnerContext:
 
     protects_updates: bool = field(default=False, kw_only=True)
     """Whether masks, encryption or noise protect this learner's updates from the controller. They do not protect the
-    sums of pooled metrics."""
+    sums of pooled metrics, unless `masks_metrics` is set."""
+
+    masks_metrics: bool = field(default=False, kw_only=True)
+    """Whether the controller learns only totals of this learner's metrics and those of other learners."""
 
     private_metrics: bool = field(default=False, kw_only=True)
     """Whether noise is added to the metrics for differential privacy. `evaluate` must then return the sums of

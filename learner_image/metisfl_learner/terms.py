@@ -143,6 +143,11 @@ class Terms:
         return self.differential_privacy is not None and self.differential_privacy.private_evaluations > 0
 
     @property
+    def masks_metrics(self) -> bool:
+        """Whether this learner's metrics leave only in masked totals."""
+        return self.secure_aggregation is not None and self.secure_aggregation.masks_metrics and not self.evaluator
+
+    @property
     def private_statistics(self) -> bool:
         return bool(self.table) and json.loads(self.table).get("statistics") == "Private"
 

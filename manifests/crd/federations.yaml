@@ -2561,6 +2561,14 @@ spec:
                         maxLength: 24
                         pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|[1-9][0-9]{0,8}(\.[0-9]{1,12})?)([eE]([-+]?0?[0-9]|-1[0-2]))?$
                         type: string
+                      metrics:
+                        enum:
+                        - Clear
+                        - Masked
+                        type: string
+                        description: 'Clear, the default: the controller reads each learner''s metrics. Masked: it learns
+                          only their totals over at least minContributors learners, and no training metrics. The metrics of
+                          evaluators are never masked.'
                     type: object
                   differentialPrivacy:
                     description: Train with differential privacy, within a budget.
@@ -2966,6 +2974,10 @@ spec:
                 && has(self.privacy.differentialPrivacy.sharedNoise))'
               message: 'learnerGroups[].aggregator requires a federation without privacy.differentialPrivacy.sharedNoise:
                 all shares of the noise must be in one masked sum'
+            - rule: '!((self.learnerGroups.exists(g, has(g.aggregator)))) || !(has(self.privacy) && has(self.privacy.secureAggregation)
+                && has(self.privacy.secureAggregation.metrics) && self.privacy.secureAggregation.metrics == ''Masked'')'
+              message: 'learnerGroups[].aggregator requires a federation without privacy.secureAggregation.metrics Masked:
+                the metrics of all learners must be in one masked sum'
             - rule: '!((self.learnerGroups.exists(g, has(g.aggregator)))) || !(self.topology.type == ''Swarm'')'
               message: 'learnerGroups[].aggregator requires topology Central: an aggregator''s controller must read the models'
             - rule: '!((self.learnerGroups.exists(g, has(g.aggregator)))) || !(has(self.privacy) && has(self.privacy.secureAggregation)
@@ -3092,6 +3104,20 @@ spec:
                 <= 1000)'
               message: 'privacy.secureAggregation requires at most 1000 learners: with masks, each learner receives the keys
                 of all others in every round; with CKKS, larger sums would not be exact'
+            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && has(self.privacy.secureAggregation.metrics)
+                && self.privacy.secureAggregation.metrics == ''Masked'') || !(has(self.privacy) && has(self.privacy.secureAggregation)
+                && self.privacy.secureAggregation.type == ''Ckks'')'
+              message: 'privacy.secureAggregation.metrics Masked requires privacy.secureAggregation.type Masks: metrics are
+                not encrypted'
+            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && has(self.privacy.secureAggregation.metrics)
+                && self.privacy.secureAggregation.metrics == ''Masked'') || self.selection.type == ''All'''
+              message: 'privacy.secureAggregation.metrics Masked requires selection.type All: the differences between totals
+                over changing learners would show a single learner''s metrics'
+            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && has(self.privacy.secureAggregation.metrics)
+                && self.privacy.secureAggregation.metrics == ''Masked'' && has(self.privacy) && has(self.privacy.differentialPrivacy)
+                && has(self.privacy.differentialPrivacy.metrics) && self.privacy.differentialPrivacy.metrics == ''Private'')'
+              message: 'privacy.secureAggregation.metrics Masked cannot be combined with privacy.differentialPrivacy.metrics
+                Private: the totals are exact'
             - rule: '!(self.topology.type == ''Swarm'') || !(self.protocol.type == ''Asynchronous'')'
               message: 'topology Swarm requires protocol Synchronous or SemiSynchronous: a learner merges the updates of one
                 round'

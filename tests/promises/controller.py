@@ -25,6 +25,7 @@ from tests.promises.learner import model
 from tests.promises.transcript import Sent
 
 _LAYOUT = Layout.of(model(), ("task",))
+_RESULTS = {pb.TASK_KIND_EVALUATE: "evaluation", pb.TASK_KIND_SUM: "maskedMetrics"}
 
 
 @asynccontextmanager
@@ -116,14 +117,16 @@ class _Controller:
     @asynccontextmanager
     async def _reading(self, requests):
         async def read():
-            async for message in requests:
-                for warning in message.warnings:
+            async for received in requests:
+                for warning in received.warnings:
                     self._record("warning", warning)
+                is_total = isinstance(received, pb.LearnerMessage) and received.HasField("sum")
+                message, answers = (received.sum, "maskedMetrics") if is_total else (received, self._answers)
                 if isinstance(message, pb.SumMessage) and message.HasField("following"):
                     self._record("masking", message.following)
                     self._in_advance[message.following.task_id] = message.following
                 if (kind := message.WhichOneof(message.DESCRIPTOR.oneofs[0].name)) == "values":
-                    self._record(self._answers, pb.SumMessage(task_id=message.task_id), message.values)
+                    self._record(answers, pb.SumMessage(task_id=message.task_id), message.values)
                 elif isinstance(part := kind and getattr(message, kind), str):
                     self._record(kind, pb.TaskFailure(task_id=message.task_id, message=part))
                 elif kind is not None:
@@ -191,11 +194,13 @@ class _Controller:
 
     async def _run(self, task, request, context):
         def send_step(step):
+            if task.kind == pb.TASK_KIND_SUM:
+                return context.write(pb.Task(kind=task.kind, sum=pb.SumTask(task_id=task.task_id, masking=step)))
             return context.write(pb.Task(task_id=task.task_id, kind=pb.TASK_KIND_MASKING, masking=step))
 
         self._requests[task.task_id], self._current = request, task.task_id
         await context.write(task)
-        await self._follow(task.task_id, "evaluation" if task.kind == pb.TASK_KIND_EVALUATE else "upload", send_step)
+        await self._follow(task.task_id, _RESULTS.get(task.kind, "upload"), send_step)
         await context.write(pb.Task(task_id=task.task_id, kind=pb.TASK_KIND_DISCARD))
 
     async def _follow(self, task_id, result, send_step):

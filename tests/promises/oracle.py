@@ -29,12 +29,13 @@ FIELDS = {
     "EnrollRequest": "certificateRequest ordinal instance",
     "JoinRequest": "protocolVersion group ordinal framework softwareVersion codecs compressions capabilities "
     "keyFingerprint codeSha256 wantsModel onlyToLeave readsSourcePartitions",
-    "LearnerMessage": "ready heartbeat evaluation failure masking warnings delayed hasPersonalTensors",
+    "LearnerMessage": "ready heartbeat evaluation failure masking sum warnings delayed hasPersonalTensors",
     "Ready": "leaseId trainExamples testExamples layout heldTasks runningTask unsent inputNames offersEarlierLayout "
     "usableRows partitions fingerprints",
     "Heartbeat": "activity taskId progress advanced",
     "DelayedHeartbeat": "heartbeat ageMilliseconds",
-    "Evaluation": "taskId modelVersion examples metrics undefinedMetrics onlyForMeans localBaseline sums",
+    "Evaluation": "taskId modelVersion examples metrics undefinedMetrics onlyForMeans localBaseline sums held",
+    "HeldMetrics": "sizes firstSites minCount",
     "TaskFailure": "taskId message budgetSpent refusedUpdate",
     "MaskingReply": "taskId keys shares opened confirmed",
     "LearnerWarning": "reason message round member rounds withdrawn settings",
@@ -59,6 +60,7 @@ def check(transcripts):
             always(transcript)
         assert transcript.start.policy.get("analyses") or not transcript.of_kind("sums"), "analyses are not allowed"
     for starts in by_dataset.values():
+        _masked_metrics_leave_only_in_totals(starts)
         for field, promise in PROMISES.items():
             if (value := _value(starts[0].start.policy, field)) is None:
                 continue
@@ -116,6 +118,10 @@ def _ledger_is_complete(start):
             case "sums":
                 assert _has_entry(start, ["analysis"], sent.request.message), f"not in the ledger: {sent.question}"
                 fields |= digest
+            case "maskedMetrics":
+                asked = {"modelVersion": sent.question["version"], "names": list(sent.question["sizes"])}
+                assert _has_entry(start, ["total"], asked), f"not in the ledger: {sent.question}"
+                fields |= digest
             case "masking":
                 fields = {"taskId": fields.pop("taskId"), "step": next(iter(fields))}
             case "leave":
@@ -146,6 +152,27 @@ def _updates_are_as_noted(start):
             mean = np.average(noted, axis=0, weights=[len(each["rows"]) for each in trainings])
             # With a small quorum, an aggregator need not wait for all of its learners.
             assert any(np.allclose(values, each, 1e-6, 1e-6 * np.abs(each).max()) for each in (mean, *noted))
+
+
+def _masked_metrics_leave_only_in_totals(starts):
+    """A version is opened for one set of sites, and so are the pooled metrics of all versions."""
+    masked_in, sites_of = set(), {}
+    for start in starts:
+        for sent in start.of_kind("upload", "evaluation"):
+            if sent.terms.get("secureAggregation", {}).get("masksMetrics"):
+                masked_in.add(start.start.state_dir)
+            assert start.start.state_dir not in masked_in or not list(_figures(start, sent)), "metrics without masks"
+        for sent in opened_totals(start):
+            question, roster = sent.question, sent.request.roster
+            assert roster["members"] == roster["contributors"] == len(question["sites"]), "a total of other sites"
+            assert roster["contributors"] >= sent.terms["secureAggregation"]["minContributors"]
+            for subject in (question["version"], *["pooled"] * any(question["sizes"].values())):
+                key = start.start.state_dir, sent.terms["federationUid"], subject
+                assert sites_of.setdefault(key, question["sites"]) == question["sites"], f"two totals of {subject}"
+
+
+def opened_totals(start):
+    return [sent for sent in start.of_kind("masking") if "opened" in sent.fields and "sum" in sent.request.message]
 
 
 # ---- code and its settings
@@ -212,7 +239,21 @@ def _all_figures(starts):
 def _only_listed_metrics_are_sent(allowed, starts):
     names = {"calibration" if name == "calibration_at_most" else name for _, name, _ in _all_figures(starts)}
     assert names <= set(allowed), f"{names} were sent"
+    in_totals = _masked_names(starts) - set(starts[0].start.policy.get("maskedMetrics", ()))
+    assert in_totals <= set(allowed), f"{in_totals} were offered for a total"
     return bool(_each(starts, "evaluation"))  # The class always reports `largest`, which no policy lists.
+
+
+def _masked_names(starts):
+    offered = [sent.fields.get("held", {}).get("sizes", {}) for _, sent in _each(starts, "evaluation")]
+    return set().union(*offered, *(sent.question["sizes"] for _, sent in _each(starts, "maskedMetrics")))
+
+
+@promise("maskedMetrics")
+def _totals_have_small_counts_only_if_they_are_listed(allowed, starts):
+    """The promise of `metrics` checks the other names."""
+    assert _masked_names(starts) & {"calibration", "c_index"} <= set(allowed)
+    return any("has not offered the metric" in sent.text for _, sent in _each(starts, "failure"))
 
 
 @promise("minExamples")
@@ -222,6 +263,7 @@ def _results_have_enough_rows(least, starts):
         assert used >= least, f"an update of {used} rows"
     for kind, name, rows in _all_figures(starts):
         assert rows >= least, f"{name} of {rows} rows that were {kind}"
+    assert least <= data.SUBGROUP or "subgroup" not in _masked_names(starts), "a total with a few rows of the site"
     for _, answer in _each(starts, "statistics"):
         if (counts := _moments(answer)) is not None:
             assert not 0 < counts["row"] < least, f"statistics of {counts['row']} rows"
@@ -418,7 +460,7 @@ def _other_data_sets_do_not_count(_, starts):
 def _values_are_masked_among_enough_learners(least, starts):
     for answer, _ in _analysed(starts):
         assert (answer.question["contributors"] or 0) >= least, answer.question
-    for _, sent in _updates(starts) + _each(starts, "statistics", "sums"):
+    for _, sent in _updates(starts) + _each(starts, "statistics", "sums", "maskedMetrics"):
         # Without masks, words are below 2³⁰ in magnitude, and many are equal. With them, half are above.
         words = np.frombuffer(sent.content, "<i4").astype(np.int64)
         assert np.abs(words).max() >= 2**30, f"{sent.kind} without masks"

@@ -17,6 +17,7 @@ from tests.promises import oracle
 from tests.promises.analyses import POLICY as POLICY_OF_ANALYSES
 from tests.promises.analyses import draw_analyses
 from tests.promises.draws import PERSON_SEEDS, STUDY_SEEDS, draw
+from tests.promises.metric_totals import draw_totals
 from tests.promises.row_sets import draw_criteria, draw_row_sets
 from tests.promises.run import run
 from tests.promises.table_terms import sharing
@@ -46,7 +47,10 @@ NOT_DRAWN = {
         "published",
         "best",
         "unrounded",
+        "result",
     },
+    # The controller plays `masking`. The others belong to the call Sums.
+    "SumTask": {"masking", "wait", "end", "following", "shares"},
     "Encryption": {"keyFingerprint"},
 }
 
@@ -98,7 +102,7 @@ async def test_promises_hold_and_each_limit_is_reached(tmp_path):
     assert all(any(start.of_kind("sums") for start in story) for story in analysed)
     reached |= (await check_seeds([2001], tmp_path, draw_row_sets))[0]
     reached |= (await check_seeds([2010], tmp_path, draw_criteria))[0]
-    assert reached | reached_by_analyses == set(oracle.PROMISES) - {ATTESTATIONS, COLLUDERS}
+    assert reached | reached_by_analyses == set(oracle.PROMISES) - {ATTESTATIONS, COLLUDERS, "maskedMetrics"}
     sending = [[start for start in story if start.of_kind("upload", "evaluation", "statistics")] for story in stories]
     assert sum(map(bool, sending)) >= 0.8 * len(stories)
     starts = [start for story in sending for start in story]
@@ -111,6 +115,17 @@ async def test_promises_hold_and_each_limit_is_reached(tmp_path):
     assert any("budget is spent" in sent.text for start in starts for sent in start.sent)
     assert any(start.start.members and start.updates for start in starts)
     assert any(sent.terms["evaluator"] for start in starts for sent in start.of_kind("evaluation"))
+
+
+async def test_masked_metrics_leave_only_in_totals_that_cannot_be_subtracted(tmp_path):
+    reached, (allowing, withholding, mixed) = await check_seeds(range(3), tmp_path, draw_totals)
+    assert "maskedMetrics" in reached
+    assert not any(start.of_kind("maskedMetrics") for start in withholding)
+    for first, restarted, unmasked in (allowing, mixed):
+        assert first.updates
+        assert oracle.opened_totals(first)
+        assert any("already opened for other sites" in sent.text for sent in restarted.sent)
+        assert not unmasked.results
 
 
 async def test_no_study_leaves_out_a_few_rows(tmp_path):
@@ -140,6 +155,7 @@ async def test_promises_hold_for_more_seeds(tmp_path, seeds):
 @pytest.mark.timeout(1200)
 async def test_promises_hold_for_more_analyses(tmp_path):
     await check_seeds(range(1100, 1142), tmp_path, draw_analyses)
+    await check_seeds(range(3, 30), tmp_path, draw_totals)
 
 
 @pytest.mark.slow
@@ -190,7 +206,12 @@ def test_each_field_that_a_controller_chooses_is_drawn():
             if parts and field.message_type and not field.is_repeated:
                 compare(field.message_type, parts)
 
-    offers = [offer for seed in SLOW[0] for start in draw(seed) + draw_analyses(seed) for offer in start.offers]
+    offers = [
+        offer
+        for seed in SLOW[0]
+        for start in draw(seed) + draw_analyses(seed) + draw_totals(seed)
+        for offer in start.offers
+    ]
     compare(pb.JoinResponse.DESCRIPTOR, [offer.terms for offer in offers])
     compare(pb.Task.DESCRIPTOR, [task.message for offer in offers for task in offer.tasks])
 

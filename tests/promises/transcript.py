@@ -27,7 +27,8 @@ class Sent:
 
     @property
     def question(self):
-        return json.loads(self.request.message["question"])
+        message = self.request.message
+        return json.loads(message.get("sum", message)["question"])
 
     @property
     def text(self):
@@ -69,7 +70,7 @@ class Transcript:
     @property
     def results(self):
         """Whatever is computed from the site's rows."""
-        return self.of_kind("ready", "upload", "evaluation", "statistics", "sums")
+        return self.of_kind("ready", "upload", "evaluation", "statistics", "sums", "maskedMetrics")
 
     def refused(self, field):
         return any(f"policy, spec.{field}:" in sent.text for sent in self.sent)

@@ -11,7 +11,7 @@ from metisfl_learner.privacy.rules import PolicyRules
 
 def policy(folder, own=None, **spec):
     rules, record = PolicyRules(PolicySpec.model_validate(spec), own or {}), SiteRecord(Record(folder / "records"))
-    return Gate(rules=rules, ledger=Ledger(folder, required=True), record=record)
+    return Gate(rules=rules, ledger=Ledger(folder, required=True), record=record, state_dir=folder)
 
 
 def entries(folder, kind):

@@ -2395,6 +2395,14 @@ spec:
                         maxLength: 24
                         pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|[1-9][0-9]{0,8}(\.[0-9]{1,12})?)([eE]([-+]?0?[0-9]|-1[0-2]))?$
                         type: string
+                      metrics:
+                        enum:
+                        - Clear
+                        - Masked
+                        type: string
+                        description: 'Clear, the default: the controller reads each learner''s metrics. Masked: it learns
+                          only their totals over at least minContributors learners, and no training metrics. The metrics of
+                          evaluators are never masked.'
                     type: object
                   differentialPrivacy:
                     description: Train with differential privacy, within a budget.

@@ -148,5 +148,5 @@ def _compare_with_sites(file: Path, sites: Path, overrides: tuple[str, ...]) -> 
         raise click.UsageError(escaped(str(error))) from error
     for line in trial_sites.lines(verdicts, sites):
         click.echo(escaped(line))
-    would_fail = any(verdict is None or verdict.refusals for verdict in verdicts.values())
+    would_fail = any(verdict is None or verdict.refusals or verdict.defeats_criterion for verdict in verdicts.values())
     return 1 if would_fail else 0

@@ -143,7 +143,7 @@ def serve(folder: CoordinatorFolder) -> None:
     "--days", type=click.IntRange(1, 365), default=30, show_default=True, help="Time for sites to approve the study."
 )
 @key_option("The sites' model key, if the study encrypts its models.")
-@click.option("--force", is_flag=True, help="Start the study even if a site's description says that it would refuse.")
+@click.option("--force", is_flag=True, help="Start the study even if it conflicts with a site's description.")
 @_in_folder
 def start(
     folder: CoordinatorFolder,
@@ -209,6 +209,11 @@ def _check_against_sites(
         raise OfferError(
             f"nothing was started, because {listed(refusing)} would refuse the study; if a description is outdated, "
             "ask for a new one, or add --force"
+        )
+    if any(verdict and verdict.defeats_criterion for verdict in verdicts.values()) and not force:
+        raise OfferError(
+            "nothing was started, because a criterion of the study cannot work; make the changes above, remove the "
+            "criterion, or add --force"
         )
 
 

@@ -36,6 +36,7 @@ ADDED = {
     "metisfl_learner.images.image_reader": "0.7.0",
     "rounds(version=)": "0.7.0",
     "federate(version=)": "0.7.0",
+    "context.masks_metrics": "0.8.0",
     "context.report": "0.8.0",
     "metisfl_learner.script.report": "0.8.0",
 }

@@ -17,6 +17,7 @@ from metisfl.spec.table import ColumnSpec, ColumnType, TableSpec, comparable
 from metisfl.text import listed
 from metisfl_cli.offer_making import OfferedCode, OfferedFederation, check_can_be_offered
 from metisfl_cli.trial import releases
+from metisfl_cli.trial.criteria import Withheld, withheld_metrics
 from metisfl_driver.local.definition import Definition
 from metisfl_learner.tables.errors import TableError
 from metisfl_learner.tables.options import PREFIX, FileOptions
@@ -33,6 +34,12 @@ class Verdict:
 
     refusals: list[str] = field(default_factory=list)
     doubts: list[str] = field(default_factory=list)
+    withheld: list[Withheld] = field(default_factory=list)
+
+    @property
+    def defeats_criterion(self) -> bool:
+        """Whether the study would run, but without the best version or the end that it asks for."""
+        return any(metric.defeats_criterion for metric in self.withheld)
 
 
 def verdicts(definition: Definition, folder: Path, include: Sequence[str] = ()) -> dict[str, Verdict | None]:
@@ -51,6 +58,10 @@ def verdicts(definition: Definition, folder: Path, include: Sequence[str] = ()) 
 
     by_site: dict[str, Verdict | None] = dict.fromkeys(group.name for group in groups)
     withholding_model = {}
+    datasets = {
+        site: found.spec.datasets.get(federation.spec.learner.dataset or "") for site, found in descriptions.items()
+    }
+    withheld = list(withheld_metrics(federation.spec, {site: data.policy for site, data in datasets.items() if data}))
     for group in groups:
         description = descriptions.get(group.name)
         if description is None:
@@ -61,7 +72,8 @@ def verdicts(definition: Definition, folder: Path, include: Sequence[str] = ()) 
             site_verdict.refusals += releases.obstacles(release, federation.spec, files_of(code.archive))
             site_verdict.doubts.append(f"it has release {release} of MetisFL, which is older than {__version__}")
         by_site[group.name] = site_verdict
-        dataset = description.spec.datasets.get(terms.dataset)
+        site_verdict.withheld = [metric for metric in withheld if metric.site == group.name]
+        dataset = datasets[group.name]
         may_be_asked_for_model = terms.trains and terms.initial_model_from_learner
         if dataset and may_be_asked_for_model and not dataset.policy.send_initial_model:
             withholding_model[group.name] = site_verdict
@@ -255,10 +267,13 @@ def lines(found: Mapping[str, Verdict | None], folder: Path) -> Iterator[str]:
             continue
         if result.refusals:
             yield f"{site}: would refuse the study, or fail"
+        elif result.withheld:
+            yield f"{site}: would withhold a metric that the study uses"
         elif result.doubts:
             yield f"{site}: no conflict found, but it may still refuse"
         else:
             yield f"{site}: no conflict found"
         yield from (f"  {line}" for line in result.refusals)
+        yield from (f"  {metric.message}" for metric in result.withheld)
         yield from (f"  not certain: {line}" for line in result.doubts)
     yield "Descriptions have no rare values and no bounds. `metisfl site show` compares a study with the table itself."

@@ -28,6 +28,7 @@ from metisfl_controller.conductor.learners.code_check import CodeCheck
 from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.conductor.learners.dispatcher import Dispatcher
 from metisfl_controller.conductor.learners.source_check import SourceCheck
+from metisfl_controller.conductor.masked_metrics import MaskedMetrics
 from metisfl_controller.conductor.monitoring.active_time import ActiveTime
 from metisfl_controller.conductor.monitoring.long_work import LongWork
 from metisfl_controller.conductor.monitoring.monitor import Monitor
@@ -229,6 +230,7 @@ def assemble_conductor(
         privacy=privacy,
         tables=tables,
         requests=requests,
+        masked_metrics=MaskedMetrics(machine, connections, tables, background),
         monitor=monitor,
         long_work=long_work,
         metrics=metrics,

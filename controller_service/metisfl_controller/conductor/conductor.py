@@ -31,6 +31,7 @@ from metisfl_controller.conductor.learners.code_check import CodeCheck
 from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.conductor.learners.dispatcher import Dispatcher
 from metisfl_controller.conductor.learners.source_check import SourceCheck
+from metisfl_controller.conductor.masked_metrics import MaskedMetrics
 from metisfl_controller.conductor.monitoring.active_time import ActiveTime
 from metisfl_controller.conductor.monitoring.gauges import update_gauges, update_learner_metrics, update_model_metrics
 from metisfl_controller.conductor.monitoring.long_work import LongWork
@@ -91,10 +92,11 @@ class Conductor:
     uploads: Uploads
     frozen: FrozenUploads
 
-    # These parts do nothing unless the spec has differential privacy, a table, or a parent.
+    # These parts do nothing unless the spec has differential privacy, a table, a parent, or masked metrics.
     privacy: PrivacyAccount
     tables: TableWork
     requests: RoundRequests
+    masked_metrics: MaskedMetrics
 
     # These parts report on the run, and pass its results on.
     monitor: Monitor
@@ -157,6 +159,7 @@ class Conductor:
     def _handle(self, event: m.Event) -> None:
         """Pass an event to the state machine, and execute the commands with which it answers."""
         self.monitor.observe(event)
+        self.masked_metrics.observe(event)
         if isinstance(event, m.LearnerReady | m.LearnerLost) and self.machine.phase is not Phase.ENDED:
             self._note_member(event)
 
@@ -181,6 +184,8 @@ class Conductor:
                 self.dispatcher.send_task(command)
             case m.Fold():
                 self.background.start(self.versions.fold(command))
+            case m.SumMetrics():
+                self.masked_metrics.begin(command)
             case m.RecordMetrics():
                 self.background.start(self._record_metrics(command))
             case m.SummationCommand():

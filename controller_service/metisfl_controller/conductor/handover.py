@@ -12,6 +12,7 @@ from metisfl.api import FederationState
 from metisfl.api.warnings import WarningReason
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
+from metisfl.spec.termination import Goal
 from metisfl.wire.unsent import FrozenSection
 from metisfl_controller.aggregation.mapped import mapped_file
 from metisfl_controller.conductor.learners.task_messages import stop_message
@@ -74,6 +75,11 @@ class Handover:
         for announcement, version in zip((task.published, task.best), self.offered, strict=False):
             file = version.published
             announcement.CopyFrom(pb.PublishedModel(version=version.version, sha256=file.sha256, size=file.bytes))
+        if self.committed.outcome.state == FederationState.COMPLETE and (result := self.committed.result) is not None:
+            task.result.version = result.version
+            if (best := self.spec().best) is not None:
+                task.result.metric = best.metric
+                task.result.maximise = best.goal is Goal.MAXIMISE
         return task
 
     async def finish(self, send: Callable[[str, pb.Task], None]) -> None:

@@ -221,6 +221,8 @@ class LearnerCalls:
             case "failure":
                 message.failure.message = message.failure.message[:MAX_ERROR_CHARACTERS]
                 self._failed(learner, message.failure)
+            case "sum":
+                conductor.masked_metrics.receive(learner.id, message.sum)
             case "masking":
                 try:
                     conductor.summation.receive(learner.id, message.masking)
@@ -242,6 +244,8 @@ class LearnerCalls:
             self.metrics.undefined.inc(len(evaluation.undefined_metrics))
         learner.evaluated_task = evaluation.task_id
 
+        if not conductor.machine.plan.masks_metrics:
+            evaluation.ClearField("held")
         report = evaluation_report(evaluation)
         if learner.evaluator:
             learner.message = ""

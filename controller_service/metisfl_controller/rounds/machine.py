@@ -29,6 +29,7 @@ from metisfl_controller.rounds.bookkeeping.termination import Termination
 from metisfl_controller.rounds.evaluation.evaluators import Evaluators
 from metisfl_controller.rounds.evaluation.final import FinalEvaluation
 from metisfl_controller.rounds.evaluation.judge import EvaluationJudge
+from metisfl_controller.rounds.evaluation.masked import TotalWait
 from metisfl_controller.rounds.evaluation.result import ResultEvaluation
 from metisfl_controller.rounds.phases import Phase, Resumed
 from metisfl_controller.rounds.plan import Plan
@@ -94,6 +95,9 @@ class Machine:
         self._training = training_of(training, plan, self._learners, self._commands.append, resumed)
         self.termination = Termination(plan, resumed.observed, work)
         self._judging = EvaluationJudge(self.termination, self._commands.append)
+        self._total = TotalWait(self._commands.append)
+        self._unjudged: SettledEvaluation | None = None
+        """The open round's evaluation, while its masked total is being added up."""
         self.evaluators = Evaluators(self._learners, self._commands.append, resumed.version)
         self.validation = Validation(self.evaluators, self.termination, self._commands.append)
         self._final: FinalEvaluation | None = None
@@ -233,6 +237,8 @@ class Machine:
                 self._out_of_budget(f"another training would exceed the privacy budget of {learner}")
             case m.Evaluated():
                 self._evaluated_by(event)
+            case m.MetricsSummed(total):
+                self._total.summed(total)
             case m.ResultFound() if self._result is not None:
                 self._result.found(event)
             case m.SummationEvent():
@@ -421,10 +427,11 @@ class Machine:
 
         ending = self._ending
         step = self._training.next_step(self._now, last=ending is not None)
-        if isinstance(step, Close):
-            if not self._judge(self._training.settled_evaluation(self._now, closing=True)):
-                self._take_step(step)
-        elif ending is not None:
+        if isinstance(step, Close) and self._judge(self._training.settled_evaluation(self._now, closing=True)):
+            return
+        if self._unjudged is not None and not isinstance(step, GiveUp):
+            return  # The total may end the run, and learners hold only the metrics of their latest evaluation.
+        if ending is not None and not isinstance(step, Close):
             self._evaluate_last(ending)
         else:
             self._take_step(step)
@@ -447,8 +454,10 @@ class Machine:
 
     def _judge(self, settled_evaluation: SettledEvaluation | None) -> bool:
         """Process the final metrics of a version. Returns whether they end the federation."""
-        if settled_evaluation is None:
+        settled_evaluation = self._unjudged = settled_evaluation or self._unjudged
+        if settled_evaluation is None or self._total.waits_for(settled_evaluation.evaluation):
             return False
+        self._unjudged = None
         if conclusion := self._judging.record(settled_evaluation.evaluation, settled_evaluation.enough):
             self._conclude(conclusion, settled_evaluation.evaluation.version)
         return conclusion is not None
@@ -530,6 +539,8 @@ class Machine:
 
         learners_part = self._final.learners_part
         if learners_part is not None:
+            if self._total.waits_for(learners_part.evaluation):
+                return
             conclusion = self._judging.record(learners_part.evaluation, conclusive=True)
             if conclusion:
                 self._final.conclusion = conclusion

@@ -107,6 +107,13 @@ class Evaluated:
 
 
 @dataclass(frozen=True)
+class MetricsSummed:
+    """The answer to the latest SumMetrics. `total` has no metrics if none could be opened."""
+
+    total: EvaluationReport
+
+
+@dataclass(frozen=True)
 class EvaluatorReady:
     """An evaluator has opened its task stream. It may be working on a task from before."""
 
@@ -232,6 +239,7 @@ Event = (
     | TaskFailed
     | BudgetSpent
     | Evaluated
+    | MetricsSummed
     | SummationEvent
     | SummationFailed
     | EvaluatorReady
@@ -386,6 +394,14 @@ class CommitRound:
 
 
 @dataclass(frozen=True)
+class SumMetrics:
+    """Add up the masked metrics that learners hold for a version, and report MetricsSummed."""
+
+    version: int
+    reports: Mapping[str, EvaluationReport]
+
+
+@dataclass(frozen=True)
 class RecordMetrics:
     """The metrics of a version are known."""
 
@@ -449,6 +465,7 @@ Command = (
     | Drop
     | SummationCommand
     | CommitRound
+    | SumMetrics
     | RecordMetrics
     | VersionsMissed
     | Warn

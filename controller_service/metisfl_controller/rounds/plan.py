@@ -8,11 +8,13 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from decimal import Decimal
+from functools import cached_property
 
+from metisfl.secure_aggregation.roster import alias_of
 from metisfl.spec import FederationSpec
 from metisfl.spec.initial_model import InitialModelSource
 from metisfl.spec.protocol import AsynchronousSpec, LateUpdates, SemiSynchronousSpec
-from metisfl.spec.termination import PlateauSpec, TargetMetricSpec
+from metisfl.spec.termination import MetricSource, PlateauSpec, TargetMetricSpec
 from metisfl.spec.transport import CodecName
 from metisfl.time_limits import DEADLINE_SECONDS
 from metisfl_controller.rounds.policies.parameters import Buffering, Merging, Pacing, Validating
@@ -92,6 +94,11 @@ class Plan:
 
     evaluator_wait: float | None = None
     """How long the end of the federation waits for connected evaluators. None: for as long as they are working."""
+
+    criteria: Mapping[str, str] = field(default_factory=dict)
+    """The learners' metrics on which the best version and the end depend, by the path of the criterion."""
+
+    masks_metrics: bool = False
 
     keeps_best: bool = False
     """Whether the result may be an earlier version than the published one."""
@@ -190,6 +197,8 @@ class Plan:
             trains_on_rounded=spec.transport.codec is CodecName.INT4 or evaluates_unrounded(spec),
             evaluators=tuple(f"{group.name}-{i}" for group in spec.evaluator_groups for i in range(group.pods)),
             evaluator_wait=spec.evaluation.evaluator_wait_seconds,
+            criteria=spec.criteria(MetricSource.LEARNERS),
+            masks_metrics=spec.masks_metrics,
             keeps_best=spec.best is not None,
             initial_model_is_given=spec.initial_model.from_ is not InitialModelSource.FIRST_LEARNER,
             weigh=WEIGHTINGS[spec.aggregation.weighting],
@@ -265,6 +274,12 @@ class Plan:
             return learner not in self.revoked
         group, _, ordinal = learner.rpartition("-")
         return learner not in self.revoked and int(ordinal) < self.group_sizes.get(group, 0)
+
+    @cached_property
+    def names_by_alias(self) -> dict[str, str]:
+        """The name of each learner that has a place in a group, by its alias."""
+        names = (f"{group}-{ordinal}" for group, size in (self.group_sizes or {}).items() for ordinal in range(size))
+        return {alias_of(name): name for name in names}
 
     def is_site(self, learner: str) -> bool:
         """Whether a learner is a member of an external group."""

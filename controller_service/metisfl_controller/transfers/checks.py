@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 import numpy as np
 
 from metisfl.differential_privacy.accountant import ORDERS, as_divergences
-from metisfl.metrics.pooled import POOLED_METRICS, sums_of
+from metisfl.metrics.pooled import MAX_SUMS, POOLED_METRICS, sums_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.wire.codecs import Codec, Encoding
@@ -109,7 +109,9 @@ def check_evaluation(evaluation: pb.Evaluation) -> None:
     """Check that an evaluation's examples, metrics and sums can be used and displayed. Raises UploadError otherwise."""
     if evaluation.examples > MAX_COUNT:
         raise UploadError(f"{evaluation.examples} held-out examples, at most {MAX_COUNT} are allowed")
-    check_metrics(evaluation.metrics, evaluation.undefined_metrics)
+    check_metrics(evaluation.metrics, [*evaluation.undefined_metrics, *evaluation.held.sizes])
+    if max(evaluation.held.sizes.values(), default=0) > MAX_SUMS:
+        raise UploadError(f"a metric has more than {MAX_SUMS} sums")
     if len(evaluation.sums) > len(POOLED_METRICS):
         raise UploadError(f"sums of {len(evaluation.sums)} metrics; this release knows {', '.join(POOLED_METRICS)}")
     for message in evaluation.sums:

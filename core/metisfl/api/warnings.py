@@ -62,7 +62,8 @@ class WarningReason(StrEnum):
     version, or when the run ends."""
     POOLED_METRICS_INCOMPLETE = "PooledMetricsIncomplete"
     """A metric that is computed from sums over all sites, such as auc, leaves out a learner that withheld its sums, or
-    whose sums were not finite."""
+    whose sums were not finite. Masked metrics leave out a site that is absent, has joined late or does not allow
+    them."""
     MODEL_UNCHANGED = "ModelUnchanged"
     """After a round, the model is exactly the same as before it."""
     TARGET_REACHED_UNTRAINED = "TargetReachedUntrained"
@@ -151,6 +152,9 @@ class WarningReason(StrEnum):
     SCALING_CHANGED = "ScalingChanged"
     """The model in spec.initialModel was trained with different scaling, different replacements for missing values, or
     different derived columns."""
+    NO_METRICS = "NoMetrics"
+    """The learners have evaluated a version, but no metric has arrived, usually because the sites' policies withhold
+    them. The run then has no best version, and cannot end by a plateau or a target."""
     TERMINATION_METRIC_MISSING = "TerminationMetricMissing"
     """No learner or evaluator reports the metric that a criterion of spec.termination depends on."""
     SELECTION_METRIC_MISSING = "SelectionMetricMissing"
@@ -259,7 +263,7 @@ class WarningReason(StrEnum):
     """A learner did not train the comparison model of evaluation.localBaseline, because it uses differential privacy or
     runs a script."""
     METRICS_NOT_MASKED = "MetricsNotMasked"
-    """A site's policy requires masks, but also allows the site to send its exact metrics. Masks do not hide metrics."""
+    """A site's policy requires masks, but also allows the site to send its own metrics in the clear."""
     SCORES_NOT_MASKED = "ScoresNotMasked"
     """Updates are protected, but the histograms of scores from which auc is computed have neither masks nor noise."""
     GROUP_OUTDATED = "GroupOutdated"

@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 
 from metisfl.spec import Federation
 from metisfl.spec.field_table import FIXED
-from metisfl.spec.privacy import MetricsMode, PrivacySpec, PrivacyUnit, SecureAggregationType
+from metisfl.spec.privacy import MetricsMasking, MetricsMode, PrivacySpec, PrivacyUnit, SecureAggregationType
 from metisfl.spec.protocol import AsynchronousSpec, ProtocolType
 from metisfl.spec.topology import TopologyType
 from metisfl.text import listed
@@ -26,7 +26,13 @@ FixedValues: TypeAlias = Mapping[str, Any]
 _WITHOUT_EFFECT_ON_TRAINING = ("managedBy", "existingClaim", "storage", "parent")
 _BUFFER_SIZE = "protocol.asynchronous.bufferSize"
 _PRIVATE_METRICS = "differentialPrivacy.metrics Private"
-_PROTECTIONS = {"secureAggregation": "masks", "differentialPrivacy": "noise", _PRIVATE_METRICS: "noise in metrics"}
+_MASKED_METRICS = "secureAggregation.metrics Masked"
+_PROTECTIONS = {
+    "secureAggregation": "masks",
+    "differentialPrivacy": "noise",
+    _PRIVATE_METRICS: "noise in metrics",
+    _MASKED_METRICS: "masked metrics",
+}
 
 
 class FixedFieldsError(Exception):
@@ -200,6 +206,8 @@ def _has_protection(protection: str, values: FixedValues) -> bool:
     privacy = values.get("privacy")
     if protection == _PRIVATE_METRICS and _has_protection("differentialPrivacy", values):
         return bool(values["privacy"]["differentialPrivacy"].get("metrics") == MetricsMode.PRIVATE)
+    if protection == _MASKED_METRICS and _has_protection("secureAggregation", values):
+        return bool(values["privacy"]["secureAggregation"].get("metrics") == MetricsMasking.MASKED)
     return isinstance(privacy, dict) and privacy.get(protection) is not None
 
 

@@ -23,6 +23,7 @@ from metisfl.wire.capabilities import (
     EXPRESSIONS,
     FURTHER_MODELS,
     KNOWN,
+    MASKED_METRICS,
     MODEL_REPORTS,
     OVERLAP,
     PACKED_MASKS,
@@ -153,6 +154,7 @@ def secure_aggregation_of(spec: FederationSpec) -> pb.SecureAggregation | None:
         clipping_range=float(spec.secure_aggregation.clipping_range),
         clip_norm=float(aggregation.clip_norm or 0),
         local_momentum=float(aggregation.fed_nova_or_default.local_momentum) if is_fed_nova else None,
+        masks_metrics=spec.masks_metrics,
     )
 
 
@@ -277,6 +279,8 @@ def _expression_and_model_needs(spec: FederationSpec) -> Iterator[Need]:
 
 
 def _privacy_needs(spec: FederationSpec) -> Iterator[Need]:
+    if spec.masks_metrics:
+        yield Need(MASKED_METRICS, "privacy.secureAggregation.metrics is Masked", _CREATE_WITHOUT_IT)
     budget = differential_privacy_of(spec.differential_privacy)
     if budget is None:
         return

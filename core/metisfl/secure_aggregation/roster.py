@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Collection
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -51,6 +52,11 @@ class Announcement:
         """Return a copy of the announcement with the bit set that marks a learner that attests."""
         last_byte = self.encryption_key[-1] | _ATTESTS
         return replace(self, encryption_key=self.encryption_key[:-1] + bytes([last_byte]))
+
+
+def alias_of(learner: str) -> str:
+    """Return what stands for a learner in messages to other sites, which are not told each other's names."""
+    return hashlib.sha256(learner.encode()).hexdigest()[:12]
 
 
 @dataclass(frozen=True)

@@ -14,6 +14,7 @@ class Message(StrEnum):
     UPDATE = "update"
     MASKING = "masking"
     EVALUATION = "evaluation"
+    MASKED_METRICS = "maskedMetrics"
     CODE = "code"
     WARNING = "warning"
     LEAVE = "leave"
@@ -29,6 +30,7 @@ NOT_SENT = frozenset(
         "charge",
         "usage",
         "question",
+        "total",
         "analysis",
         "published",
         "similarRows",

@@ -115,7 +115,7 @@ class TablePolicy(SpecModel):
 
 
 class PolicySpec(SpecModel):
-    """A field that is not set restricts nothing, except `analyses` and `expressions`."""
+    """A field that is not set restricts nothing, except `analyses`, `expressions` and `maskedMetrics`."""
 
     dataset: ObjectName | None = None
     """Name of the site's data. Learners with the same name share one record of what has been spent."""
@@ -129,8 +129,13 @@ class PolicySpec(SpecModel):
     listed."""
 
     metrics: Annotated[list[MetricName], Field(max_length=1000)] | None = None
-    """Metrics that may be sent, so `[]` withholds all. Masks do not hide metrics. An analysis with `performance` or
-    `validation` needs `auc` and `calibration`."""
+    """Metrics that may be sent, so `[]` withholds all. The controller can read them, even if updates are masked. An
+    analysis with `performance` or `validation` needs `auc` and `calibration`."""
+
+    masked_metrics: Annotated[list[MetricName], Field(max_length=1000)] | None = None
+    """Further metrics that may leave only in a masked total over several sites, in a federation with
+    `privacy.secureAggregation.metrics: Masked`. Such a total includes `calibration` and `c_index` only if they are
+    listed here, because the site does not hide its small counts in it."""
 
     min_examples: _Count = 0
     """Minimum number of distinct examples behind an update, a metric or statistics. A learner with fewer held-out

@@ -85,6 +85,8 @@ class StudyTerms(SpecModel):
     """The least number of updates in a sum; 0 without secure aggregation."""
 
     differential_privacy: DifferentialPrivacySpec | None = None
+    masked_metrics: bool | None = None
+    """Whether the site's metrics leave only in masked totals. Never False, which earlier releases could not read."""
 
     @field_serializer("scheme")
     def _stored_scheme(self, scheme: Scheme) -> str:
@@ -125,6 +127,7 @@ class StudyTerms(SpecModel):
             scheme=spec.scheme,
             min_contributors=spec.secure_aggregation.min_contributors if spec.secure_aggregation else 0,
             differential_privacy=spec.differential_privacy,
+            masked_metrics=(spec.masks_metrics and not group.evaluates_only) or None,
         )
 
     @property

@@ -16,7 +16,7 @@ from metisfl.spec.constraint import Constraint, Setting, require
 from metisfl.spec.fields import GroupName, ObjectName, SpecModel, as_document
 from metisfl.spec.groups import AGGREGATED
 from metisfl.spec.overlap import OVERLAP
-from metisfl.spec.privacy import CKKS
+from metisfl.spec.privacy import CKKS, MASKED_METRICS
 from metisfl.spec.protocol import SEMI_SYNCHRONOUS
 from metisfl.spec.topology import SWARM
 from metisfl.spec.training import LOCAL_BASELINE
@@ -115,6 +115,11 @@ _REQUIREMENTS = (
         "a federation without privacy.differentialPrivacy.sharedNoise",
         "all shares of the noise must be in one masked sum",
         ~has("privacy.differentialPrivacy.sharedNoise"),
+    ),
+    _Requirement(
+        "a federation without privacy.secureAggregation.metrics Masked",
+        "the metrics of all learners must be in one masked sum",
+        ~MASKED_METRICS,
     ),
     _Requirement("topology Central", "an aggregator's controller must read the models", ~SWARM),
     _Requirement(

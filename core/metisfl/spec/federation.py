@@ -29,13 +29,13 @@ from metisfl.spec.kinds import Kind, kind_of
 from metisfl.spec.learner import LearnerSpec
 from metisfl.spec.noise import Noise, noise_of
 from metisfl.spec.output import OutputSpec
-from metisfl.spec.privacy import DifferentialPrivacySpec, PrivacySpec, SecureAggregationSpec
+from metisfl.spec.privacy import DifferentialPrivacySpec, MetricsMasking, PrivacySpec, SecureAggregationSpec
 from metisfl.spec.protocol import ProtocolSpec, ProtocolType
 from metisfl.spec.security import SecuritySpec
 from metisfl.spec.selection import SelectionSpec
 from metisfl.spec.table import CONSTRAINTS as TABLE_CONSTRAINTS
 from metisfl.spec.table import TableSpec
-from metisfl.spec.termination import TerminationSpec
+from metisfl.spec.termination import MetricSource, TerminationSpec
 from metisfl.spec.topology import TopologySpec, TopologyType
 from metisfl.spec.tracking import TrackingSpec
 from metisfl.spec.training import EvaluationSpec, TrainingSpec
@@ -194,6 +194,22 @@ class FederationSpec(SpecModel):
         if self.privacy is None or any(group.aggregator for group in self.learner_groups):
             return None
         return self.privacy.secure_aggregation
+
+    @property
+    def masks_metrics(self) -> bool:
+        """Whether the controller learns only totals of the learners' metrics."""
+        return self.secure_aggregation is not None and self.secure_aggregation.metrics is MetricsMasking.MASKED
+
+    def criteria(self, source: MetricSource) -> dict[str, str]:
+        """Return the metric of each criterion that is judged on metrics from `source`, by the criterion's path."""
+        metrics = {}
+        if (best := self.evaluation.best) and best.source is source:
+            metrics["evaluation.best"] = best.metric
+        if (plateau := self.termination.plateau) and plateau.source is source:
+            metrics["termination.plateau"] = plateau.metric
+        if (target := self.termination.target_metric) and target.source is source:
+            metrics["termination.targetMetric"] = target.name
+        return metrics
 
     @property
     def best(self) -> BestSpec | None:

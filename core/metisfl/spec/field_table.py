@@ -80,6 +80,7 @@ NEEDS_A_RUN = "remove it, or use `metisfl run`"
 _NO_SWARM = "clients neither encrypt nor merge; without it, the model is the same up to rounding"
 _NO_KEYS = "clients do not encrypt; without it, the model is the same up to rounding"
 _NO_RANGE = "clients do not clip single values; remove it, or use `metisfl run`"
+_NO_TOTALS = "clients do not mask their metrics; without it, the totals are the same"
 _NO_GROUPS = "all clients are connected to one controller"
 _NO_PAUSES = "simulated time has no pauses, so set maxDurationSeconds instead"
 _SHAPES = {"aggregator": AGGREGATOR_SHAPE, "parent": PARENT_SHAPE}
@@ -139,6 +140,7 @@ ROWS: tuple[Row, ...] = (
     Row("privacy.secureAggregation.type", SECTION, INHERITED_WHOLE, _NO_KEYS),
     Row("privacy.secureAggregation.minContributors", SECTION, INHERITED_WHOLE, SIMULATED),
     Row("privacy.secureAggregation.clippingRange", SECTION, INHERITED_WHOLE, _NO_RANGE),
+    Row("privacy.secureAggregation.metrics", SECTION, INHERITED_WHOLE, _NO_TOTALS),
     *_rows("privacy.differentialPrivacy", "unit epsilon delta", SECTION, INHERITED_WHOLE, SIMULATED),
     *_rows("privacy.differentialPrivacy", "clipNorm noiseMultiplier", SECTION, INHERITED_WHOLE, SIMULATED),
     *_rows("privacy.differentialPrivacy", "metrics evaluatedVersions", SECTION, INHERITED_WHOLE, SIMULATED),

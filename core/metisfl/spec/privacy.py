@@ -27,6 +27,11 @@ class SecureAggregationType(StrEnum):
     CKKS = "Ckks"
 
 
+class MetricsMasking(StrEnum):
+    CLEAR = "Clear"
+    MASKED = "Masked"
+
+
 class SecureAggregationSpec(SpecModel):
     """The controller adds the learners' updates without being able to read any of them."""
 
@@ -43,6 +48,10 @@ class SecureAggregationSpec(SpecModel):
     clipping_range: PositiveDecimalString = "8"
     """For type Masks: largest change of a parameter in one round. Larger changes are clipped to it, with a warning.
     Masked values are integers: with the default range and 50 learners, the error of their mean is below 0.0000002."""
+
+    metrics: MetricsMasking | None = None
+    """Clear, the default: the controller reads each learner's metrics. Masked: it learns only their totals over at
+    least minContributors learners, and no training metrics. The metrics of evaluators are never masked."""
 
 
 class PrivacyUnit(StrEnum):
@@ -164,6 +173,7 @@ _MASKABLE = rules_that(lambda rule: rule.sum_is_enough)
 
 SECURE_AGGREGATION = has("privacy.secureAggregation")
 CKKS = equals("privacy.secureAggregation.type", SecureAggregationType.CKKS)
+MASKED_METRICS = equals("privacy.secureAggregation.metrics", MetricsMasking.MASKED)
 DIFFERENTIAL_PRIVACY = has("privacy.differentialPrivacy")
 NOISE_AT_CONTROLLER = equals("privacy.differentialPrivacy.unit", PrivacyUnit.LEARNER)
 NOISE_AT_LEARNERS = DIFFERENTIAL_PRIVACY & ~NOISE_AT_CONTROLLER
@@ -171,6 +181,7 @@ NOISE_AT_LEARNERS = DIFFERENTIAL_PRIVACY & ~NOISE_AT_CONTROLLER
 _SECURE = Setting("privacy.secureAggregation", SECURE_AGGREGATION)
 # `metisfl.spec.encryption` has the constraints for CKKS.
 _MASKS = Setting("privacy.secureAggregation.type Masks", SECURE_AGGREGATION & ~CKKS)
+_MASKED_METRICS = Setting("privacy.secureAggregation.metrics Masked", MASKED_METRICS)
 
 CONSTRAINTS: tuple[Constraint, ...] = (
     _MASKS.requires(
@@ -209,5 +220,16 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         "with masks, each learner receives the keys of all others in every round; with CKKS, larger sums would not be "
         "exact",
         twins(lambda spec: groups.total_size(spec) <= MAX_LEARNERS, f"{groups.SUM_OF_SIZES} <= {MAX_LEARNERS}"),
+    ),
+    _MASKED_METRICS.requires("privacy.secureAggregation.type Masks", "metrics are not encrypted", ~CKKS),
+    _MASKED_METRICS.requires(
+        "selection.type All",
+        "the differences between totals over changing learners would show a single learner's metrics",
+        equals("selection.type", "All"),
+    ),
+    _MASKED_METRICS.excludes(
+        "privacy.differentialPrivacy.metrics Private",
+        "the totals are exact",
+        equals("privacy.differentialPrivacy.metrics", MetricsMode.PRIVATE),
     ),
 )

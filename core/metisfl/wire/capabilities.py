@@ -205,6 +205,12 @@ PRIVATE_METRICS = ProtocolCapability(
     since="0.3.0",
     meaning="add noise to its metrics",
 )
+MASKED_METRICS = ProtocolCapability(
+    pb.CAPABILITY_MASKED_METRICS,
+    name="MaskedMetrics",
+    since="0.8.0",
+    meaning="mask its metrics",
+)
 SWARM = ProtocolCapability(
     pb.CAPABILITY_SWARM,
     name="Swarm",
@@ -257,6 +263,7 @@ KNOWN = (
     SHARED_NOISE,
     PRIVATE_STATISTICS,
     PRIVATE_METRICS,
+    MASKED_METRICS,
     SWARM,
     CKKS,
     VALIDATION,

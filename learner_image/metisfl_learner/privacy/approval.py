@@ -51,6 +51,7 @@ class Approval:
         protection = terms.secure_aggregation or terms.encryption
         min_contributors = protection.min_contributors if protection else 0
         _require(min_contributors >= approved.min_contributors, "fewer contributors to a sum")
+        _require(terms.masks_metrics == bool(approved.masked_metrics), "this protection of metrics")
 
         approved_privacy = differential_privacy_of(approved.differential_privacy)
         _require(terms.differential_privacy == approved_privacy, "these settings of differential privacy")

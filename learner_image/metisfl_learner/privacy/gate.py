@@ -25,6 +25,7 @@ from metisfl_learner.exits import ExitCode, FatalError, ReportedError, shareable
 from metisfl_learner.learner import LearnerContext
 from metisfl_learner.privacy.budgets import Budgets, Charge, ChargedSteps
 from metisfl_learner.privacy.ledger import EVALUATING, TRAINING, Ledger, fields_of
+from metisfl_learner.privacy.metric_totals import MetricTotals
 from metisfl_learner.privacy.noisy_answers import NoisyAnswers
 from metisfl_learner.privacy.protection import Protection
 from metisfl_learner.privacy.record import SiteRecord
@@ -67,15 +68,18 @@ class Gate:
         share_metrics: bool = True,
         share_sums: bool = True,
         is_external: bool = False,
+        state_dir: Path | None = None,
     ) -> None:
         """Create a gate for a site.
 
         `rules` are those of the site's policy file. Without `budgets`, differential privacy is refused. For
         `is_external`, see `check_analyses`. `row_record` keeps the rows of analyses, and defaults to that of `record`.
+        `state_dir` keeps the record of the masked totals of metrics.
         """
         self.ledger = ledger or Ledger()
         self.safeguards = safeguards or Safeguards()
         self.record = record or SiteRecord()
+        self.totals = MetricTotals(self.ledger, state_dir)
         self._row_record = row_record or self.record.record
         self._rules = rules
         self._approval = approval
@@ -135,6 +139,8 @@ class Gate:
             )
 
         self.safeguards.accept(terms, log)
+        if terms.masks_metrics:
+            self.totals.accept(terms)
         self._terms = terms
 
     def _accept_analyses(self, terms: Terms) -> None:
@@ -190,6 +196,11 @@ class Gate:
     def private_metrics(self) -> bool:
         """Whether the accepted terms allow no exact metric."""
         return self._terms is not None and self._terms.private_metrics
+
+    @property
+    def masks_metrics(self) -> bool:
+        """Whether the accepted terms let metrics leave only in masked totals."""
+        return self._terms is not None and self._terms.masks_metrics
 
     @property
     def protects_training_rows(self) -> bool:
@@ -462,6 +473,8 @@ class Gate:
         # An aggregator's group may still run on earlier terms.
         if self.budget is not None and report.privacy.epsilon > self.budget.epsilon:
             raise LearnerError("the group has a larger privacy budget than the federation; run `metisfl join` again")
+        if self.masks_metrics:
+            del report.metrics[:], report.undefined_metrics[:]
         if self._rules is not None:
             self._rules.check_examples(report.examples)
             self._rules.drop_metrics(report, warn)
@@ -475,10 +488,17 @@ class Gate:
             del report.metrics[:], report.undefined_metrics[:]
 
     def release_evaluation(
-        self, evaluation: pb.Evaluation, warn: Warn, *, protected: bool, persons: NDArray[np.int64] | None = None
+        self,
+        evaluation: pb.Evaluation,
+        warn: Warn,
+        *,
+        protected: bool,
+        persons: NDArray[np.int64] | None = None,
+        model_digest: Callable[[], str] = str,
     ) -> None:
         """Remove from an evaluation what must not be sent. `protected` says whether updates have masks, encryption or
-        noise. `persons` is `TableAccess.held_out_persons`."""
+        noise. `persons` is `TableAccess.held_out_persons`. `model_digest` identifies the evaluated model, which
+        learners with identity keys compare before they open a total."""
         if self.private_metrics:
             without_exact_metrics = pb.Evaluation(
                 task_id=evaluation.task_id,
@@ -488,6 +508,8 @@ class Gate:
                 only_for_means=True,
             )
             evaluation.CopyFrom(without_exact_metrics)
+        elif self.masks_metrics:
+            self._hold_for_total(evaluation, warn, model_digest())
         if self._rules is not None:
             self._rules.drop_metrics(evaluation, warn)
         if not self._share_metrics:
@@ -505,6 +527,14 @@ class Gate:
             message = "the histograms behind auc have neither masks nor noise, and nearly list a small site's labels"
             warn("ScoresNotMasked", f"{message}; `metisfl join --no-sums` withholds them")
 
+    def _hold_for_total(self, evaluation: pb.Evaluation, warn: Warn, model_digest: str) -> None:
+        """Keep the metrics that may be added to a masked total, and leave only their names in the evaluation."""
+        if self._rules is not None:
+            self._rules.drop_metrics(evaluation, warn, masked=True)
+        if not self._share_sums:
+            del evaluation.sums[:]
+        evaluation.CopyFrom(self.totals.hold(evaluation, self._min_count, model_digest))
+
     def _warn_of_exact_metrics(self, warn: Warn) -> None:
         """Warn that metrics are not masked, if the policy requires masks.
 
@@ -514,7 +544,7 @@ class Gate:
             warn(
                 "MetricsNotMasked",
                 "the site's policy requires masks, but its own metrics and their histograms leave exactly, and can "
-                "show small counts; `metrics: []` in the policy withholds them",
+                "show small counts; `metrics: []` in the policy withholds them, and `maskedMetrics` allows totals",
             )
 
     def _hide_small_counts(self, evaluation: pb.Evaluation, warn: Warn, persons: NDArray[np.int64] | None) -> None:

@@ -27,6 +27,7 @@ class Guarantees:
     encryption: bool = False
     persons: bool = False
     private_metrics: bool = False
+    masked_metrics: bool = False
     colluders: int = 0
     """0 unless the noise is shared."""
 
@@ -42,6 +43,8 @@ class Guarantees:
             return "this learner's updates were masked before, and now they could be read with the sites' model key"
         if self.secure_aggregation and not offered.secure_aggregation:
             return "this learner's updates were masked before, and now privacy.secureAggregation is not set"
+        if self.masked_metrics and not offered.masked_metrics:
+            return "this learner's metrics were masked before, and now the controller could read them"
         if self.identity_keys and not offered.identity_keys:
             return "this learner had an identity key before, and was now started without --identity and --peers"
         if offered.min_contributors < self.min_contributors:
@@ -86,6 +89,7 @@ class Guarantees:
                 encryption=bool(stored.encryption),
                 persons=bool(stored.persons),
                 private_metrics=bool(stored.private_metrics),
+                masked_metrics=bool(stored.masked_metrics),
                 colluders=int(stored.colluders),
             )
         except (FileNotFoundError, NotADirectoryError):
@@ -101,6 +105,6 @@ class Guarantees:
         """Record these guarantees in `file`. Raises OSError."""
         file.parent.mkdir(parents=True, exist_ok=True)
         # Earlier releases refuse a file with these keys, so they are written only if there is something to enforce.
-        newer_keys = ("persons", "private_metrics", "colluders")
+        newer_keys = ("persons", "private_metrics", "masked_metrics", "colluders")
         stored = {name: value for name, value in asdict(self).items() if value or name not in newer_keys}
         files.write_text(file, json.dumps(stored) + "\n")

@@ -22,6 +22,7 @@ from metisfl import logs
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.ledger import LedgerError, LedgerFile, open_ledger, read_ledger
 from metisfl.wire.layout import Buffer
+from metisfl.wire.masked_metrics import MetricsQuestion
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.updates.encoder import Content
 from metisfl_learner.updates.results import Result
@@ -134,6 +135,11 @@ class Ledger:
         self._answer_kind = "sums"
         self.write("analysis", **step, question=_digest_if_long(question), examples=rows)
 
+    def total(self, question: MetricsQuestion) -> None:
+        """Record a question for a total of metrics. Blocks until the entry is on disk."""
+        self._answer_kind = "maskedMetrics"
+        self.write("total", modelVersion=question.version, names=list(question.sizes), sites=len(question.sites))
+
     async def message(self, message: pb.LearnerMessage) -> None:
         """Record a message of the Tasks stream. Heartbeats are left out, and so are the keys and shares of secure
         aggregation, which are secret."""
@@ -144,12 +150,14 @@ class Ledger:
         kind = message.WhichOneof("message")
         if kind == "masking":
             await self.record(kind, taskId=message.masking.task_id, step=message.masking.WhichOneof("reply"))
+        elif kind == "sum":
+            await self.sum(message.sum)
         elif kind not in (None, "heartbeat"):
             part = getattr(message, str(kind))
             await self.record(str(kind), **fields_of(part), bytes=part.ByteSize())
 
     async def sum(self, message: pb.SumMessage) -> None:
-        """Record a step of a sum for statistics or analyses. Size and digest are those of the masked values."""
+        """Record a step of a sum. Size and digest are those of the masked values."""
         if self._file is None:
             return
         for warning in message.warnings:

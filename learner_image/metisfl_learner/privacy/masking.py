@@ -113,6 +113,10 @@ class Masks(Protection):
         self._session: _Session | None = None
         self._following: _Session | None = None
 
+    def for_sums(self) -> Masks:
+        """Return masks with sessions of their own, so that a sum does not end the session of a training."""
+        return Masks(self._terms, 1, self._warn, self._identities, self._comparison, colluders=self._colluders)
+
     def begin(self, task_id: str) -> pb.LearnerMessage:
         """Create and announce the keys of a TRAIN task that has arrived, unless it already has some."""
         if self._session is None or self._session.task_id != task_id:

@@ -52,7 +52,7 @@ class Protection(ABC):
         return received
 
     def for_sums(self) -> Protection:
-        """Return the protection for the statistics of tables."""
+        """Return the protection for exact sums, such as the statistics of tables."""
         return self
 
     def begin(self, task_id: str) -> pb.LearnerMessage | None:

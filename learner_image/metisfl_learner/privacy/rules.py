@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping, MutableSequence
+from collections.abc import Callable, Iterable, Mapping, MutableSequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from metisfl.differential_privacy.accountant import epsilon_of
@@ -13,7 +14,7 @@ from metisfl.differential_privacy.budget import BudgetSpentError
 from metisfl.differential_privacy.shares import metrics_cost
 from metisfl.exits import POLICY_REFUSAL
 from metisfl.metrics.calibration import AT_MOST
-from metisfl.metrics.pooled import CALIBRATION
+from metisfl.metrics.pooled import CALIBRATION, POOLED_METRICS
 from metisfl.metrics.private import METRICS, NOISY_COUNTS
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
@@ -256,28 +257,38 @@ class PolicyRules:
         if rows is not None and rows < self.spec.min_examples:
             raise PolicyError("minExamples", f"statistics need at least {self.spec.min_examples} training examples")
 
-    def drop_metrics(self, message: pb.Evaluation | pb.TrainingReport, warn: Warn) -> None:
-        """Remove the metrics that must not be sent."""
-        self._drop(message.metrics, message.examples, warn)
+    def drop_metrics(self, message: pb.Evaluation | pb.TrainingReport, warn: Warn, *, masked: bool = False) -> None:
+        """Remove the metrics that must not be sent or, if they are `masked`, must not be added to a total."""
+        allows = partial(self.allows_metric, masked=masked)
+        self._drop(message.metrics, message.examples, allows, warn)
         if isinstance(message, pb.Evaluation):
-            self._drop(message.local_baseline, message.examples, warn)
-            self._drop(message.sums, message.examples, warn)
+            self._drop(message.local_baseline, message.examples, allows, warn)
+            self._drop(message.sums, message.examples, allows, warn)
         has_enough_examples = message.examples >= self.spec.min_examples
         message.undefined_metrics[:] = [
-            name for name in message.undefined_metrics if has_enough_examples and self._allows_metric(name)
+            name for name in message.undefined_metrics if has_enough_examples and allows(name)
         ]
 
-    def _drop(self, metrics: MutableSequence[_Figure], examples: int, warn: Warn) -> None:
+    def _drop(
+        self, metrics: MutableSequence[_Figure], examples: int, allows: Callable[[str], bool], warn: Warn
+    ) -> None:
         """Delete the metrics that the policy does not list, and those of too few examples, which cause a warning."""
         for index, metric in reversed(list(enumerate(metrics))):
-            if not self._allows_metric(metric.name):
+            if not allows(metric.name):
                 del metrics[index]
             elif (metric.examples or examples) < self.spec.min_examples:
                 warn("MetricsWithheld", "metrics of fewer examples than the site policy's minExamples are not sent")
                 del metrics[index]
 
-    def _allows_metric(self, metric: str) -> bool:
-        """Return whether the policy allows a metric, or all the metrics that it reveals."""
+    def allows_metric(self, metric: str, *, masked: bool = False) -> bool:
+        """Return whether the policy allows a metric, or all the metrics that it reveals.
+
+        What may be sent in the clear may also be `masked`, unless the total would have counts that the site hides.
+        """
+        if masked and metric in (self.spec.masked_metrics or ()):
+            return True
+        if masked and metric in POOLED_METRICS and POOLED_METRICS[metric].without_small_counts:
+            return False
         allowed = self.spec.metrics
         if allowed is None:
             return True
@@ -289,7 +300,7 @@ class PolicyRules:
 
     def allows_histogram(self, examples: int) -> bool:
         """Return whether the histogram of private metrics may be sent."""
-        return self._allows_metric(NOISY_COUNTS) and examples >= self.spec.min_examples
+        return self.allows_metric(NOISY_COUNTS) and examples >= self.spec.min_examples
 
     def _check_table_options(self, parameters: Mapping[str, str]) -> None:
         """Check that the federation sets no options for reading the table that could evade the policy's rules."""

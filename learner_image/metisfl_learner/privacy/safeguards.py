@@ -75,7 +75,9 @@ class Safeguards:
         self._check_encryption(terms)
         if terms.evaluator:
             # Evaluators refuse every task that would send a model, but their metrics are exact.
-            metrics_guarantee = Guarantees(private_metrics=self._guarantees.private_metrics)
+            metrics_guarantee = Guarantees(
+                private_metrics=self._guarantees.private_metrics, masked_metrics=self._guarantees.masked_metrics
+            )
             self._refuse_loss(metrics_guarantee.lost_in(Guarantees()))
             return
 
@@ -172,6 +174,7 @@ class Safeguards:
         return replace(
             without_masks,
             secure_aggregation=True,
+            masked_metrics=terms.masks_metrics,
             identity_keys=self._identities is not None,
             min_contributors=min_contributors,
         )

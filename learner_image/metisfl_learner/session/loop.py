@@ -394,6 +394,9 @@ class Session:
             self._retries.contact()
             self._has_received_task = True
 
+            if task.kind == pb.TASK_KIND_SUM:
+                await runner.add_to_total(task.sum)
+                continue
             if task.kind == pb.TASK_KIND_TRAIN:
                 self._warnings.round = task.round
                 self._is_training = True

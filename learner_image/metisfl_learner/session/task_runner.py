@@ -31,7 +31,7 @@ from metisfl_learner.connection.persistent_transfers import PersistentTransfers,
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import Learner, TaskCancelled
 from metisfl_learner.privacy.gate import Gate
-from metisfl_learner.privacy.protection import Protection
+from metisfl_learner.privacy.protection import Clear, Protection
 from metisfl_learner.privacy.rules import PolicyError
 from metisfl_learner.privacy.swarm import UpdateRefusedError
 from metisfl_learner.script.learner import ScriptLearner
@@ -103,6 +103,7 @@ class TaskRunner:
         self._log = log
         self._share_errors = share_errors
         self._protection = protection
+        self._protection_of_totals = protection.for_sums() if gate.masks_metrics else Clear()
         self._transfers = PersistentTransfers(client, lease)
         self._gate = gate
         self._handlers = OverlappingHandlers(self._transfers, worker, protection, evaluator=evaluator)
@@ -233,6 +234,13 @@ class TaskRunner:
                     pass
                 case _:
                     assert_never(action)
+
+    async def add_to_total(self, step: pb.SumTask) -> None:
+        """Answer a step of the masked total of metrics, while the task in progress continues. Raises FatalError."""
+        reply = await asyncio.to_thread(self._gate.totals.reply, step, self._protection_of_totals)
+        if reply.failure:
+            self._log.warning("the metrics are not added to a total: %s", reply.failure)
+        self._outbox.put(pb.LearnerMessage(sum=reply))
 
     def cancel_all(self) -> None:
         """Cancel the running task, an early training, and all uploads."""

@@ -185,6 +185,7 @@ def context_of(
         private_training=terms.differential_privacy is not None,
         shared_noise=terms.colluders > 0,
         protects_updates=terms.differential_privacy is not None or not terms.transport.scheme.facts.readable_updates,
+        masks_metrics=terms.masks_metrics,
         private_metrics=terms.private_metrics,
         warnings=PendingWarnings(private_study=is_private),
         fixed_seeds=fixed_seeds,

@@ -22,6 +22,7 @@ from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import Progress, TaskCancelled
 from metisfl_learner.privacy.budgets import ChargedSteps
 from metisfl_learner.privacy.gate import Gate
+from metisfl_learner.privacy.protection import model_digest
 from metisfl_learner.private_training import PrivateTraining
 from metisfl_learner.script.learner import ScriptLearner
 from metisfl_learner.tasks import execution
@@ -118,7 +119,13 @@ class TaskSteps:
 
         protected = not transport.scheme.facts.readable_updates or context.private_training
         tables = context.tables
-        self.gate.release_evaluation(evaluation, context.warn, protected=protected, persons=tables.held_out_persons)
+        self.gate.release_evaluation(
+            evaluation,
+            context.warn,
+            protected=protected,
+            persons=tables.held_out_persons,
+            model_digest=partial(model_digest, self.task.frozen_sha256, model, self.prepared.layout),
+        )
         if tables.persons_not_counted and any(sums.name == CONFUSION_MATRIX for sums in evaluation.sums):
             context.warn(
                 "PersonsNotCounted",

@@ -37,6 +37,7 @@ _SENT: dict[str, str] = {
     _MERGED: "encrypted mean of several sites' updates",
     Message.FROZEN: "fixed part of a model",
     Message.EVALUATION: "report on a model's quality",
+    Message.MASKED_METRICS: "masked part of a total of several sites' measures of quality",
     _WITHHELD: "report on a test, without any measure of quality",
     Message.STATISTICS: "answer with statistics of columns",
     Message.SUMS: "answer to a query of an analysis",

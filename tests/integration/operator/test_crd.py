@@ -477,6 +477,20 @@ INVALID_BY_RULE = {
     "private statistics without persons": private(
         {"unit": "Person"}, table=table(statistics="Private")["spec"]["table"]
     ),
+    "masked metrics with CKKS": masked(4, {"type": "Ckks", "metrics": "Masked"}),
+    "masked metrics of some learners": masked(
+        4, {"metrics": "Masked"}, selection={"type": "RoundRobin", "roundRobin": {"learners": 3}}
+    ),
+    "masked metrics behind aggregators": masked(
+        4, {"metrics": "Masked"}, learnerGroups=[group(aggregator={"learners": 3})]
+    ),
+    "masked private metrics": masked(
+        learnerGroups=[group(replicas=3, storage={})],
+        privacy={
+            "secureAggregation": {"metrics": "Masked"},
+            "differentialPrivacy": {"epsilon": "1", "metrics": "Private"},
+        },
+    ),
     "shared noise without masks": private({"sharedNoise": {}}, training={"steps": 1}),
     "shared noise with one share": shared_noise(3, {"colluders": 2}),
     "shared noise with more colluders than masks withstand": shared_noise(54, {"colluders": 11}),

@@ -107,7 +107,7 @@ def test_both_lists_of_the_approval_page_refuse_a_kind_of_message_that_they_do_n
 def test_every_message_of_the_protocol_is_a_kind_that_the_approval_page_describes():
     on_the_stream = {field.name for field in pb.LearnerMessage.DESCRIPTOR.oneofs_by_name["message"].fields}
     uploads = {name.removeprefix("UPLOAD_KIND_").lower() for name, number in pb.UploadKind.items() if number}
-    assert (on_the_stream - {"heartbeat"}) | uploads <= set(Message)
+    assert (on_the_stream - {"heartbeat", "sum"}) | uploads <= set(Message)  # A sum has several kinds.
 
 
 def test_the_report_tells_initial_weights_from_a_trained_model():

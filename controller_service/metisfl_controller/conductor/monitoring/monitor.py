@@ -250,6 +250,8 @@ class Monitor:
 
     def evaluated(self, known: m.RecordMetrics, target: Target | None) -> None:
         """Warn of gaps in a version's metrics, and of a target that the untrained model has already reached."""
+        if known.source is MetricSource.LEARNERS:
+            self._warnings.withdraw(WarningReason.NO_METRICS, "")
         self._check_coverage(known)
         self._check_sums(known)
         self._check_noise(known)

@@ -39,3 +39,9 @@ class TableWork:
     def sums(self) -> Analyses | Statistics | None:
         """The work that asks questions on the learners' Sums calls, if there is any."""
         return self.analyses or self.statistics
+
+    @property
+    def min_count(self) -> int:
+        """The smallest count that the statistics show. It exceeds `table.minCount` if persons have several rows."""
+        document = self.statistics.document if self.statistics else None
+        return document.min_count if document else 1

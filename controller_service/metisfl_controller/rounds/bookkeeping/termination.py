@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from metisfl.spec.termination import MetricSource
+from metisfl.text import listed
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.policies.termination.conclusion import Conclusion, metric_name
 from metisfl_controller.rounds.policies.termination.max_active_time import MaxActiveTime
@@ -107,6 +108,28 @@ class Termination:
                     f"reported; reported metrics: {names}"
                 )
         return ""
+
+    def without_metrics(self, reports: Collection[EvaluationReport]) -> str:
+        """Return a warning about reports without any metric, unless none is expected or earlier versions had some."""
+        plan = self._plan
+        if not reports or self._seen[MetricSource.LEARNERS] or any(report.undefined for report in reports):
+            return ""
+        # An aggregator whose group has no held-out examples reports one example.
+        has_examples = any(report.examples > 1 for report in reports)
+        if plan.on_request or not (plan.criteria or (has_examples and not plan.evaluators)):
+            return ""
+
+        effect = f"{listed(plan.criteria)} cannot work" if plan.criteria else "nothing shows how good the model is"
+        if not has_examples:
+            remedy = "the learners need held-out examples"
+        elif plan.masks_metrics:
+            remedy = f"the policies of at least {plan.min_contributors} sites must list them in maskedMetrics"
+        else:
+            remedy = (
+                "if the sites' policies withhold them, set privacy.secureAggregation.metrics to Masked in a new "
+                "federation, and ask the sites to list them in maskedMetrics"
+            )
+        return f"no metrics have arrived from the learners, so {effect}; {remedy}"
 
     def _record(self, observed: Observed) -> bool:
         """Keep a version's metrics if it is newer than the previous ones of its source, and return whether it is."""

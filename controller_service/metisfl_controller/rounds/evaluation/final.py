@@ -51,6 +51,7 @@ class LearnersPart:
         task = earlier_task or self.learners.task(Kind.EVALUATE, version, learner, 1)
         self._asked[learner] = task
         self._lost.discard(learner)
+        self.evaluation.forget_held(learner)
         if learner not in self.evaluation.reports:
             self._outstanding.add(learner)
         self.learners.emit(Dispatch(task, version, evaluate=True, deadline=self.deadline.at, may_be_final=True))
@@ -72,6 +73,8 @@ class LearnersPart:
 
     def done(self, now: float) -> bool:
         """Whether there is nothing left to wait for, or the time is over. Without any report, it always waits."""
+        if self.evaluation.settled:
+            return True
         progress = self.learners.progress
         if self.deadline.has_passed(now, lambda: progress.any_working(self._outstanding | self._lost, now)):
             return True

@@ -38,6 +38,8 @@ class EvaluationJudge:
         # Private metrics are recorded even if the noise hides all of their means.
         means = evaluation.means()
         if not means and not any(NOISY_COUNTS in report.sums for report in evaluation.reports.values()):
+            if message := self._termination.without_metrics(evaluation.reports.values()):
+                self._emit(m.Warn(WarningReason.NO_METRICS, message))
             return None
         reports = dict(evaluation.reports)
         panel = self._termination.panel_of(reports)

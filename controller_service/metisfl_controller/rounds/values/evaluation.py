@@ -14,6 +14,15 @@ from metisfl_controller.rounds.values.training_report import TrainingReport
 
 
 @dataclass(frozen=True)
+class HeldMetrics:
+    """The metrics that a learner can add to a masked total, as in the message of this name."""
+
+    sizes: Mapping[str, int]
+    first_sites: frozenset[str] = frozenset()
+    min_count: int = 1
+
+
+@dataclass(frozen=True)
 class EvaluationReport:
     """A learner's metrics of one version, over `examples` held-out examples."""
 
@@ -33,6 +42,12 @@ class EvaluationReport:
 
     undefined: tuple[str, ...] = ()
     """Names of the metrics that were NaN or infinite."""
+
+    held: HeldMetrics | None = None
+    """With masked metrics, this takes the place of all values."""
+
+    sites: Mapping[str, int] = field(default_factory=dict)
+    """If this is the masked total of several learners: the number of held-out examples of each."""
 
     @property
     def own_metrics(self) -> dict[str, float]:
@@ -184,6 +199,11 @@ class Evaluation:
         """Whether the task's learner will evaluate the version at the beginning of its task, and has not reported
         yet."""
         return task.base_version == self.version and task.learner not in self.reports
+
+    def forget_held(self, learner: str) -> None:
+        """Drop a report whose masked metrics the learner may have lost. If it still has them, it reports again."""
+        if not self.settled and learner in self.reports and self.reports[learner].held is not None:
+            del self.reports[learner]
 
     def means(self) -> dict[str, Mean]:
         return combined_metrics(self.reports.values())

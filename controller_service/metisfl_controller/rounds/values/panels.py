@@ -28,7 +28,10 @@ class Panel:
     @classmethod
     def of(cls, reports: Mapping[str, EvaluationReport], gone: frozenset[str] = frozenset()) -> Panel:
         """Return the panel of the sites whose reports have metrics."""
-        sizes = {name: report.examples for name, report in reports.items() if report.metrics or report.sums}
+        sizes: dict[str, int] = {}
+        for name, report in reports.items():
+            if report.metrics or report.sums:
+                sizes |= report.sites or {name: report.examples}
         return cls({name: examples for name, examples in sizes.items() if examples > 0}, gone=gone - sizes.keys())
 
 

@@ -91,6 +91,8 @@ class _CapabilityEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Capability
     """`statistics: Private` in JoinResponse.table (metisfl.tables.private_statistics)."""
     CAPABILITY_PRIVATE_METRICS: _Capability.ValueType  # 96
     """DifferentialPrivacy.private_evaluations."""
+    CAPABILITY_MASKED_METRICS: _Capability.ValueType  # 128
+    """SecureAggregation.masks_metrics."""
 
 class Capability(_Capability, metaclass=_CapabilityEnumTypeWrapper):
     """Optional features, which `metisfl/wire/capabilities.py` describes. A peer that does not list a feature does not
@@ -160,6 +162,8 @@ CAPABILITY_PRIVATE_STATISTICS: Capability.ValueType  # 95
 """`statistics: Private` in JoinResponse.table (metisfl.tables.private_statistics)."""
 CAPABILITY_PRIVATE_METRICS: Capability.ValueType  # 96
 """DifferentialPrivacy.private_evaluations."""
+CAPABILITY_MASKED_METRICS: Capability.ValueType  # 128
+"""SecureAggregation.masks_metrics."""
 Global___Capability: _TypeAlias = Capability  # noqa: Y015
 
 class _Activity:
@@ -222,6 +226,8 @@ class _TaskKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_TaskKind.Val
     """The next step of secure aggregation for the TRAIN task of this task_id."""
     TASK_KIND_MERGE: _TaskKind.ValueType  # 9
     """Download `updates`, and upload their weighted mean as the version after model_version."""
+    TASK_KIND_SUM: _TaskKind.ValueType  # 10
+    """The next step of the masked total of a version's metrics. It does not interrupt the task in progress."""
 
 class TaskKind(_TaskKind, metaclass=_TaskKindEnumTypeWrapper): ...
 
@@ -244,6 +250,8 @@ TASK_KIND_MASKING: TaskKind.ValueType  # 8
 """The next step of secure aggregation for the TRAIN task of this task_id."""
 TASK_KIND_MERGE: TaskKind.ValueType  # 9
 """Download `updates`, and upload their weighted mean as the version after model_version."""
+TASK_KIND_SUM: TaskKind.ValueType  # 10
+"""The next step of the masked total of a version's metrics. It does not interrupt the task in progress."""
 Global___TaskKind: _TypeAlias = TaskKind  # noqa: Y015
 
 class _UploadKind:
@@ -908,6 +916,7 @@ class SecureAggregation(_message.Message):
     CLIP_NORM_FIELD_NUMBER: _builtins.int
     LOCAL_MOMENTUM_FIELD_NUMBER: _builtins.int
     MIN_CONTRIBUTORS_FIELD_NUMBER: _builtins.int
+    MASKS_METRICS_FIELD_NUMBER: _builtins.int
     clipping_range: _builtins.float
     """Values are clipped to ± this."""
     clip_norm: _builtins.float
@@ -916,6 +925,8 @@ class SecureAggregation(_message.Message):
     """FedNova: updates are divided by their accumulated local steps, with this momentum."""
     min_contributors: _builtins.int
     """The least Roster.min_contributors. 0 from controllers that do not announce it."""
+    masks_metrics: _builtins.bool
+    """Learners that train send no metrics of their own, but contribute to totals (metisfl.wire.masked_metrics)."""
     def __init__(
         self,
         *,
@@ -923,10 +934,11 @@ class SecureAggregation(_message.Message):
         clip_norm: _builtins.float = ...,
         local_momentum: _builtins.float | None = ...,
         min_contributors: _builtins.int = ...,
+        masks_metrics: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_local_momentum", b"_local_momentum", "local_momentum", b"local_momentum"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_local_momentum", b"_local_momentum", "clip_norm", b"clip_norm", "clipping_range", b"clipping_range", "local_momentum", b"local_momentum", "min_contributors", b"min_contributors"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_local_momentum", b"_local_momentum", "clip_norm", b"clip_norm", "clipping_range", b"clipping_range", "local_momentum", b"local_momentum", "masks_metrics", b"masks_metrics", "min_contributors", b"min_contributors"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__local_momentum: _TypeAlias = _typing.Literal["local_momentum"]  # noqa: Y015
     _WhichOneofArgType__local_momentum: _TypeAlias = _typing.Literal["_local_momentum", b"_local_momentum"]  # noqa: Y015
@@ -995,6 +1007,7 @@ class LearnerMessage(_message.Message):
     EVALUATION_FIELD_NUMBER: _builtins.int
     FAILURE_FIELD_NUMBER: _builtins.int
     MASKING_FIELD_NUMBER: _builtins.int
+    SUM_FIELD_NUMBER: _builtins.int
     WARNINGS_FIELD_NUMBER: _builtins.int
     DELAYED_FIELD_NUMBER: _builtins.int
     HAS_PERSONAL_TENSORS_FIELD_NUMBER: _builtins.int
@@ -1013,6 +1026,10 @@ class LearnerMessage(_message.Message):
     @_builtins.property
     def masking(self) -> Global___MaskingReply: ...
     @_builtins.property
+    def sum(self) -> Global___SumMessage:
+        """The reply to a SUM task."""
+
+    @_builtins.property
     def warnings(self) -> _containers.RepeatedCompositeFieldContainer[Global___LearnerWarning]:
         """Any message can carry warnings. They are not a kind of message, because older controllers refuse unknown kinds."""
 
@@ -1028,15 +1045,16 @@ class LearnerMessage(_message.Message):
         evaluation: Global___Evaluation | None = ...,
         failure: Global___TaskFailure | None = ...,
         masking: Global___MaskingReply | None = ...,
+        sum: Global___SumMessage | None = ...,
         warnings: _abc.Iterable[Global___LearnerWarning] | None = ...,
         delayed: _abc.Iterable[Global___DelayedHeartbeat] | None = ...,
         has_personal_tensors: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["evaluation", b"evaluation", "failure", b"failure", "heartbeat", b"heartbeat", "masking", b"masking", "message", b"message", "ready", b"ready"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["evaluation", b"evaluation", "failure", b"failure", "heartbeat", b"heartbeat", "masking", b"masking", "message", b"message", "ready", b"ready", "sum", b"sum"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["delayed", b"delayed", "evaluation", b"evaluation", "failure", b"failure", "has_personal_tensors", b"has_personal_tensors", "heartbeat", b"heartbeat", "masking", b"masking", "message", b"message", "ready", b"ready", "warnings", b"warnings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["delayed", b"delayed", "evaluation", b"evaluation", "failure", b"failure", "has_personal_tensors", b"has_personal_tensors", "heartbeat", b"heartbeat", "masking", b"masking", "message", b"message", "ready", b"ready", "sum", b"sum", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["ready", "heartbeat", "evaluation", "failure", "masking"]  # noqa: Y015
+    _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["ready", "heartbeat", "evaluation", "failure", "masking", "sum"]  # noqa: Y015
     _WhichOneofArgType_message: _TypeAlias = _typing.Literal["message", b"message"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_message) -> _WhichOneofReturnType_message | None: ...
 
@@ -1493,6 +1511,7 @@ class Evaluation(_message.Message):
     ONLY_FOR_MEANS_FIELD_NUMBER: _builtins.int
     LOCAL_BASELINE_FIELD_NUMBER: _builtins.int
     SUMS_FIELD_NUMBER: _builtins.int
+    HELD_FIELD_NUMBER: _builtins.int
     task_id: _builtins.str
     model_version: _builtins.int
     examples: _builtins.int
@@ -1512,6 +1531,10 @@ class Evaluation(_message.Message):
     def sums(self) -> _containers.RepeatedCompositeFieldContainer[Global___MetricSums]:
         """The controller computes these metrics from the totals of all learners."""
 
+    @_builtins.property
+    def held(self) -> Global___HeldMetrics:
+        """With SecureAggregation.masks_metrics, in place of all values."""
+
     def __init__(
         self,
         *,
@@ -1523,14 +1546,69 @@ class Evaluation(_message.Message):
         only_for_means: _builtins.bool = ...,
         local_baseline: _abc.Iterable[_model_pb2.Metric] | None = ...,
         sums: _abc.Iterable[Global___MetricSums] | None = ...,
+        held: Global___HeldMetrics | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["held", b"held"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["examples", b"examples", "local_baseline", b"local_baseline", "metrics", b"metrics", "model_version", b"model_version", "only_for_means", b"only_for_means", "sums", b"sums", "task_id", b"task_id", "undefined_metrics", b"undefined_metrics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["examples", b"examples", "held", b"held", "local_baseline", b"local_baseline", "metrics", b"metrics", "model_version", b"model_version", "only_for_means", b"only_for_means", "sums", b"sums", "task_id", b"task_id", "undefined_metrics", b"undefined_metrics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Evaluation: _TypeAlias = Evaluation  # noqa: Y015
+
+@_typing.final
+class HeldMetrics(_message.Message):
+    """The metrics that a learner can add to a masked total."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class SizesEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    SIZES_FIELD_NUMBER: _builtins.int
+    FIRST_SITES_FIELD_NUMBER: _builtins.int
+    MIN_COUNT_FIELD_NUMBER: _builtins.int
+    min_count: _builtins.int
+    """The smallest count that the results of a total may show."""
+    @_builtins.property
+    def sizes(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """By name: the number of a pooled metric's sums, or 0 for a mean."""
+
+    @_builtins.property
+    def first_sites(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The learners in the federation's first total, if this learner has been told."""
+
+    def __init__(
+        self,
+        *,
+        sizes: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        first_sites: _abc.Iterable[_builtins.str] | None = ...,
+        min_count: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_sites", b"first_sites", "min_count", b"min_count", "sizes", b"sizes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___HeldMetrics: _TypeAlias = HeldMetrics  # noqa: Y015
 
 @_typing.final
 class MetricSums(_message.Message):
@@ -1622,6 +1700,8 @@ class Task(_message.Message):
     PUBLISHED_FIELD_NUMBER: _builtins.int
     BEST_FIELD_NUMBER: _builtins.int
     UNROUNDED_FIELD_NUMBER: _builtins.int
+    SUM_FIELD_NUMBER: _builtins.int
+    RESULT_FIELD_NUMBER: _builtins.int
     task_id: _builtins.str
     kind: Global___TaskKind.ValueType
     round: _builtins.int
@@ -1686,6 +1766,14 @@ class Task(_message.Message):
     def best(self) -> Global___PublishedModel:
         """STOP, with `published`: set if the federation keeps its best version. It is downloaded in the same way."""
 
+    @_builtins.property
+    def sum(self) -> Global___SumTask:
+        """SUM: the question is that of metisfl.wire.masked_metrics."""
+
+    @_builtins.property
+    def result(self) -> Global___RunResult:
+        """STOP: set if the federation is complete and has a model."""
+
     def __init__(
         self,
         *,
@@ -1712,14 +1800,44 @@ class Task(_message.Message):
         published: Global___PublishedModel | None = ...,
         best: Global___PublishedModel | None = ...,
         unrounded: _builtins.bool = ...,
+        sum: Global___SumTask | None = ...,
+        result: Global___RunResult | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["best", b"best", "masking", b"masking", "next_training", b"next_training", "privacy", b"privacy", "published", b"published", "training", b"training"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["best", b"best", "masking", b"masking", "next_training", b"next_training", "privacy", b"privacy", "published", b"published", "result", b"result", "sum", b"sum", "training", b"training"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["best", b"best", "continues", b"continues", "counted", b"counted", "deadline_seconds", b"deadline_seconds", "download", b"download", "evaluate", b"evaluate", "frozen_sha256", b"frozen_sha256", "granted", b"granted", "kind", b"kind", "local_baseline", b"local_baseline", "masking", b"masking", "model_version", b"model_version", "next_training", b"next_training", "privacy", b"privacy", "published", b"published", "reason", b"reason", "round", b"round", "task_id", b"task_id", "training", b"training", "uncommitted", b"uncommitted", "unrounded", b"unrounded", "updates", b"updates", "without_ties", b"without_ties"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["best", b"best", "continues", b"continues", "counted", b"counted", "deadline_seconds", b"deadline_seconds", "download", b"download", "evaluate", b"evaluate", "frozen_sha256", b"frozen_sha256", "granted", b"granted", "kind", b"kind", "local_baseline", b"local_baseline", "masking", b"masking", "model_version", b"model_version", "next_training", b"next_training", "privacy", b"privacy", "published", b"published", "reason", b"reason", "result", b"result", "round", b"round", "sum", b"sum", "task_id", b"task_id", "training", b"training", "uncommitted", b"uncommitted", "unrounded", b"unrounded", "updates", b"updates", "without_ties", b"without_ties"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Task: _TypeAlias = Task  # noqa: Y015
+
+@_typing.final
+class RunResult(_message.Message):
+    """Which version is the result, so that a site can compare it with its local baseline."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    VERSION_FIELD_NUMBER: _builtins.int
+    METRIC_FIELD_NUMBER: _builtins.int
+    MAXIMISE_FIELD_NUMBER: _builtins.int
+    version: _builtins.int
+    metric: _builtins.str
+    """The metric of spec.evaluation.best; empty if there is none."""
+    maximise: _builtins.bool
+    def __init__(
+        self,
+        *,
+        version: _builtins.int = ...,
+        metric: _builtins.str = ...,
+        maximise: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["maximise", b"maximise", "metric", b"metric", "version", b"version"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RunResult: _TypeAlias = RunResult  # noqa: Y015
 
 @_typing.final
 class PublishedModel(_message.Message):

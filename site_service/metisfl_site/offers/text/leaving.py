@@ -68,8 +68,11 @@ def _rows(kind: Message, terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
             if terms.scheme.facts.masked:
                 yield row("mask keys", "public keys and shares of secrets for the masks, which contain no data")
         case Message.EVALUATION:
-            if terms.kind.facts.has_model:
+            if terms.kind.facts.has_model and not terms.masked_metrics:
                 yield from _metrics(terms, dataset)
+        case Message.MASKED_METRICS:
+            if terms.kind.facts.has_model and terms.masked_metrics:
+                yield from _masked_metrics(terms, dataset)
         case Message.CODE:
             yield row("software", "the checksum of the code, the release of MetisFL and the name of the framework")
         case Message.WARNING:
@@ -173,6 +176,19 @@ def _metrics(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
     yield row("", _NOT_MASKED)
     if dataset.policy.secure_aggregation is not None:
         yield row("warning", "the policy requires masks, which do not cover metrics; `metrics: []` withholds them")
+
+
+def _masked_metrics(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
+    policy = dataset.policy
+    names = "all that the code reports"
+    if policy.metrics is not None:
+        names = ", ".join(dict.fromkeys([*policy.metrics, *(policy.masked_metrics or ())]))
+    if not names:
+        yield row("metrics", "none: the policy withholds them; its maskedMetrics can allow totals over several sites")
+        return
+    yield row("metrics", f"{names}; from at most {terms.most_evaluations} evaluations")
+    yield row("", f"masked: the coordinator reads only exact totals over at least {terms.min_contributors} sites")
+    yield row("", "if this site is away for several rounds, the totals with and without it show roughly its own means")
 
 
 def _results(terms: StudyTerms, dataset: Dataset) -> str:

@@ -306,6 +306,14 @@ def _metrics(terms: StudyTerms) -> Iterator[str]:
         yield f"{measures}. They are exact and not masked, and can show counts of a few persons."
 
 
+def _masked_metrics(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
+    if terms.trains and terms.masked_metrics and (dataset.policy.metrics != [] or dataset.policy.masked_metrics):
+        yield (
+            "Measures of how well the model does. They are masked, so the coordinator reads only totals over at least "
+            f"{terms.min_contributors} sites. If this site is away for several rounds, its own can be estimated."
+        )
+
+
 def _leaving(terms: StudyTerms, dataset: Dataset) -> list[str]:
     """Describe every kind of message in the ledger. Several kinds can share a sentence."""
     sentences = ["The rows themselves stay here. The number of rows is sent."]
@@ -335,8 +343,10 @@ def _in_plain_words(kind: Message, terms: StudyTerms, dataset: Dataset) -> Itera
             if terms.scheme.facts.masked:
                 yield "Keys for the masks. They contain no data."
         case Message.EVALUATION:
-            if dataset.policy.metrics != []:
+            if dataset.policy.metrics != [] and not terms.masked_metrics:
                 yield from _metrics(terms)
+        case Message.MASKED_METRICS:
+            yield from _masked_metrics(terms, dataset)
         case Message.CODE | Message.WARNING | Message.LEAVE | Message.FAILURE:
             yield _TECHNICAL
             if dataset.share_errors:

@@ -31,6 +31,7 @@ class ClearAttempt:
         """Called with each learner's values, unless masks hide them."""
         self.needed = 0
         """The number of answers for which it waits beyond `seconds`, while learners are computing."""
+        self._needs_all = False
         self._streams = streams
         self._members = {learner: streams.open[learner] for learner in learners}
         self._task_id = secrets.token_hex(16)
@@ -63,6 +64,13 @@ class ClearAttempt:
         """Return the sum of the contributors' values. Raises ValueError if it cannot be computed."""
         return Summands.of(self._total, self._shape, len(self._contributors))
 
+    async def total_of_all(self) -> Summands:
+        """Collect and open the sum. Raises ValueError as soon as a learner drops out before it has contributed."""
+        self._needs_all = True
+        await self.collect()
+        self._needs_all = False
+        return await self.open()
+
     async def _ask_question(self, accept: Callable[[str, pb.SumMessage], None]) -> Set[str]:
         task = pb.SumTask(task_id=self._task_id, question=self._question)
         return await self._ask(dict.fromkeys(self._members, task), self._seconds, accept)
@@ -74,6 +82,8 @@ class ClearAttempt:
         by_stream = {self._members[learner]: task for learner, task in tasks.items()}
         accepted, problems = await self._streams.ask(by_stream, seconds, accept, self.needed)
         self.problems.update(problems)
+        if problems and self._needs_all:
+            raise ValueError("a learner has dropped out")
         return accepted
 
 

@@ -91,7 +91,7 @@ class SumStreams:
         task_id = next((task.task_id for task in tasks.values()), "")
         step = self._step = _Step(task_id, set(tasks), accept)
         for stream, task in tasks.items():
-            stream.outbox.put_nowait(task)
+            self._send(stream, task)
             if task.question and self.is_open(stream):
                 self._progress.note(stream.learner, LearnerActivity.ANALYSING, self._clock())
 
@@ -109,6 +109,9 @@ class SumStreams:
                 problem = f"no reply within {seconds:g} s{setting}"
             step.problems[stream.learner] = problem
         return step.accepted, step.problems
+
+    def _send(self, stream: SumStream, task: pb.SumTask) -> None:
+        stream.outbox.put_nowait(task)
 
     async def _wait_for_replies(self, step: _Step, seconds: float) -> None:
         with suppress(TimeoutError):

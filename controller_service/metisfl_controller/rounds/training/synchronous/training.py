@@ -260,6 +260,8 @@ class RoundTraining:
     def lost(self, learner: str) -> None:
         if self._open is not None and learner in self._open.participants:
             self._open.stands(learner, Standing.LOST)
+            if self._open.evaluation is not None:
+                self._open.evaluation.forget_held(learner)
             if self._open.participants[learner].standing is Standing.LOST and not self._is_member(learner):
                 self._open.release(learner)
 
@@ -373,7 +375,9 @@ class RoundTraining:
         evaluation = self.round.evaluation if self.round is not None else None
         if self.round is None or evaluation is None or evaluation.settled:
             return None
-        if not closing and not self.round.all_evaluated:
+        # A masked total needs every site, so a lost participant has as long to return as the round gives it.
+        awaits_lost = self._plan.masks_metrics and len(evaluation.reports) < len(self.round.participants)
+        if not closing and (awaits_lost or not self.round.all_evaluated):
             return None
         evaluation.settled = True
         return SettledEvaluation(evaluation, enough=len(evaluation.reports) >= self.round.quorum)

@@ -1,0 +1,51 @@
+"""Compares the metrics by which a study chooses its result and its end with the sites' policies. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+from metisfl.sites.policy import PolicySpec
+from metisfl.spec import FederationSpec
+from metisfl.spec.termination import MetricSource
+from metisfl_learner.privacy.rules import PolicyRules
+
+
+class Withheld(NamedTuple):
+    """A site withholds the metric of a criterion. `defeats_criterion` says that too few others send it."""
+
+    site: str
+    message: str
+    defeats_criterion: bool
+
+
+def withheld_metrics(spec: FederationSpec, policies: Mapping[str, PolicySpec]) -> Iterator[Withheld]:
+    """Yield what the sites with these `policies` withhold. Other learners are assumed to send every metric."""
+    if not spec.kind.facts.has_rounds:
+        return
+    for source, groups in (
+        (MetricSource.LEARNERS, spec.training_groups),
+        (MetricSource.EVALUATORS, spec.evaluator_groups),
+    ):
+        masking = spec.secure_aggregation if spec.masks_metrics and source is MetricSource.LEARNERS else None
+        rules = {group.name: PolicyRules(policies[group.name]) for group in groups if group.name in policies}
+        criteria = spec.criteria(source)
+        for metric in dict.fromkeys(criteria.values()):
+            paths = " and ".join(path for path in criteria if criteria[path] == metric)
+            withholding = [site for site in rules if not rules[site].allows_metric(metric, masked=bool(masking))]
+            senders = sum(group.size for group in groups if group.name not in withholding)
+            defeats = senders < (masking.min_contributors if masking else 1)
+            effect = "cannot work" if defeats else "will not consider its examples"
+            for site in withholding:
+                remedy = _remedy(spec, source, rules[site], metric)
+                yield Withheld(site, f"its policy withholds {metric}, so {paths} {effect}: {remedy}", defeats)
+
+
+def _remedy(spec: FederationSpec, source: MetricSource, rules: PolicyRules, metric: str) -> str:
+    request = f"ask the site to add {metric} to its policy's"
+    if source is MetricSource.EVALUATORS or not spec.scheme.facts.masked:
+        return f"{request} metrics"
+    if spec.masks_metrics:
+        return f"{request} maskedMetrics"
+    setting = "set privacy.secureAggregation.metrics to Masked"
+    return setting if rules.allows_metric(metric, masked=True) else f"{setting}, and {request} maskedMetrics"

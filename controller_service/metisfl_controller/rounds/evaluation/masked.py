@@ -1,0 +1,118 @@
+"""Evaluations with masked metrics (`metisfl.wire.masked_metrics`): which total is opened, and the wait for it.
+
+Consecutive versions have similar metrics, so totals over sets that differ by one site would show roughly that site's
+values. All totals therefore cover the sites of the first one. The exception is a lasting absence, in which the run
+would otherwise have nothing to choose its result by.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Collection, Mapping, Set
+from dataclasses import dataclass, field
+
+from metisfl.secure_aggregation.roster import alias_of
+from metisfl.text import listed, plural
+from metisfl.wire.masked_metrics import MEAN, MetricsQuestion
+from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport, HeldMetrics
+from metisfl_controller.rounds.values.panels import LASTING_ABSENCE
+
+_LATE = (
+    "its held-out examples are not in the masked metrics, which keep to the sites of the first evaluation; set "
+    "selection.minLearners to start with all sites"
+)
+_WITHHELD = "its held-out examples are not in the masked metrics; see maskedMetrics and minExamples in its policy"
+_BRIEFLY_ABSENT = "versions that it did not evaluate have no metrics, because the others' total would show its own"
+_ABSENT = (
+    "in its absence, the masked metrics are only the means of the other sites, without pooled metrics; comparing them "
+    "with those of all sites shows roughly its own"
+)
+_NEEDED = (
+    "versions that it did not evaluate have no metrics and cannot be the result, because {} is only added up over all "
+    "sites of the first evaluation; continue the run when it is back, or judge versions by their loss"
+)
+
+
+class TotalWait:
+    """Replaces the reports of an evaluation by their masked total, which then counts like one learner's report."""
+
+    def __init__(self, emit: Callable[[m.Command], None]) -> None:
+        self._emit = emit
+        self._evaluation: Evaluation | None = None
+
+    def waits_for(self, evaluation: Evaluation) -> bool:
+        """Return whether an evaluation still lacks its total. The first call settles it, and asks for the total."""
+        if all(report.held is None for report in evaluation.reports.values()):
+            return False
+        if evaluation is not self._evaluation:
+            self._evaluation = evaluation
+            evaluation.settled = True
+            self._emit(m.SumMetrics(evaluation.version, dict(evaluation.reports)))
+        return True
+
+    def summed(self, total: EvaluationReport) -> None:
+        if self._evaluation is not None:
+            self._evaluation.reports = {"": total}
+
+
+@dataclass
+class TotalChoice:
+    """The total to open, if any."""
+
+    sites: Set[str]
+    question: MetricsQuestion | None = None
+    lacks_a_site: bool = False
+    gaps: dict[str, str] = field(default_factory=dict)
+    """What the metrics lack, by the learner that is the cause. The key is empty if no single one is."""
+
+
+def choose_total(
+    version: int,
+    held: Mapping[str, HeldMetrics],
+    names: Mapping[str, str],
+    *,
+    least: int,
+    needed: Collection[str],
+    earlier_absences: int,
+) -> TotalChoice:
+    """Choose the sites and the metrics of a version's total, from what the present learners hold.
+
+    `least` is minContributors, and `needed` are the metrics of the run's criteria. `earlier_absences` is the number of
+    evaluations in a row before this one that have lacked a site. `names` has the learners' names by their aliases.
+    """
+    willing = {site for site in held if held[site].sizes}
+    with_needed = {site for site in willing if held[site].sizes.keys() >= set(needed)}
+    if len(with_needed) >= least:
+        willing = with_needed
+
+    # The sites remember the first total, so it also holds for a controller that was restored from a backup.
+    remembered = Counter(metrics.first_sites for metrics in held.values() if metrics.first_sites)
+    aliases = {site: alias_of(site) for site in willing}
+    first_sites = remembered.most_common(1)[0][0] if remembered else frozenset(aliases.values())
+    absent = {names.get(alias, "a removed site") for alias in first_sites.difference(aliases.values())}
+    sites = {site for site in willing if aliases[site] in first_sites}
+    if len(sites) < least:
+        sites = willing
+
+    choice = TotalChoice(sites, lacks_a_site=bool(absent))
+    choice.gaps = {site: _LATE if site in willing else _WITHHELD for site in held.keys() - sites}
+    if len(sites) < least:
+        choice.gaps[""] = f"{plural(len(sites), 'site')} could add to the masked metrics, and {least} are needed"
+        return choice
+
+    holders = Counter(metric for site in sites for metric in held[site].sizes.items())
+    sizes = {name: size for (name, size), count in sorted(holders.items()) if count == len(sites)}
+    if partial_names := sorted({name for name, _ in holders} - sizes.keys()):
+        choice.gaps[""] = f"there is no total of {listed(partial_names)}, which not all sites allow and report alike"
+
+    if absent:
+        needed_pooled = [name for name in needed if sizes.get(name, MEAN) != MEAN]
+        if needed_pooled or earlier_absences + 1 < LASTING_ABSENCE:
+            choice.gaps |= dict.fromkeys(absent, _NEEDED.format(*needed_pooled) if needed_pooled else _BRIEFLY_ABSENT)
+            return choice
+        choice.gaps |= dict.fromkeys(absent, _ABSENT)
+        sizes = {name: size for name, size in sizes.items() if size == MEAN}
+    if sizes:
+        choice.question = MetricsQuestion(version, sorted(map(alias_of, sites)), sorted(first_sites), sizes)
+    return choice

@@ -1,0 +1,155 @@
+"""Metrics as the integers of a masked sum (`metisfl.wire.sums`), so that only their totals become known. Pure.
+
+A learner evaluates a version as usual, but sends only the names of its metrics. The controller then asks a
+`MetricsQuestion`, which fixes the sites and the layout of the sum. Every site of a total contributes to every metric in
+it. Otherwise, the accuracy of five sites and the confusion matrix of four would give the accuracy of the fifth.
+"""
+
+from __future__ import annotations
+
+import json
+import secrets
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass
+from fractions import Fraction
+from typing import NamedTuple
+
+import numpy as np
+
+from metisfl.metrics.pooled import AUC, CONFUSION_MATRIX, Sums, sums_of
+from metisfl.wire.sums import PIECE_BITS, Shape, Summands
+
+MEAN = 0
+"""The size of a metric that is a mean, and so has no sums."""
+
+_ONE = 1 << 150
+"""The wide number that stands for 1."""
+
+_LARGEST = 2.0**90
+_RANDOM_BITS = 385
+"""The size of the random numbers that hide a total. The sum of 1,000 of them still is a wide number."""
+
+_COUNTED = frozenset({AUC, CONFUSION_MATRIX, "precision", "recall", "f1"})
+"""The metrics whose sums are counts. There can be thousands, so each takes three words instead of a wide number."""
+
+_BASE = float(1 << PIECE_BITS)
+_UNITS = np.array([[_BASE], [1.0], [1 / _BASE]])
+"""The units of those three words. Counts have fractions if they are scaled to persons."""
+
+
+class Measured(NamedTuple):
+    """A mean or the sums of a pooled metric, over `examples` examples. A mean is NaN if it is undefined."""
+
+    value: float | Sums
+    examples: int
+
+    @property
+    def size(self) -> int:
+        return self.value.size if isinstance(self.value, np.ndarray) else MEAN
+
+
+@dataclass(frozen=True)
+class MetricsQuestion:
+    """Asks `sites` for the total of their metrics of one version. Learners get the sites' aliases."""
+
+    version: int
+    sites: Sequence[str]
+    first_sites: Sequence[str]
+    """The sites of the federation's first total."""
+
+    sizes: Mapping[str, int]
+    """The number of each metric's sums, or MEAN, in the order of the sum."""
+
+    @classmethod
+    def from_json(cls, text: str) -> MetricsQuestion:
+        """The inverse of `to_json`. Raises ValueError."""
+        match json.loads(text):
+            case {"version": int(version), "sites": list(sites), "first_sites": list(first), "sizes": dict(sizes)}:
+                return cls(version, sorted(map(str, sites)), sorted(map(str, first)), sizes)
+        raise ValueError("this is not a query for metrics")
+
+    def to_json(self) -> str:
+        return json.dumps(asdict(self))
+
+    @property
+    def allows_counts(self) -> bool:
+        """Whether the total may have pooled metrics, and each metric's own number of examples.
+
+        Many counts, such as the size of a class, are the same for every version. Their totals over two different sets
+        of sites could therefore be subtracted exactly.
+        """
+        return set(self.sites) == set(self.first_sites)
+
+    @property
+    def shape(self) -> Shape:
+        counts = sum(size for name, size in self.sizes.items() if _is_counted(name, size))
+        numbers = sum(size or 1 for name, size in self.sizes.items() if not _is_counted(name, size))
+        # Each metric also has its number of examples, and the number of sites at which it is undefined.
+        return Shape(wide=numbers + 2 * len(self.sizes), counts=len(_UNITS) * counts)
+
+    def answer(self, metrics: Mapping[str, Measured], examples: int) -> Summands:
+        """Return the part of a site with `examples` held-out examples. Raises ValueError if it must not answer."""
+        wide: list[int] = []
+        counts = [np.zeros(0)]
+        for name, size in self.sizes.items():
+            if name not in metrics or metrics[name].size != size:
+                raise ValueError(f"this learner has not offered the metric {name!r:.80} in this form")
+            if size != MEAN and not self.allows_counts:
+                raise ValueError(f"{name} is only added up over the sites of the first total")
+            values = np.ravel(metrics[name].value)
+            weight = metrics[name].examples if self.allows_counts else examples
+
+            if _is_counted(name, size):
+                wide += [0, weight]
+                counts += [values // _BASE, values // 1 % _BASE, np.rint(values % 1 * _BASE)]
+            elif (np.abs(values) < _LARGEST).all():
+                numbers = [Fraction(values[0]) * weight] if size == MEAN else _additive(name, values)
+                wide += [0, weight, *(round(number * _ONE) for number in numbers)]
+            else:
+                # With zeros, the total would be that of the other sites, which may be a single one.
+                wide += [1, *(secrets.randbits(_RANDOM_BITS) for _ in range(1 + len(values)))]
+        return Summands(tuple(wide), np.concatenate(counts).astype(np.int64))
+
+    def read(self, total: Summands) -> dict[str, Measured]:
+        """Return the metrics in the sum of all answers, without those that are undefined at some site.
+
+        Raises ValueError if the sums are not those of their metrics.
+        """
+        wide = iter(total.wide)
+        counts = total.counts
+        metrics = {}
+        for name, size in self.sizes.items():
+            undefined_sites, examples = next(wide), next(wide)
+            if _is_counted(name, size):
+                words, counts = np.split(counts, [len(_UNITS) * size])
+                metrics[name] = Measured(sums_of(name, (words.reshape(-1, size) * _UNITS).sum(axis=0)), examples)
+                continue
+            numbers = [Fraction(next(wide), _ONE) for _ in range(size or 1)]
+            if not undefined_sites and examples > 0:
+                value = float(numbers[0] / examples) if size == MEAN else _from_additive(name, numbers)
+                metrics[name] = Measured(value, examples)
+        return metrics
+
+
+def _is_counted(name: str, size: int) -> bool:
+    return size != MEAN and name in _COUNTED
+
+
+def _additive(name: str, values: Sums) -> list[Fraction]:
+    """Return a pooled metric's sums in a form that can be added. For R², that has the targets' raw moments."""
+    numbers = np.array([Fraction(value) for value in values])
+    if name == "r2":
+        count, _, mean, squares = numbers.reshape(4, -1)
+        squares += count * mean**2
+        mean *= count
+    return list(numbers)
+
+
+def _from_additive(name: str, total: Sequence[Fraction]) -> Sums:
+    """The inverse of `_additive`."""
+    numbers = np.array(total)
+    if name == "r2":
+        count, _, mean, squares = numbers.reshape(4, -1)
+        mean /= np.where(count > 0, count, 1)
+        squares[:] = np.maximum(squares - count * mean**2, 0)
+    return sums_of(name, numbers)

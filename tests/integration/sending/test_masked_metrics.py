@@ -1,0 +1,129 @@
+"""Masked metrics, with a real controller and real sessions in this process."""
+
+import asyncio
+import sqlite3
+from contextlib import closing
+
+import numpy as np
+import pytest
+from sklearn.metrics import log_loss, roc_auc_score
+
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl_controller.conductor.learner_calls import LearnerCalls
+from metisfl_learner import Evaluation, Learner, TrainingResult
+from metisfl_learner.exits import FatalError
+from metisfl_learner.pooling import PooledMetrics
+from tests.support.controller_rest import plain_client
+from tests.support.in_process import controller, federation, learn
+from tests.support.site_policies import entries, policy
+
+MASKED = {"secureAggregation": {"metrics": "Masked"}}
+ALLOWING = {"metrics": [], "maskedMetrics": ["loss", "auc"]}
+BY_LOSS = {"metric": "loss", "goal": "Minimise"}
+
+
+def held_out(*sites):
+    x = np.concatenate([np.random.default_rng(site).normal(size=(40 + 10 * site, 2)) for site in sites])
+    return x[:, 0], (x.sum(axis=1) > 0).astype(int)
+
+
+def loss(version, *sites):
+    x, y = held_out(*sites)
+    return log_loss(y, 1 / (1 + np.exp(-x * version / 2)))
+
+
+class Steepening(Learner):
+    """Each round makes a logistic curve steeper, so that the loss falls and then rises."""
+
+    train_examples = 10
+
+    def __init__(self, context):
+        super().__init__(context)
+        self.site = context.partition.index
+        self.x, self.y = held_out(self.site)
+        self.test_examples = len(self.y)
+
+    def initial_weights(self):
+        return {"w": np.zeros(1, np.float32)}
+
+    def train(self, weights, task):
+        return TrainingResult({"w": weights["w"] + 0.5}, 10, batches=1, metrics={"loss": 0.25})
+
+    def evaluate(self, weights):
+        logits = self.x * weights["w"][0]
+        pooled = PooledMetrics(["auc"])
+        pooled.add_logits(self.y, logits)
+        mean_loss = float(np.mean(np.logaddexp(0, logits) - self.y * logits))
+        return Evaluation(len(self.y), {"loss": mean_loss, "secret": 1.0}, sums=pooled.sums)
+
+
+async def run(folder, policies, learner=Steepening, rounds=8, **spec):
+    """Return the final status, and the stored metrics by name and version."""
+    async with controller(folder, federation(len(policies), rounds, **{"privacy": MASKED, **spec})) as addresses:
+        async with asyncio.TaskGroup() as group:
+            for site, fields in enumerate(policies):
+                gate = policy(folder / str(site), **fields)
+                group.create_task(learn(addresses["grpc"], site, learner, folder, gate=gate))
+        async with plain_client(trust_env=False) as client:
+            status = (await client.get(f"http://{addresses['http']}/v1/federation")).json()
+    metrics = {}
+    with closing(sqlite3.connect(folder / "state" / "history.sqlite")) as history:
+        for name, version, value in history.execute("SELECT name, version, value FROM evaluations"):
+            metrics.setdefault(name, {})[version] = value
+        for table in ("learner_evaluations", "participants"):
+            assert {row[0] for row in history.execute(f"SELECT metrics FROM {table}")} <= {"{}"}
+    return status, metrics
+
+
+def warnings_of(status):
+    return {(warning["reason"], warning.get("learner") or ""): warning["message"] for warning in status["warnings"]}
+
+
+async def test_totals_choose_the_best_version_and_end_the_run_and_no_value_of_a_site_arrives(tmp_path, monkeypatch):
+    received = []
+    take = LearnerCalls._evaluated
+    monkeypatch.setattr(LearnerCalls, "_evaluated", lambda *given: (received.append(given[2]), take(*given)))
+    termination = {"maxRounds": 20, "plateau": {**BY_LOSS, "rounds": 2}}
+    status, metrics = await run(tmp_path, [ALLOWING] * 3, termination=termination, evaluation={"localBaseline": True})
+
+    assert not status["warnings"], warnings_of(status)
+    best = int(np.argmin([loss(version, 0, 1, 2) for version in range(20)]))
+    assert status["best"]["version"] == best > 1
+    assert metrics.keys() == {"loss", "auc"}
+    assert metrics["loss"] == pytest.approx({version: loss(version, 0, 1, 2) for version in range(best + 3)})
+    assert metrics["auc"][best] == pytest.approx(roc_auc_score(*held_out(0, 1, 2)[::-1]), abs=1e-3)
+    fields = {field.name for evaluation in received for field, _ in evaluation.ListFields()}
+    assert fields == {"task_id", "model_version", "examples", "held"}
+    assert [entry["modelVersion"] for entry in entries(tmp_path / "0", "total")] == list(range(best + 3))
+    assert len(entries(tmp_path / "0", "maskedMetrics")) == best + 3
+
+
+async def test_only_a_lasting_absence_opens_means_of_other_sites_and_never_their_counts(tmp_path):
+    class Absent(Steepening):
+        def evaluate(self, weights):
+            is_absent = self.site == 3 and round(2 * float(weights["w"][0])) in (1, 3, 4, 5)
+            return Evaluation(1, {}) if is_absent else super().evaluate(weights)
+
+    status, metrics = await run(tmp_path, [*[ALLOWING] * 4, {"metrics": []}], Absent, rounds=6)
+    with_all = {version: loss(version, 0, 1, 2, 3) for version in (0, 2, 6)}
+    assert metrics["loss"] == pytest.approx(with_all | {5: loss(5, 0, 1, 2)})
+    assert metrics["auc"].keys() == with_all.keys()
+    assert "roughly its own" in warnings_of(status)["PooledMetricsIncomplete", "site-3"]
+    assert "maskedMetrics" in warnings_of(status)["PooledMetricsIncomplete", "site-4"]
+    assert not entries(tmp_path / "4", "maskedMetrics")
+
+
+@pytest.mark.parametrize("privacy", [MASKED, {"secureAggregation": {}}])
+async def test_a_run_without_metrics_names_the_criterion_that_cannot_work(tmp_path, privacy):
+    status, metrics = await run(
+        tmp_path, [{"metrics": []}] * 3, rounds=1, privacy=privacy, evaluation={"best": BY_LOSS}
+    )
+    assert not metrics
+    assert "evaluation.best cannot work" in warnings_of(status)["NoMetrics", ""]
+
+
+async def test_an_earlier_learner_is_refused_by_name(tmp_path):
+    earlier = set(pb.Capability.values()) - {pb.CAPABILITY_MASKED_METRICS}
+    async with controller(tmp_path, federation(3, 1, privacy=MASKED)) as addresses:
+        with pytest.raises(FatalError, match=r"does not mask its metrics.*release 0\.8\.0"):
+            await learn(addresses["grpc"], 0, Steepening, tmp_path, capabilities=earlier)

@@ -1,0 +1,56 @@
+"""Draws for federations with masked metrics. After each evaluation, the controller asks for several totals."""
+
+import json
+import random
+
+from metisfl.secure_aggregation.roster import alias_of
+from tests.promises.draws import LISTED, Offer, Request, Start
+from tests.promises.table_terms import TERMS
+
+POLICIES = [
+    {"metrics": [], "maskedMetrics": ["loss", "rmse", "subgroup"], "minExamples": 20},
+    {"metrics": []},
+    {"metrics": ["loss", "calibration"], "maskedMetrics": ["rmse"], "secureAggregation": {"minContributors": 4}},
+]
+"""Seeds take turns."""
+
+SITES = [alias_of(f"site-{number}") for number in range(5)]
+_TRAINING = {"round": 1, "evaluate": True, "localBaseline": True}
+
+
+def draw_totals(seed):
+    """The site is restarted and asked about the same versions again. Its last federation does not mask metrics."""
+    chance, policy = random.Random(seed), POLICIES[seed % len(POLICIES)]
+
+    def mostly(usual, *others):
+        return chance.choice(others) if chance.random() < 0.2 else usual
+
+    def total(version, task_id):
+        sites = chance.choice([SITES, mostly(SITES[:4], SITES[:3], SITES[1:], SITES[:1])])
+        sizes = chance.choice([{"loss": 0}, {"loss": 0, "rmse": 2}])
+        question = {
+            "version": mostly(version, version + 1),
+            "sites": sites,
+            "first_sites": chance.choice([SITES, sites]),
+            "sizes": sizes | mostly({}, {"largest": 0}, {"subgroup": 0}, {"calibration": 30}, {"rmse": 0}),
+        }
+        roster = _roster(mostly(len(sites), 4, 5), mostly(len(sites), 4), mostly(4, 3))
+        step = {"taskId": task_id, "question": json.dumps(question)}
+        return Request({"taskId": task_id, "kind": "TASK_KIND_SUM", "sum": step}, roster)
+
+    def start(masks_metrics):
+        tasks = []
+        for version, kind in enumerate(("EVALUATE", "TRAIN", "EVALUATE"), 1):
+            task = {"taskId": str(version), "kind": f"TASK_KIND_{kind}", "modelVersion": version, **_TRAINING}
+            training = {"epochs": 1, "batchSize": 60, "seed": version}
+            tasks.append(Request(task | {"training": training}, _roster(5, 5, 4)))
+            tasks += [total(version, f"total-{version}-{number}") for number in range(6)]
+        masking = {"minContributors": 4, "clippingRange": 8, "masksMetrics": masks_metrics}
+        offer = Offer(TERMS | {"secureAggregation": masking, "updates": True}, [], tasks)
+        return Start(policy, LISTED, "state", members=0, has_key=False, offers=[offer])
+
+    return [start(True), start(True), start(False)]
+
+
+def _roster(members, contributors, least):
+    return {"members": members, "contributors": contributors, "minContributors": least, "largestExamples": 200}

@@ -1,0 +1,35 @@
+"""A study's criteria are compared with the sites' policies."""
+
+import pytest
+
+from metisfl.sites.policy import PolicySpec
+from metisfl.spec import parse_federation
+from metisfl_cli.trial.criteria import withheld_metrics
+from tests.support.in_process import federation
+
+NONE, TOTALS, ALL = PolicySpec(metrics=[]), PolicySpec(metrics=[], masked_metrics=["loss"]), PolicySpec()
+
+
+@pytest.mark.parametrize(
+    ("metrics", "policies", "sites", "defeats", "remedy"),
+    [
+        ("Clear", [NONE] * 4, "abcd", True, "Masked, and ask the site to add loss to its policy's maskedMetrics"),
+        ("Clear", [TOTALS] * 4, "abcd", True, ": set privacy.secureAggregation.metrics to Masked"),
+        ("Clear", [NONE] * 3, "abc", False, "maskedMetrics"),
+        ("Masked", [NONE, NONE, TOTALS, ALL], "ab", True, ": ask the site to add loss to its policy's maskedMetrics"),
+        ("Masked", [NONE, TOTALS, TOTALS, ALL], "a", False, "maskedMetrics"),
+    ],
+)
+def test_a_withheld_metric_is_named_with_its_effect_and_its_remedy(metrics, policies, sites, defeats, remedy):
+    document = federation(
+        4,
+        9,
+        learnerGroups=[{"name": name, "external": True, "maxLearners": 1} for name in "abcd"],
+        privacy={"secureAggregation": {"metrics": metrics}},
+        evaluation={"best": {"metric": "loss", "goal": "Minimise"}},
+        security={},
+    )
+    found = list(withheld_metrics(parse_federation(document).spec, dict(zip("abcd", policies, strict=False))))
+    assert [(each.site, each.defeats_criterion) for each in found] == [(site, defeats) for site in sites]
+    assert "evaluation.best" in found[0].message
+    assert found[0].message.endswith(remedy)
