@@ -297,7 +297,7 @@ $(RUNNABLE): pyproject.toml constraints.txt
 
 $(ADAPTERS): $(READY) constraints-flower.txt Makefile
 	@echo "installing JAX, Keras, Lightning, Transformers and Flower, a minute or two …"
-	$(INSTALL) -c constraints.txt flax jax keras lightning optax peft transformers
+	$(INSTALL) -c constraints.txt flax jax keras lightning onnx onnxruntime onnxscript optax peft transformers
 	$(PYTHON) -m venv $(FLOWER)
 	$(FLOWER)/bin/python -m pip install --quiet --no-compile -c constraints-flower.txt -e '.[local,flower,sklearn]' hypothesis pytest pytest-asyncio pytest-timeout
 	@touch $(ADAPTERS)

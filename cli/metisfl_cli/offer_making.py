@@ -11,16 +11,16 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
 from metisfl import workspace
+from metisfl.project.file_rules import Reason
+from metisfl.project.records import looks_like_records
 from metisfl.sites.study_terms import Script, StudyTerms
 from metisfl.spec import Federation, load_federation, parse_federation
 from metisfl.tls.pem import read_certificates
 from metisfl_driver.bundle import Bundle, read_bundle
 from metisfl_driver.local.folder.marker import RunIdentity
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
-from metisfl_driver.submission.files import Reason
 from metisfl_driver.submission.objects import MAX_BYTES, archive_of, zipped
 from metisfl_driver.submission.project import Project
-from metisfl_driver.submission.records import looks_like_records
 from metisfl_driver.submission.requirements_file import RequirementsFile
 from metisfl_site.offers import OfferError
 from metisfl_site.offers.description import read_descriptions

@@ -17,6 +17,7 @@ from typing import Self
 from metisfl.host import locks
 from metisfl.host.durability import make_directory
 from metisfl.host.files import PRIVATE, replacing, write_private
+from metisfl.project.file_rules import Reason
 from metisfl_coordinator.folder import FEDERATION, CoordinatorFolder, Progress, Request, StudyFolder
 from metisfl_driver.local.definition import Definition
 from metisfl_driver.local.folder.checks import resumable_run
@@ -24,7 +25,6 @@ from metisfl_driver.local.folder.marker import RunIdentity
 from metisfl_driver.local.folder.origin import Origin
 from metisfl_driver.local.folder.run_folder import CHOOSE_ANOTHER, RunFolderError
 from metisfl_driver.local.inputs.model_key import key_file_of
-from metisfl_driver.submission.files import Reason
 from metisfl_driver.submission.project import Project
 from metisfl_site.offers import OfferError
 

@@ -16,6 +16,7 @@ from pathlib import Path
 from metisfl.host.disks import DiskError, disk_errors
 from metisfl.host.files import write_text
 from metisfl.host.platforms import usable_processors
+from metisfl.project.copying import copy_code
 from metisfl.variables import LearnerVariable
 from metisfl_driver.local.definition import Definition
 from metisfl_driver.local.folder.marker import RunIdentity
@@ -114,6 +115,8 @@ def launch(
     log = folder.logs / "controller.log"
     with Interrupts(), closing(progress):
         progress.open(scenario, str(folder.root))
+        for note in copy_code(scenario.federation.spec, paths).notes:
+            progress.note(note)
         process, coordination = spawn("metisfl_simulation.coordination", environment, log, new_session=True)
         try:
             coordination.send(_local_workers(request, workers, environment))

@@ -219,10 +219,8 @@ def _with_code_of_run(
 
     learner = federation.spec.learner
     notify = partial(click.echo, err=True)
-    code, entrypoint = code_for_program(
-        provenance, learner.entrypoint, notify, is_current=is_current, option="--current-code"
-    )
-    context.with_resource(code)
+    code = code_for_program(provenance, learner.entrypoint, notify, is_current=is_current, option="--current-code")
+    entrypoint = context.with_resource(code)
     learner = learner.model_copy(update={"entrypoint": entrypoint})
     return federation.model_copy(update={"spec": federation.spec.model_copy(update={"learner": learner})})
 

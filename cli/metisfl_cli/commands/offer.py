@@ -282,9 +282,9 @@ def _find_source(
 
 def _list_code(source: OfferedFederation, code: OfferedCode) -> None:
     """Print which files are offered and which are not, and warn of those that may be tables or are missing."""
+    from metisfl.project.file_rules import Reason
+    from metisfl.project.records import looks_like_records
     from metisfl.sites.study_terms import Script
-    from metisfl_driver.submission.files import Reason
-    from metisfl_driver.submission.records import looks_like_records
     from metisfl_site.offers.format.code import files_of
     from metisfl_site.offers.text.summary import escaped
 

@@ -6,8 +6,10 @@ import sqlite3
 from collections.abc import Sequence
 from pathlib import Path
 
+from metisfl import logs
+from metisfl.project.copying import copy_code
 from metisfl.spec import FederationSpec
-from metisfl.user_code.kept_code import CodeCopy, CodeFiles, read_script
+from metisfl.user_code.kept_code import CodeCopy, CodeFiles
 from metisfl_controller.state.database import transaction
 
 
@@ -17,7 +19,6 @@ class CodeCopies:
     def __init__(self, database: sqlite3.Connection, folders: Sequence[Path]) -> None:
         self._database = database
         self._folders = folders
-        self._script = ""
         self._code: CodeFiles | None = None
 
     def record(self, spec: FederationSpec) -> None:
@@ -25,13 +26,7 @@ class CodeCopies:
         database = self._database
         if database.execute("SELECT 1 FROM federation WHERE state = ''").fetchone() is None:
             return
-        # The files are only read at the start, because learners that run do not notice later edits either.
-        if self._code is None:
-            if spec.learner.command:
-                self._script, self._code = read_script(spec.learner.command, self._folders)
-            else:
-                self._code = CodeFiles.read(spec.learner.entrypoint, self._folders)
-        document = CodeCopy.of(spec, self._code, self._script).to_json()
+        document = CodeCopy.of(spec, self._code_for(spec)).to_json()
 
         with transaction(database):
             # A copy that has not trained any round is forgotten.
@@ -42,3 +37,17 @@ class CodeCopies:
                 database.execute(
                     "INSERT INTO code_copies (first_round, document) VALUES (?, ?)", (next_round, document)
                 )
+
+    def _code_for(self, spec: FederationSpec) -> CodeFiles:
+        """Return the files for a spec. Changed parameters can name further ones. Each file stays as it was first read,
+        because learners that run do not notice later edits either."""
+        copied = copy_code(spec, self._folders)
+        if self._code is None:
+            self._code = copied.code
+            for note in copied.notes:
+                logs.logger(__name__).info("%s", note)
+        elif self._code.files:
+            files = copied.code.files | self._code.files
+            settings = copied.code.settings | self._code.settings
+            self._code = self._code.model_copy(update={"files": files, "settings": settings})
+        return self._code

@@ -40,11 +40,15 @@ def code_of(entrypoint: str, folders: Iterable[str | Path]) -> Code:
         return Code("", {})
     if root is None:
         return Code("", {})
+    return Code(digest_of(entrypoint, sources), {name: root.absolute() / name for name in sources})
 
+
+def digest_of(entrypoint: str, sources: Mapping[str, bytes]) -> str:
+    """Return the SHA-256 of an entrypoint and of files, which are given by their names."""
     digest = hashlib.sha256(entrypoint.encode())
     for name, source in sorted(sources.items()):
         digest.update(f"\0{name}\0{len(source)}\0".encode() + source)
-    return Code(digest.hexdigest(), {name: root.absolute() / name for name in sources})
+    return digest.hexdigest()
 
 
 def _read_sources(root: Path, first: str) -> dict[str, bytes]:

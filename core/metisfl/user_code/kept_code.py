@@ -1,7 +1,7 @@
 """The copies of the learners' code and parameters that a run keeps, so that its models can be used without the project.
 
-The controller adds a copy to the history whenever the code or the parameters change, so an archive has them too. A copy
-has the Python files that make up the code's digest (`code_digest`). Other files could be data, and are never kept.
+The controller adds a copy to the history whenever the code or the parameters change, so an archive has them too.
+`metisfl.project.copying` chooses its files.
 """
 
 from __future__ import annotations
@@ -11,8 +11,7 @@ import sqlite3
 import zipfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from itertools import pairwise
-from pathlib import Path, PurePosixPath, PureWindowsPath
+from pathlib import Path, PureWindowsPath
 from tempfile import TemporaryDirectory
 from typing import Annotated, Self
 
@@ -21,21 +20,21 @@ from pydantic import AfterValidator, BaseModel, ConfigDict
 from metisfl.encryption.keys import contains_key
 from metisfl.spec import FederationSpec
 from metisfl.spec.best import BestSpec
-from metisfl.user_code.code_digest import OWN_PACKAGES, Code, code_of
-from metisfl.user_code.credentials import is_secret_parameter, may_have_secret
+from metisfl.user_code.code_digest import Code, code_of
+from metisfl.user_code.credentials import is_secret_parameter
 from metisfl.workspace import ARCHIVE
-
-MAX_BYTES = 4 << 20
-"""Larger code probably contains data, and is not kept."""
 
 _READING_OPTION = "table."
 
 
 def _checked_file_name(name: str) -> str:
     """Refuse a name that could lead out of the folder to which a copy is written. An archive may come from anywhere."""
-    if PureWindowsPath(name).anchor or ".." in PureWindowsPath(name).parts or PurePosixPath(name).suffix != ".py":
-        raise ValueError(f"{name!r} is not the name of a module's file")
+    if PureWindowsPath(name).anchor or ".." in PureWindowsPath(name).parts:
+        raise ValueError(f"{name!r} is not the name of a project's file")
     return name
+
+
+_FileName = Annotated[str, AfterValidator(_checked_file_name)]
 
 
 class _Document(BaseModel):
@@ -43,35 +42,35 @@ class _Document(BaseModel):
 
 
 class CodeFiles(_Document):
-    """The code behind an entrypoint."""
+    """The code behind an entrypoint or a command."""
 
     sha256: str = ""
     """The digest of the code. It is empty if the code is not known, for example because it is part of an image."""
 
-    files: dict[Annotated[str, AfterValidator(_checked_file_name)], bytes] = {}
-    """The content of each file, by its name. It is empty if the code is unknown, too large, or contains a secret."""
+    files: dict[_FileName, bytes] = {}
+    """The content of each module, by its name. It is empty if the code is unknown, too large, or contains a secret."""
 
-    @classmethod
-    def read(cls, entrypoint: str, folders: Sequence[Path]) -> Self:
-        """Read the code from the first folder that has it. A folder can also hold the archive of `metisfl submit`."""
-        try:
-            with code_in(entrypoint, folders) as code:
-                files = {name: file.read_bytes() for name, file in code.files.items()}
-        except (OSError, zipfile.BadZipFile):
-            return cls()
-        is_example = entrypoint.partition(".")[0] in OWN_PACKAGES
-        if is_example or sum(map(len, files.values())) > MAX_BYTES or any(map(_has_secret, files.values())):
-            return cls(sha256=code.sha256)
-        return cls(sha256=code.sha256, files=files)
+    settings: dict[_FileName, bytes] = {}
+    """The content of each settings file. They have a field of their own, because release 0.7.0 refuses them above."""
+
+    script: _FileName = ""
+    """The file of the training script, if this is the code of one. Copies of release 0.7.0 do not name it."""
+
+    @property
+    def contents(self) -> dict[str, bytes]:
+        return self.files | self.settings
+
+    def write(self, folder: Path) -> None:
+        """Write all files below a folder. Raises OSError."""
+        for name, content in self.contents.items():
+            (folder / name).parent.mkdir(parents=True, exist_ok=True)
+            (folder / name).write_bytes(content)
 
 
 class CodeCopy(_Document):
     """The code and the settings that a run has used from some round on."""
 
     entrypoint: str
-    script: str = ""
-    """The module of the training script, if `code` is that of a script."""
-
     code: CodeFiles = CodeFiles()
     parameters: dict[str, dict[str, str]] = {}
     """The parameters of each learner group that trains, without secrets. They include the reading options."""
@@ -86,11 +85,10 @@ class CodeCopy(_Document):
     """The `where` of each analysis that has one."""
 
     @classmethod
-    def of(cls, spec: FederationSpec, code: CodeFiles, script: str = "") -> Self:
+    def of(cls, spec: FederationSpec, code: CodeFiles) -> Self:
         groups = spec.training_groups or spec.learner_groups
         return cls(
             entrypoint=spec.learner.entrypoint,
-            script=script,
             code=code,
             parameters={group.name: _without_secrets(spec.learner.parameters | group.parameters) for group in groups},
             best=spec.best,
@@ -164,28 +162,6 @@ class CodeHistory(_Document):
         return next(iter(confirmed or earlier), None)
 
 
-def read_script(command: Sequence[str], folders: Sequence[Path]) -> tuple[str, CodeFiles]:
-    """Return the module and the code of the project's script that a command runs, or empty ones if it names none."""
-    for module in _named_modules(command):
-        code = CodeFiles.read(module, folders)
-        if code.sha256:
-            return module, code
-    return "", CodeFiles()
-
-
-def _named_modules(command: Sequence[str]) -> Iterator[str]:
-    """Yield the modules that a command names with `-m`, or as a file in the project's top folder.
-
-    A file in a subfolder imports from that subfolder, so its copy would be incomplete.
-    """
-    for before, word in pairwise(["", *command]):
-        file = PurePosixPath(word)
-        if before in ("-m", "--module") and all(map(str.isidentifier, word.split("."))):
-            yield from (f"{word}.__main__", word)
-        elif file.suffix == ".py" and len(file.parts) == 1:
-            yield file.stem
-
-
 @contextmanager
 def code_in(entrypoint: str, folders: Sequence[Path]) -> Iterator[Code]:
     """Yield the code in the first folder that has it, either as files or in the archive of `metisfl submit`.
@@ -193,25 +169,21 @@ def code_in(entrypoint: str, folders: Sequence[Path]) -> Iterator[Code]:
     Raises OSError and zipfile.BadZipFile.
     """
     with TemporaryDirectory() as scratch:
-        yield code_of(entrypoint, [_unpacked(folder, Path(scratch)) for folder in folders])
+        yield code_of(entrypoint, [unpacked(folder, Path(scratch)) for folder in folders])
 
 
-def _unpacked(folder: Path, scratch: Path) -> Path:
-    """Return the folder itself, or `scratch` with the Python files of the folder's archive."""
+def unpacked(folder: Path, scratch: Path) -> Path:
+    """Return the folder itself, or `scratch` with the files of the folder's archive."""
     if not (folder / ARCHIVE).is_file():
         return folder
     with zipfile.ZipFile(folder / ARCHIVE) as archive:
-        archive.extractall(scratch, [name for name in archive.namelist() if name.endswith(".py")])
+        archive.extractall(scratch)
     return scratch
 
 
 def _applies(first_round: int, version: int | None) -> bool:
     """Return whether code that applies from this round on came before a version. Version 0 belongs to round 1."""
     return version is None or first_round <= max(version, 1)
-
-
-def _has_secret(content: bytes) -> bool:
-    return may_have_secret(content, is_code=True) or contains_key(content)
 
 
 def _without_secrets(parameters: dict[str, str]) -> dict[str, str]:

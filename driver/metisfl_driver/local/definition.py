@@ -12,6 +12,8 @@ from tempfile import TemporaryDirectory
 from metisfl.host.disks import disk_errors
 from metisfl.host.gpus import visible_gpus
 from metisfl.host.platforms import usable_processors
+from metisfl.project import RUNS_FOLDER
+from metisfl.project.copying import copy_code
 from metisfl.spec import Federation, FederationFile, SpecError
 from metisfl.spec.loading import federation_file
 from metisfl.user_code.entrypoints import suggest_entrypoint
@@ -31,7 +33,7 @@ from metisfl_driver.local.results.report import write_report
 from metisfl_driver.local.run import run_federation
 from metisfl_driver.local.session import Limits
 
-RUNS = Path("metisfl-runs")
+RUNS = Path(RUNS_FOLDER)
 
 SITES_SECONDS = 30 * 86_400.0
 """How long a run waits for sites on other machines, whose approval may take weeks."""
@@ -170,6 +172,8 @@ class Definition:
                 model_key=key_file,
                 gpus=visible_gpus(os.environ),
             )
+            for note in copy_code(self.federation.spec, host.import_paths).notes:
+                display.note(note)
             if startup_timeout is None and address.is_for_other_machines:
                 startup_timeout = SITES_SECONDS
             return run_federation(

@@ -106,9 +106,9 @@ def controller_launch(
     if federation.spec.controller.threads is not None:
         settings[ControllerVariable.THREADS] = str(federation.spec.controller.threads)
     if sha256 := code_of(federation.spec.learner.entrypoint, host.import_paths).sha256:
-        code_folders = [str(path.absolute()) for path in host.import_paths]
         settings[ControllerVariable.CODE_SHA256] = sha256
-        settings[ControllerVariable.CODE_FOLDERS] = os.pathsep.join(code_folders)
+    if sha256 or federation.spec.learner.command:
+        settings[ControllerVariable.CODE_FOLDERS] = os.pathsep.join(str(path.absolute()) for path in host.import_paths)
     if entrypoints := federation.spec.controller_entrypoints:
         settings["PYTHONPATH"] = python_path(host.import_paths, host.environment.get("PYTHONPATH"), entrypoints[0])
     return Launch(name, _module_command("metisfl_controller"), _base_environment(host) | settings)

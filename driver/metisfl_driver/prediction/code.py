@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import importlib
+import inspect
 import sys
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager, suppress
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -13,54 +14,135 @@ from metisfl.host.search_path import put_standard_library_first
 from metisfl.text import listed
 from metisfl.user_code.code_digest import OWN_PACKAGES, SHOWN_DIGITS, code_of
 from metisfl.user_code.kept_code import CodeCopy
+from metisfl.user_code.script_command import ENTRYPOINT as SCRIPT
 from metisfl_driver.prediction import Notify
+from metisfl_driver.prediction.reads import FileReads, absolute_path, is_installed
 from metisfl_driver.prediction.stored import Provenance
 
 
 @contextmanager
-def kept_code(provenance: Provenance, copy: CodeCopy, beside: Sequence[Path], notify: Notify) -> Iterator[None]:
-    """Let the block import the run's copy of the code. The other files of the folders `beside` appear next to it."""
-    _warn_if_other(provenance, copy.code.sha256, "the run's copy of the code", notify)
+def kept_code(provenance: Provenance, copy: CodeCopy, beside: Sequence[Path], reads: FileReads) -> Iterator[None]:
+    """Let the block use the run's copy of the code. The other files of the folders `beside` appear next to it."""
+    if copy.entrypoint != SCRIPT:  # A script's learners report the digest of the class that runs it.
+        _warn_if_other(provenance, copy.code.sha256, "the run's copy of the code", reads.notify)
+    beside = [absolute_path(other) for other in beside]
     with TemporaryDirectory(prefix="metisfl-code-") as name:
-        folder = Path(name)
-        _write(copy.code.files, folder)
+        folder = Path(name).resolve()
+        copy.code.write(folder)
         for other in beside:
-            _link_missing(other.absolute(), folder)
-        with _importing([folder], copy.code.files, copy.entrypoint):
+            _link_missing(other, folder)
+        reads.expected += [link for link in folder.iterdir() if link.resolve().parent in reads.expected]
+        reads.watched = [folder, *reads.watched]
+        with (
+            _importing(_search_path(copy, folder, beside), folder, copy.code.files, copy.entrypoint),
+            _reading(copy, folder, beside, reads),
+        ):
             yield
 
 
 @contextmanager
-def current_code(provenance: Provenance, entrypoint: str, folders: Sequence[Path], notify: Notify) -> Iterator[None]:
+def current_code(provenance: Provenance, entrypoint: str, folders: Sequence[Path], reads: FileReads) -> Iterator[None]:
     """Let the block import today's code, from `folders` or from an installed package."""
-    code = code_of(entrypoint, [*folders, *sys.path])
+    copy = provenance.copy
+    code = code_of(entrypoint, [] if entrypoint == SCRIPT else [*folders, *sys.path])
     if code.files:
-        _warn_if_other(provenance, code.sha256, f"today's code ({listed(map(str, code.files.values()), 3)})", notify)
+        what = f"today's code ({listed(map(str, code.files.values()), 3)})"
+        _warn_if_other(provenance, code.sha256, what, reads.notify)
+    if copy is not None and (project := _project_of(copy, [*folders, *map(Path, sys.path)])):
+        reads.expected += [project / name for name in copy.code.contents]
+        if changed := [name for name in _changed_files(copy, project) if name not in code.files]:
+            reads.notify(f"warning: these files differ from those that made this model: {listed(changed)}")
+    elif entrypoint == SCRIPT:
+        reads.notify(_unrecorded("today's code"))
     # An installed package stays imported.
-    is_in_folders = bool(code_of(entrypoint, folders).files)
-    with _importing(folders, code.files if is_in_folders else (), entrypoint):
+    root = next((folder for folder in folders if code_of(entrypoint, [folder]).files), None)
+    with _importing(folders, root or Path(), code.files if root else (), entrypoint), reads.applied():
         yield
 
 
+@contextmanager
 def code_for_program(
     provenance: Provenance, entrypoint: str, notify: Notify, *, is_current: bool, option: str
-) -> tuple[AbstractContextManager[None], str]:
+) -> Iterator[str]:
     """Choose the code for a program that has the project in its search path, and may need the project's other files.
 
-    Returns a context in which that code is imported, and its entrypoint. `option` is how the user sets `is_current`.
+    Yields the entrypoint of that code. `option` is how the user sets `is_current`.
     """
     copy = provenance.copy
-    today = code_of(entrypoint, sys.path)
-    if is_current or copy is None or not copy.code.files or copy.code.sha256 == today.sha256:
-        return current_code(provenance, entrypoint, [], notify), entrypoint
+    reads = FileReads(notify, expected=[absolute_path(provenance.folder.root)] if provenance.folder else [])
+    if is_current or copy is None or not copy.code.files:
+        with current_code(provenance, entrypoint, [], reads):
+            yield entrypoint
+        return
 
-    notify(f"using the run's copy of the code, because it has changed since; {option} uses today's instead")
-    # The code may look for its data and settings beside its own files.
-    beside = [file.parents[name.count("/")] for name, file in today.files.items()][:1]
-    return kept_code(provenance, copy, beside, notify), copy.entrypoint
+    project = _project_of(copy, list(map(Path, sys.path)))
+    changed = _changed_files(copy, project) if project else []
+    if project is None or changed:
+        cause = f", because these files have changed: {listed(changed)}; {option} uses today's" if changed else ""
+        notify(f"using the run's copy of the code{cause}")
+        project = project or provenance.project
+        with kept_code(provenance, copy, [project] if project else [], reads):
+            yield copy.entrypoint
+        return
+
+    # The project's own files are used, so that the program keeps the modules that it has imported.
+    if copy.entrypoint != SCRIPT:
+        _warn_if_other(provenance, copy.code.sha256, "today's code", notify)
+    with _importing(_search_path(copy, project, []), project, (), entrypoint), _reading(copy, project, [], reads):
+        yield copy.entrypoint
 
 
-def unrecorded(what: str) -> str:
+def _project_of(copy: CodeCopy, search_path: Sequence[Path]) -> Path | None:
+    """Return the folder with today's version of a copy. The search path has that folder, or one of its subfolders."""
+    folders = [absolute_path(folder) for folder in search_path]
+    for folder in [*folders, *folders[0].parents]:
+        if any((folder / name).is_file() for name in copy.code.files) and not is_installed(folder):
+            return folder
+    return None
+
+
+def _changed_files(copy: CodeCopy, project: Path) -> list[str]:
+    contents = copy.code.contents.items()
+    return [name for name, kept in contents if not (project / name).is_file() or (project / name).read_bytes() != kept]
+
+
+def _search_path(copy: CodeCopy, folder: Path, projects: Sequence[Path]) -> list[Path]:
+    """Return where to import from if the copy is in `folder`: there, beside a script, and in the subfolders that the
+    calling program searches in today's projects."""
+    searched = [absolute_path(entry) for entry in sys.path if not is_installed(absolute_path(entry))]
+    subfolders = [entry.relative_to(root) for entry in searched for root in projects if entry.is_relative_to(root)]
+    script_folder = Path(copy.code.script).parent
+    # A script in a package was probably started with -m, which does not search the script's folder.
+    is_in_package = (script_folder / "__init__.py").as_posix() in copy.code.files
+    own = [Path(), script_folder] if is_in_package else [script_folder, Path()]
+    return [folder / subfolder for subfolder in dict.fromkeys([*own, *subfolders])]
+
+
+@contextmanager
+def _reading(copy: CodeCopy, folder: Path, projects: Sequence[Path], reads: FileReads) -> Iterator[None]:
+    """Let the block read the copy's settings files in `folder`, and name what else it uses of today's projects."""
+    values = [Path(value) for parameters in copy.parameters.values() for value in parameters.values()]
+    # A path can end with the names of several files. The longest one is meant, so it comes last.
+    for name in map(Path, sorted(copy.code.settings, key=len)):
+        paths = [root / name for root in (folder, Path.cwd(), *projects)]
+        # A parameter can have the path that the file, or one of its folders, had in the run.
+        for part in [name, *name.parents[:-1]]:
+            named = [value for value in values if value.parts[-len(part.parts) :] == part.parts]
+            paths += [value / name.relative_to(part) for value in named]
+        reads.replacements |= dict.fromkeys(map(absolute_path, paths), folder / name)
+
+    earlier_modules = set(sys.modules)
+    with reads.applied():
+        yield
+    kept = {folder / name for name in copy.code.files}
+    for module in sorted(sys.modules.keys() - earlier_modules):
+        file = _file_of(module)
+        is_in_project = any(map(file.is_relative_to, [folder, *projects]))
+        if is_in_project and file not in kept and not is_installed(file) and not module.startswith("metisfl"):
+            reads.name(file)
+
+
+def _unrecorded(what: str) -> str:
     """Return the note for code that cannot be compared with the code that made the model."""
     return f"note: nothing records which code made this model; {what} must be the same, or the results are wrong"
 
@@ -75,19 +157,13 @@ def _warn_if_other(provenance: Provenance, sha256: str, what: str, notify: Notif
     if not digests and provenance.copy is not None and provenance.copy.code.sha256:
         digests = {provenance.copy.code.sha256}
     if not digests:
-        notify(unrecorded(what))
+        notify(_unrecorded(what))
     elif sha256 not in digests:
         trained = listed(sorted(digest[:SHOWN_DIGITS] for digest in digests))
         notify(
             f"warning: {what} differs from the code that made this model (digest {sha256[:SHOWN_DIGITS]} instead of "
             f"{trained}); if the model or its inputs were changed, the results are wrong"
         )
-
-
-def _write(files: Mapping[str, bytes], folder: Path) -> None:
-    for name, content in files.items():
-        (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).write_bytes(content)
 
 
 def _link_missing(source: Path, target: Path) -> None:
@@ -104,16 +180,25 @@ def _link_missing(source: Path, target: Path) -> None:
 
 
 @contextmanager
-def _importing(folders: Sequence[Path], files: Collection[str], entrypoint: str) -> Iterator[None]:
+def _importing(folders: Sequence[Path], root: Path, files: Collection[str], entrypoint: str) -> Iterator[None]:
     """Import from `folders` first, and restore the search path and the modules afterwards.
 
-    The calling program may have imported other modules with the names of `files`, or may use several runs.
+    `files` are in `root`. The calling program may have imported other modules of their names, or may use several runs.
     """
-    packages = {name.partition("/")[0].removesuffix(".py") for name in files} - set(OWN_PACKAGES)
-    packages -= sys.stdlib_module_names - {entrypoint.replace(":", ".").partition(".")[0]}
+    paths = [root / name for name in files]
+    tops = {path.relative_to(folder).parts[0] for path in paths for folder in folders if path.is_relative_to(folder)}
+    packages = {top.removesuffix(".py") for top in tops}
+    main_package = entrypoint.replace(":", ".").partition(".")[0]
+    absolute_paths = set(map(absolute_path, paths))
+    stems = {Path(part).stem for name in files for part in name.split("/")}
 
     def remove_modules() -> dict[str, object]:
-        return {name: sys.modules.pop(name) for name in list(sys.modules) if name.partition(".")[0] in packages}
+        libraries = {name for name in packages if name in sys.stdlib_module_names or is_installed(_file_of(name))}
+        own = packages - (libraries - {main_package}) - {*OWN_PACKAGES, "__main__"}
+        # Code that extends the search path imports its files under further names.
+        similar = [name for name in list(sys.modules) if name.partition(".")[0] in stems]
+        names = [name for name in similar if name.partition(".")[0] in own or _file_of(name) in absolute_paths]
+        return {name: sys.modules.pop(name) for name in names if name != "__main__"}
 
     search_path = list(sys.path)
     earlier_modules = remove_modules()
@@ -126,3 +211,9 @@ def _importing(folders: Sequence[Path], files: Collection[str], entrypoint: str)
         remove_modules()
         sys.modules.update(earlier_modules)  # type: ignore[arg-type]
         sys.path[:] = search_path
+
+
+def _file_of(module: str) -> Path:
+    """Return the file of an imported module, or an empty path. This does not load a lazy module."""
+    file = inspect.getattr_static(sys.modules.get(module), "__file__", None)
+    return Path(file if isinstance(file, str) else "")

@@ -26,6 +26,7 @@ from metisfl.wire.model_files import is_of_mock_run, read_model, read_preparatio
 from metisfl_analyses.trees import prediction as trees
 from metisfl_driver.prediction import Notify, PredictionError
 from metisfl_driver.prediction.code import current_code, kept_code
+from metisfl_driver.prediction.reads import FileReads, absolute_path
 from metisfl_driver.prediction.stored import StoredResult
 from metisfl_learner.exits import DataError
 from metisfl_learner.learner import Learner
@@ -165,11 +166,17 @@ Model = TableModel | ExampleModel
 
 @contextmanager
 def load_model(
-    result: StoredResult, parameters: Mapping[str, str], analysis: str | None, notify: Notify, *, is_current: bool
+    result: StoredResult,
+    parameters: Mapping[str, str],
+    analysis: str | None,
+    notify: Notify,
+    *,
+    is_current: bool,
+    data: Sequence[Path] = (),
 ) -> Iterator[Model]:
     """Yield the model of a result. `parameters` override those of the run. Raises PredictionError.
 
-    With `is_current`, today's code is used even if the run has a copy.
+    With `is_current`, today's code is used even if the run has a copy. `data` has the paths that the model will read.
     """
     if result.model is None:
         yield _trees(result, parameters, analysis, notify)
@@ -183,7 +190,7 @@ def load_model(
         )
     trained = _trained_model(result, result.model, parameters, notify)
     is_kept = bool(result.settings.code.files) and not is_current
-    with _code_of(result, notify, is_kept=is_kept):
+    with _code_of(result, data, notify, is_kept=is_kept):
         learner_class, predictor = _create_predictor(result, trained, is_kept=is_kept)
         if predictor.classes is not None:
             trained = replace(trained, classes=[str(name) for name in predictor.classes])
@@ -229,18 +236,23 @@ def _trained_model(result: StoredResult, file: Path, given: Mapping[str, str], n
     return TrainedModel(weights, {**parameters, **given}, classes, preparation)
 
 
-def _code_of(result: StoredResult, notify: Notify, *, is_kept: bool) -> AbstractContextManager[None]:
+def _code_of(
+    result: StoredResult, data: Sequence[Path], notify: Notify, *, is_kept: bool
+) -> AbstractContextManager[None]:
     # A run's folder has the files of a ConfigMap, and the class of a notebook.
     folder = result.provenance.folder
     own = [folder.source] if folder and folder.source.is_dir() else []
-    if is_kept:
-        return kept_code(result.provenance, result.settings, own, notify)
-    return current_code(result.provenance, result.settings.entrypoint, [*own, result.project], notify)
+    expected = [absolute_path(path) for path in (*data, *own)]
+    reads = FileReads(notify, expected=expected, watched=[absolute_path(result.project), Path.cwd()])
+    if not is_kept:
+        return current_code(result.provenance, result.settings.entrypoint, [*own, result.project], reads)
+    is_project = any((result.project / name).is_file() for name in result.settings.code.files)
+    return kept_code(result.provenance, result.settings, [*own, result.project] if is_project else own, reads)
 
 
 def _create_predictor(result: StoredResult, trained: TrainedModel, *, is_kept: bool) -> tuple[type[Learner], Predictor]:
     """Import the learner's class, and let it build the model. Raises PredictionError."""
-    advice = "\nThis is the run's copy of the Python files. To use the project as it is today, add --current-code"
+    advice = "\nThis is the run's copy of the code. To use the project as it is today, add --current-code"
     where = f"the run has no copy of it, and it is not in {result.project}; name its folder with --project"
     try:
         try:

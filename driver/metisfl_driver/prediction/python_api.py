@@ -13,11 +13,10 @@ from typing import Any, TextIO
 from numpy.typing import NDArray
 
 from metisfl.display.formatting import printable
-from metisfl.user_code.kept_code import CodeHistory
 from metisfl.user_code.script_command import ENTRYPOINT as SCRIPT
 from metisfl.wire.model_files import find_model
 from metisfl_driver.prediction import Notify, PredictionError
-from metisfl_driver.prediction.code import code_for_program, unrecorded
+from metisfl_driver.prediction.code import code_for_program
 from metisfl_driver.prediction.models import Batch, Model, load_model
 from metisfl_driver.prediction.output import check_output, collect, write_csv, write_lines
 from metisfl_driver.prediction.scores import Scores, score_classes, score_numbers
@@ -64,7 +63,7 @@ def predict(
     if isinstance(output, str | os.PathLike):
         check_output(Path(output), data)
     with (
-        _opened(run, parameters, analysis, project, key, is_current=current_code) as model,
+        _opened(run, data, parameters, analysis, project, key, is_current=current_code) as model,
         closing(_batches(model, data, labelled=False)) as batches,
     ):
         if output is None:
@@ -89,7 +88,7 @@ def evaluate(
     arguments are those of `predict`. A table needs the target column, and a folder of images a subfolder for each
     class. Raises PredictionError."""
     with (
-        _opened(run, parameters, analysis, project, key, is_current=current_code) as model,
+        _opened(run, data, parameters, analysis, project, key, is_current=current_code) as model,
         closing(_batches(model, data, labelled=True)) as batches,
     ):
         scores = score_classes(batches, model.classes) if model.classes else score_numbers(batches)
@@ -99,7 +98,8 @@ def evaluate(
 @contextmanager
 def open_model(run: str | os.PathLike[str], *, current_code: bool = False) -> Iterator[Path]:
     """Yield the file that `find_model` returns, and let the `with` block import the code that made this model.
-    **This executes the run's code.** Import the project's modules inside of the block.
+    **This executes the run's code.** Import the project's modules inside of the block. There, `open` also reads the
+    run's copy of each settings file, in all threads.
 
     If the run has no copy of its code, or if `current_code` is true, the block imports today's code, with a warning
     if that differs or cannot be checked.
@@ -107,23 +107,15 @@ def open_model(run: str | os.PathLike[str], *, current_code: bool = False) -> It
     """
     file = find_model(run)
     provenance = Provenance.of_model(file)
-    entrypoint = provenance.entrypoint
-    if (copy := provenance.copy) and copy.script and copy.code.files:
-        # Learners report the digest of the class that runs their script, which says nothing about the script.
-        provenance = replace(provenance, history=CodeHistory(copies=provenance.history.copies))
-        entrypoint = copy.script
-    if entrypoint is None or entrypoint == SCRIPT:
-        _notifier()(unrecorded("today's code"))
-        yield file
-        return
-    code, _ = code_for_program(provenance, entrypoint, _notifier(), is_current=current_code, option="current_code=True")
-    with code:
+    entrypoint = provenance.entrypoint or SCRIPT  # Unknown code cannot be compared, as that of a script cannot.
+    with code_for_program(provenance, entrypoint, _notifier(), is_current=current_code, option="current_code=True"):
         yield file
 
 
 @contextmanager
 def _opened(
     run: str | os.PathLike[str],
+    data: Any,
     parameters: Mapping[str, str] | None,
     analysis: str | None,
     project: str | os.PathLike[str] | None,
@@ -134,7 +126,9 @@ def _opened(
     notify = _notifier()
     with open_result(Path(run), Path(project) if project else None, Path(key) if key else None) as result:
         notify(f"using {result.name}")
-        with load_model(result, parameters or {}, analysis, notify, is_current=is_current) as model:
+        given = data if isinstance(data, list | tuple) else [data]
+        paths = [Path(path) for path in given if isinstance(path, str | os.PathLike)]
+        with load_model(result, parameters or {}, analysis, notify, is_current=is_current, data=paths) as model:
             yield model
 
 

@@ -6,16 +6,19 @@ import base64
 import io
 import zipfile
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 from metisfl import workspace
 from metisfl.display.formatting import size
 from metisfl.federation.source import CONTENT_FIELDS, pinned_name, source_sha256
+from metisfl.project.copying import copy_code
+from metisfl.project.file_rules import has_records
 from metisfl.text import listed, plural, shortened
 from metisfl_driver.submission import NeedsImageError, SubmissionError, learner_image
-from metisfl_driver.submission.files import has_records
 from metisfl_driver.submission.project import Project
 from metisfl_driver.submission.requirements import Pinned, Pods, pin
 
@@ -80,8 +83,17 @@ class Submission:
             yield f"the controller gets {', '.join(self.project.controller_files)}, and installs nothing"
         if self.pinned is not None:
             yield from _installation_lines(self.pinned, _pods(self.project))
+        yield from self._notes_on_copy()
         if self.project.other_objects:
             yield f"warning: apply these objects of the file with kubectl: {', '.join(self.project.other_objects)}"
+
+    def _notes_on_copy(self) -> Sequence[str]:
+        """Return what the controller will find when it copies the code."""
+        if self.source is None:
+            return ["note: the run keeps no copy of code in an image; keep that code unchanged to use the model"]
+        with TemporaryDirectory() as folder:
+            Path(folder, workspace.ARCHIVE).write_bytes(base64.b64decode(self.source["binaryData"][workspace.ARCHIVE]))
+            return copy_code(self.project.federation.spec, [Path(folder)]).notes
 
 
 def _source_lines(project: Project, config_map: str) -> Iterator[str]:

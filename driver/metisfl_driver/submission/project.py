@@ -12,12 +12,13 @@ from pathlib import Path, PurePosixPath
 
 from metisfl import workspace
 from metisfl.host.files import TextError, read_text
+from metisfl.project.file_rules import Reason, data_paths, looks_like_path, path_in_pods
 from metisfl.spec import Federation, FederationFile, SpecError
 from metisfl.spec.loading import federation_file
 from metisfl.spec.pods import PodOptions
 from metisfl.spec.reading.documents import parse_documents
 from metisfl_driver.submission import SubmissionError
-from metisfl_driver.submission.files import Reason, SelectedFiles, select
+from metisfl_driver.submission.files import SelectedFiles, select
 
 
 @dataclass(frozen=True)
@@ -48,7 +49,7 @@ class Project:
             controller_source = federation.spec.controller.source_ref
             embedded = contents.source(learner_source.name) if learner_source else {}
             embedded_for_controller = contents.source(controller_source.name) if controller_source else {}
-            selection = select(file.parent, include, _data_paths(federation))
+            selection = select(file.parent, include, data_paths(federation.spec))
             modules = _top_level_modules(selection) if _custom_modules(federation) else {}
             submitted_objects = {f"ConfigMap {source.name}" for source in (learner_source, controller_source) if source}
             other_objects = [name for name in _other_object_names(contents) if name not in submitted_objects]
@@ -84,7 +85,7 @@ class Project:
         cls, folder: Path, federation: Federation, embedded: dict[str, str], include: Sequence[str]
     ) -> Project:
         """Select the files in `folder` for an existing federation's sites. Raises SubmissionError and OSError."""
-        selection = select(folder, include, _data_paths(federation), records=False)
+        selection = select(folder, include, data_paths(federation.spec), records=False)
         # Federation files are not sent. They describe the other sites too, and any edit would count as changed code.
         for name, file in list(selection.sent.items()):
             is_unnamed_yaml = file.suffix in (".yaml", ".yml") and name not in include
@@ -106,7 +107,7 @@ class Project:
         outside = set()
         for group in spec.learner_groups:
             data = {**spec.learner.parameters, **group.parameters}.get("data", "")
-            is_outside = not _path_in_pods(data).is_relative_to(workspace.DIRECTORY)
+            is_outside = not path_in_pods(data).is_relative_to(workspace.DIRECTORY)
             if group.pods and is_outside and not _is_mounted(data, group) and (self.folder / data).exists():
                 outside.add(data)
         return sorted(outside)
@@ -180,13 +181,13 @@ class Project:
         The text is the second half of a sentence that names the path.
         """
         advice = f"mount a volume with it below {workspace.DIRECTORY}, or send it with --include"
-        if _looks_like_path(value) and (reason := self._why_not_sent(value)):
+        if looks_like_path(value) and (reason := self._why_not_sent(value)):
             return f"which is not sent ({reason}); {advice} {value}"
 
         # A learner that reads all files of a folder would train on some of them without an error.
         prefix = f"{posixpath.normpath(value)}/"
         sent_from_folder = [name for name in self.selection.sent if name.startswith(prefix)]
-        may_name_data = _looks_like_path(value) or any(not name.endswith(".py") for name in sent_from_folder)
+        may_name_data = looks_like_path(value) or any(not name.endswith(".py") for name in sent_from_folder)
         if not may_name_data:
             return None
         for name, reason in self.selection.left_out.items():
@@ -210,36 +211,6 @@ class Project:
         return None
 
 
-def _looks_like_path(value: str) -> bool:
-    return "/" in value or "." in value
-
-
-def _data_paths(federation: Federation) -> list[str]:
-    """Return the paths that hold data, relative to the project's folder.
-
-    These are the paths at which pods mount a volume, and those that the parameter `data` names.
-    """
-    spec = federation.spec
-    candidates: list[str] = []
-    for group in spec.learner_groups:
-        candidates += [str(mount.get("mountPath")) for mount in group.volume_mounts]
-    for group in spec.learner_groups:
-        parameters = {**spec.learner.parameters, **group.parameters}
-        data = parameters.get("data", "")
-        if _looks_like_path(data):
-            candidates.append(data)
-
-    # Only a path below the pods' copy of the project can name one of the project's files.
-    project_in_pods = PurePosixPath(workspace.DIRECTORY)
-    paths_in_pods = [_path_in_pods(candidate) for candidate in candidates]
-    return [str(path.relative_to(project_in_pods)) for path in paths_in_pods if project_in_pods in path.parents]
-
-
-def _path_in_pods(path: str) -> PurePosixPath:
-    """Return the absolute path that `path` has in a pod, whose working directory holds the project."""
-    return PurePosixPath(posixpath.normpath(posixpath.join(workspace.DIRECTORY, path)))
-
-
 def _custom_modules(federation: Federation) -> list[str]:
     """The modules that the controller imports."""
     return [entrypoint.partition(":")[0] for entrypoint in federation.spec.controller_entrypoints]
@@ -254,7 +225,7 @@ def _top_level_modules(selection: SelectedFiles) -> dict[str, str]:
 
 def _is_mounted(path: str, pods: PodOptions) -> bool:
     """Return whether a path is on one of the volumes that these pods mount."""
-    return any(_path_in_pods(path).is_relative_to(str(mount.get("mountPath"))) for mount in pods.volume_mounts)
+    return any(path_in_pods(path).is_relative_to(str(mount.get("mountPath"))) for mount in pods.volume_mounts)
 
 
 def _other_object_names(file: FederationFile) -> Iterable[str]:

@@ -6,8 +6,8 @@ import random
 import pytest
 import yaml
 
-from metisfl_driver.submission import files
-from metisfl_driver.submission.records import looks_like_records
+from metisfl.project import file_rules
+from metisfl.project.records import looks_like_records
 from metisfl_driver.submission.sending import SubmitArguments
 
 
@@ -94,9 +94,9 @@ def test_settings_and_queries_are_no_records():
 
 
 def test_an_export_is_recognised_by_its_beginning_if_it_is_too_large_to_parse(tmp_path, monkeypatch):
-    monkeypatch.setattr(files, "_PARSED_BYTES", 1000)
+    monkeypatch.setattr(file_rules, "_PARSED_BYTES", 1000)
     (export := tmp_path / "export.json").write_text(dict(forms(0, 100))["wrapped.json"])
-    assert files.has_records(export)
+    assert file_rules.has_records(export)
 
 
 def test_records_are_only_offered_by_their_own_paths(staged):

@@ -18,6 +18,7 @@ from torch import nn
 
 import metisfl
 from metisfl.archive.reading import read_code
+from metisfl.project.copying import copy_code
 from metisfl.spec import parse_federation
 from metisfl.user_code.kept_code import CodeCopy, CodeFiles, CodeHistory
 from metisfl.workspace import ARCHIVE
@@ -35,6 +36,16 @@ def assert_predicts(run, patients, activation, **options):
     expected = network(2, activation)(inputs(patients)).softmax(dim=1).detach().numpy()[:, 1]
     predicted = metisfl.predict(run, "new.csv", **options).columns["probability of yes"]
     np.testing.assert_allclose(predicted, expected, atol=1e-6)
+
+
+def copied(parameters=(), **spec):
+    return copy_code(parse_federation(federation(parameters, **spec)).spec, [Path()])
+
+
+def write(files, folder="."):
+    for name, text in files.items():
+        Path(folder, name).parent.mkdir(parents=True, exist_ok=True)
+        Path(folder, name).write_text(text)
 
 
 def use_tanh():
@@ -92,14 +103,15 @@ def test_an_archive_has_the_code_of_its_result_and_no_data_or_secrets(patients):
 def test_the_code_of_a_submitted_project_is_kept():
     files = {"learner.py": b"from nets import small", "nets/small.py": b"# caf\xe9", "other.py": b"", "rows.csv": b"1"}
     Path(ARCHIVE).write_bytes(zipped(files))
-    copy = CodeCopy.of(parse_federation(federation()).spec, CodeFiles.read("learner:MyLearner", [Path()]))
+    copy = CodeCopy.of(parse_federation(federation()).spec, copied().code)
     assert CodeCopy.model_validate_json(copy.to_json()).code.files == {name: files[name] for name in list(files)[:2]}
 
 
-@pytest.mark.parametrize("name", ["../up.py", "/etc/x.py", "a\\..\\..\\b.py", "C:x.py", "start.pth"])
+@pytest.mark.parametrize("name", ["../up.py", "/etc/x.py", "a\\..\\..\\b.py", "C:x.py"])
 def test_a_copy_cannot_name_files_outside_of_its_folder(name):
-    with pytest.raises(ValueError, match="is not the name of a module's file"):
-        CodeFiles(files={name: b""})
+    for fields in ({"files": {name: b""}}, {"settings": {name: b""}}, {"script": name}):
+        with pytest.raises(ValueError, match="is not the name of a project's file"):
+            CodeFiles(**fields)
 
 
 @pytest.mark.parametrize("why", ["earlier release", "password"])
@@ -144,7 +156,7 @@ def test_without_a_copy_todays_code_is_used_and_a_change_is_a_warning(patients, 
 )
 def test_code_is_only_kept_without_a_secret(line, is_kept):
     Path("learner.py").write_text(line)
-    assert bool(CodeFiles.read("learner:MyLearner", [Path()]).files) == is_kept
+    assert bool(copied().code.files) == is_kept
 
 
 @pytest.mark.parametrize("keeps_code", [True, False])
@@ -173,8 +185,10 @@ def test_the_script_of_a_frameworks_template_is_not_silently_changed_by_an_edit(
         ("train.py", "python -m train --config predict.py", True),
         ("study/train.py", "python -m study.train", True),
         ("study/__main__.py", "torchrun --module study", True),
-        ("study/train.py", "python study/train.py", False),
-        ("train.py", "sh start.sh", False),
+        ("study/train.py", "python study/train.py", True),
+        ("train.py", "python /workspace/train.py", True),
+        ("train.py", "sh start.sh", True),
+        ("train.py", "make train", False),
     ],
 )
 def test_the_model_of_a_training_script_is_not_silently_changed_by_an_edit(
@@ -183,6 +197,7 @@ def test_the_model_of_a_training_script_is_not_silently_changed_by_an_edit(
     monkeypatch.syspath_prepend(project("script").absolute())
     monkeypatch.setattr(sys, "argv", ["predict.py", "run"])
     Path("project/study").mkdir()
+    Path("project/start.sh").write_text('# See predict.py\nexec python "train.py"')
     Path("project/train.py").rename(f"project/{script}")
     model = runpy.run_path("project/network.py")["build_network"]()
     train(model, command=command.split())
@@ -233,3 +248,91 @@ def test_an_export_uses_the_runs_code_with_the_projects_other_files(patients):
     assert Path("current/mark").read_text() == "Tanh()", current.output
     assert "differs from the code that made this model" in current.stderr
     sys.modules.pop("learner", None)
+
+
+def test_named_modules_and_settings_are_kept_and_data_and_secrets_are_not():
+    names = [
+        "conf",
+        "labels.txt",
+        "rows.json",
+        "login.yaml",
+        "local.yaml",
+        "data/one.yaml",
+        "letters/one.txt",
+        "federation.yaml",
+    ]
+    kept = {
+        "tools/train.py": f"import net, json\nimport_module(f'nets.{{name}}')\nFILES = {names!r}",
+        "tools/net.py": "",
+        "nets/small.py": "from . import blocks",
+        "nets/blocks.py": "",
+        "conf/loss/any.yaml": "_target_: losses.Focal",
+        "losses.py": "",
+        "labels.txt": "cat",
+        "my run.toml": "rate = 1",
+    }
+    others = {
+        "nets/large.py": "",
+        "backup/net.py": "",
+        "train.json": '{"name": "Ada Lovelace"}',
+        "rows.json": json.dumps([{"age": 40, "ill": 1}] * 9),
+        "login.yaml": "password: hunter22",
+        "local.yaml": "",
+        ".gitignore": "local.yaml",
+        "data/one.yaml": "age: 40",
+        "letters/one.txt": "Dear colleague",
+        "federation.yaml": json.dumps(federation()),
+    }
+    write(kept | others)
+    copy = copied({"net": "small", "data": "letters"}, command=["python", "tools/train.py", "--config=my run.toml"])
+    assert copy.code.contents == {name: text.encode() for name, text in kept.items()}
+    assert copy.notes[0].endswith("these settings files: labels.txt")
+    assert "lacks local.yaml (in .gitignore), login.yaml (may contain a key or password)" in copy.notes[1]
+    assert "keeps no copy of its code, because learner.command names no" in copied(command=["make"]).notes[0]
+
+
+WITH_SETTINGS = """
+from pathlib import Path
+from metisfl_learner import Learner, Predictor
+
+def scale(parameters):
+    file = %s
+    return float(file.read_text().split()[1]) if file.exists() else 1
+
+class MyLearner(Learner):
+    initial_weights = train = evaluate = None
+
+    @classmethod
+    def create_predictor(cls, trained):
+        return Predictor(lambda x: [x[0] * scale(trained.parameters)], lambda path: [("x", float(path.read_text()))])
+"""
+
+
+@pytest.mark.parametrize(
+    "file", ['Path(__file__).with_name("net.yaml")', 'Path("net.yaml")', 'Path(parameters["settings"])']
+)
+@pytest.mark.parametrize("is_kept", [True, False])
+def test_an_edited_settings_file_changes_no_prediction_unless_it_is_named(file, is_kept, tmp_path, monkeypatch, capsys):
+    secret = "" if is_kept else "password: hunter22"
+    write({"project/learner.py": WITH_SETTINGS % file, "project/net.yaml": f"scale: 2\n{secret}", "x.txt": "3"})
+    parameters = {"settings": str(tmp_path / "project/net.yaml")}
+    train(nn.Linear(1, 1), parameters)
+    edit("project/net.yaml", "scale: 2", "scale: 5")
+    monkeypatch.chdir("project")
+
+    def predicted(**options):
+        return metisfl.predict(tmp_path / "run", tmp_path / "x.txt", **options).columns["prediction"].item()
+
+    assert predicted() == (6 if is_kept else 15)
+    assert capsys.readouterr().err.count("using today's") == (not is_kept)
+    assert predicted(current_code=True) == 15
+    assert "net.yaml" in capsys.readouterr().err
+    monkeypatch.syspath_prepend(Path.cwd())
+    with metisfl.open_model(tmp_path / "run"):
+        assert runpy.run_module("learner")["scale"](parameters) == (2 if is_kept else 5)
+    assert "net.yaml" in capsys.readouterr().err
+    assert Path("net.yaml").read_text().startswith("scale: 5")
+    if is_kept:
+        monkeypatch.chdir(tmp_path)
+        shutil.rmtree("project")
+        assert predicted() == 6

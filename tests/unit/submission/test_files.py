@@ -8,8 +8,9 @@ import subprocess
 import pytest
 
 from metisfl.encryption.keys import ModelKey
+from metisfl.project.file_rules import MAX_SETTINGS_BYTES, Reason
 from metisfl_driver.submission import SubmissionError
-from metisfl_driver.submission.files import MAX_SETTINGS_BYTES, Reason, select
+from metisfl_driver.submission.files import select
 from tests.unit.submission.conftest import Write
 
 KEY = "-----BEGIN EC PRIVATE KEY-----"

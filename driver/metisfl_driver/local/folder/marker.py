@@ -6,9 +6,10 @@ import json
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
+from metisfl.project import RUN_MARKER
 from metisfl.spec import SpecError, load_federation
 
-MARKER = ".metisfl-run.json"
+MARKER = RUN_MARKER
 
 
 @dataclass(frozen=True)

@@ -1,0 +1,7 @@
+"""The files of a user's project: which of them are code or settings, and the copy of these that a run keeps."""
+
+RUNS_FOLDER = "metisfl-runs"
+"""The folder for the output of runs that name no other."""
+
+RUN_MARKER = ".metisfl-run.json"
+"""The file that marks the output folder of a run."""

@@ -1,0 +1,200 @@
+"""Tells a project's code and settings from its data and secrets, for what is sent to pods and sites or kept by a run.
+
+Only code and small settings files are passed on by default. A file of an unknown type counts as data.
+
+A settings file also counts as data if it is below the path of a mounted volume, at the path that the learner parameter
+`data` gives, or in a folder named `data`, `dataset` or `datasets`. The exception is a YAML file without a table in a
+folder such as Hydra's `configs/data`.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Sequence
+from enum import StrEnum
+from pathlib import Path, PurePosixPath
+from typing import TYPE_CHECKING
+
+from metisfl import workspace
+from metisfl.encryption.keys import contains_key
+from metisfl.project import RUN_MARKER, RUNS_FOLDER
+from metisfl.project.records import looks_like_records
+from metisfl.sites import SITE_KEY, ledger
+from metisfl.spec import FederationSpec
+from metisfl.user_code.credentials import has_credentials, is_name_of_key
+
+if TYPE_CHECKING:
+    from pathspec import GitIgnoreSpec
+
+MAX_SETTINGS_BYTES = 100_000
+"""Larger files of the same types usually contain data."""
+
+SETTINGS_SUFFIXES = (".json", ".yaml", ".yml", ".toml", ".ini", ".cfg", ".conf", ".txt", ".j2", ".jinja", ".sql")
+_NOT_NEEDED = {".md", ".rst", ".ipynb", ".pyc", ".lock", ".log"}
+_DATA_FOLDERS = {"data", "dataset", "datasets"}
+SETTINGS_FOLDERS = {"conf", "config", "configs"}
+_GENERATED_FOLDERS = re.compile(r"__pycache__|node_modules|.*\.egg-info")
+_KEY_FOLDERS = {"secret", "secrets", "credentials", "keys"}
+_FILES_OF_RUNS = (
+    [RUN_MARKER],
+    # Neither results that were downloaded from a cluster nor runs of release 0.1.0 have the marker.
+    ["summary.json", "report.html"],
+    ["federation.yaml", "api-token"],
+    ["federation.yaml", "history.sqlite"],
+)
+
+_SEARCHED_BYTES = 1 << 20
+_PARSED_BYTES = 10_000_000
+"""How much of a file is checked for records: all that an offer can hold, as a cut document cannot be parsed."""
+
+
+class Reason(StrEnum):
+    """Why a file or folder is not sent."""
+
+    DATA = "data, or a file of an unknown type"
+    RECORDS = "looks like rows of a table"
+    KEY = "may contain a key or password"
+    RUN = "output of a run"
+    SITE = "state directory of a site's learner"
+    IGNORED = "in .gitignore"
+    LINK = "link to a folder, or to a file that is not sent"
+    NOT_NEEDED = "not needed by learners"
+
+
+Ignores = Sequence[tuple[Path, "GitIgnoreSpec"]]
+"""The patterns of .gitignore files with their folders, outermost first."""
+
+
+def reason_against(path: Path, root: Path, ignores: Ignores) -> Reason | None:
+    """Return why a file or a whole folder of the project in `root` is left out by default, or None. Raises OSError."""
+    if path.is_symlink() and not _leads_to_file_in(path, root):
+        return Reason.LINK
+    if _is_ignored(path, ignores):
+        return Reason.IGNORED
+    if not path.is_dir():
+        return _reason_against_file(path, root)
+    if path.name == RUNS_FOLDER or any(all((path / name).exists() for name in names) for names in _FILES_OF_RUNS):
+        return Reason.RUN
+    return Reason.SITE if (path / ledger.FILE).is_file() or (path / SITE_KEY).is_file() else None
+
+
+def has_records(file: Path) -> bool:
+    """Whether the file looks like the rows of a table. Raises OSError."""
+    return looks_like_records(file.name, first_bytes(file, _PARSED_BYTES))
+
+
+def _leads_to_file_in(link: Path, root: Path) -> bool:
+    return link.is_file() and link.resolve().is_relative_to(root)
+
+
+def is_tool_path(path: Path) -> bool:
+    """Whether the path is a hidden file, a cache or an environment. These are not even listed as left out."""
+    is_environment = (path / "pyvenv.cfg").exists() or (path / "conda-meta").exists()
+    return path.name.startswith(".") or bool(_GENERATED_FOLDERS.fullmatch(path.name)) or is_environment
+
+
+def _reason_against_file(path: Path, root: Path) -> Reason | None:
+    """Return why a file is left out by default, or None if it is sent."""
+    suffix = path.suffix.lower()
+    if not path.is_file() or suffix in _NOT_NEEDED or path.name in ("Dockerfile", "Makefile", "LICENSE"):
+        return Reason.NOT_NEEDED
+    if has_name_of_key(path, root):
+        return Reason.KEY
+    if suffix != ".py" and _is_data(path, root):
+        return Reason.DATA
+    return Reason.KEY if has_key(path) else None
+
+
+def _is_data(path: Path, root: Path) -> bool:
+    """Whether a file counts as data, because of its type, its size, or the name of a folder that it is in."""
+    suffix = path.suffix.lower()
+    if suffix not in SETTINGS_SUFFIXES or path.stat().st_size > MAX_SETTINGS_BYTES:
+        return True
+    for folder in reversed(path.relative_to(root).parents):
+        if folder.name.lower() in _DATA_FOLDERS:
+            # Hydra names a folder after what its files configure, as in configs/data/mnist.yaml.
+            is_config_group = folder.parent.name.lower() in SETTINGS_FOLDERS and suffix in (".yaml", ".yml")
+            return not is_config_group or has_records(path)
+    return False
+
+
+def has_name_of_key(path: Path, root: Path) -> bool:
+    """Return whether the name of a file or of one of its folders suggests a secret. Python files never count."""
+    is_in_key_folder = any(part.lower() in _KEY_FOLDERS for part in path.parent.relative_to(root).parts)
+    return path.suffix.lower() != ".py" and (is_in_key_folder or is_name_of_key(path.name))
+
+
+def has_key(path: Path) -> bool:
+    """Return whether the beginning of a file contains a private key, a password or a model key."""
+    content = first_bytes(path)
+    return has_credentials(content, is_code=path.suffix.lower() == ".py") or contains_key(content)
+
+
+def first_bytes(path: Path, size: int = _SEARCHED_BYTES) -> bytes:
+    with path.open("rb") as file:
+        return file.read(size)
+
+
+def ignores_in(folder: Path, name: str = ".gitignore") -> Ignores:
+    """Return the patterns of the folder's ignore file, paired with the folder, or an empty list without that file."""
+    file = folder / name
+    if not file.is_file():
+        return []
+    from pathspec import GitIgnoreSpec  # Controllers start faster without it.
+
+    lines = file.read_text(encoding="utf-8-sig", errors="replace").splitlines()
+    return [(folder, GitIgnoreSpec.from_lines(lines))]
+
+
+def ignores_above(folder: Path) -> Ignores:
+    """Return the patterns of the repository that contains the project, unless they ignore the whole project."""
+    repository = next((candidate for candidate in (folder, *folder.parents) if (candidate / ".git").exists()), folder)
+    ignores = list(ignores_in(repository, ".git/info/exclude"))
+    for parent in reversed(folder.parents):
+        if parent.is_relative_to(repository):
+            ignores += ignores_in(parent)
+    if folder != repository and _is_ignored(folder, ignores):
+        return []
+    return ignores
+
+
+def _is_ignored(path: Path, ignores: Ignores) -> bool:
+    """Whether git ignores the path. The innermost file with a matching pattern decides."""
+    for base, patterns in reversed(ignores):
+        name = path.relative_to(base).as_posix()
+        if path.is_dir():
+            name += "/"
+        ignored = patterns.check_file(name).include
+        if ignored is not None:
+            return bool(ignored)
+    return False
+
+
+def data_paths(spec: FederationSpec) -> list[str]:
+    """Return the paths that hold data, relative to the project's folder.
+
+    These are the paths at which pods mount a volume, and those that the parameter `data` names.
+    """
+    candidates: list[str] = []
+    for group in spec.learner_groups:
+        candidates += [str(mount.get("mountPath")) for mount in group.volume_mounts]
+    for group in spec.learner_groups:
+        parameters = {**spec.learner.parameters, **group.parameters}
+        data = parameters.get("data", "")
+        if looks_like_path(data):
+            candidates.append(data)
+
+    # Only a path below the pods' copy of the project can name one of the project's files.
+    project_in_pods = PurePosixPath(workspace.DIRECTORY)
+    paths_in_pods = [path_in_pods(candidate) for candidate in candidates]
+    return [str(path.relative_to(project_in_pods)) for path in paths_in_pods if project_in_pods in path.parents]
+
+
+def looks_like_path(value: str) -> bool:
+    return "/" in value or "." in value
+
+
+def path_in_pods(path: str) -> PurePosixPath:
+    """Return the absolute path that `path` has in a pod, whose working directory holds the project."""
+    return PurePosixPath(posixpath.normpath(posixpath.join(workspace.DIRECTORY, path)))
