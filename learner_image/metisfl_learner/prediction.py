@@ -70,3 +70,7 @@ class Predictor:
 
     classes: Sequence[str] | None = None
     """The names of a classifier's classes, in the order of its outputs. The default is `TrainedModel.classes`."""
+
+    model: Any = None
+    """The model of PyTorch, Keras or scikit-learn that `metisfl model export` writes. The default is the object of
+    which `predict` is a method."""

@@ -42,7 +42,8 @@ def prepare(federation: Federation, terms: Terms, parameters: Mapping[str, str])
     learner_class = load_class(spec.learner.entrypoint)
     if message := refusal(required_capabilities(spec), announced(learner_class.supports), "learner"):
         raise FatalError(ExitCode.REFUSED, message)
-    return execution.prepare(spec.learner.entrypoint, learner_class, local_context(terms, parameters), terms.transport)
+    context = local_context(terms, parameters)
+    return execution.prepare(spec.learner.entrypoint, learner_class, context, terms.transport, checks_predictor=True)
 
 
 def read_table(federation: Federation, terms: Terms, parameters: Mapping[str, str]) -> None:

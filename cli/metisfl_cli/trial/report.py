@@ -135,6 +135,7 @@ def _try_first_learner(
     _, second_report = trial.trained_on_one_batch(learner, training, initial, paid)
     metrics_after, evaluate_seconds = _timed(lambda: trial.metrics_of(learner, trained))
     yield from _metric_lines(metrics_before, metrics_after, report)
+    yield from _predictor_lines(learner, trained, metrics_after)
     yield _row(
         "time",
         f"{_seconds(load_seconds)} to load, {_seconds(second_report.seconds)} to train, "
@@ -178,6 +179,19 @@ def _metric_lines(before: dict[str, float], after: dict[str, float], report: pb.
     batches = "one batch" if report.batches == 1 else f"{report.batches} batches"
     for name in before | after:
         yield _row(name, f"{_metric_text(before, name)} → {_metric_text(after, name)} after {batches}")
+
+
+def _predictor_lines(learner: PreparedLearner, model: Buffer, metrics: Mapping[str, float]) -> Iterator[str]:
+    """Compare the learner's predictor, if it has one, with its evaluation of `model`. A difference is a warning."""
+    if learner.predictor_check is None:
+        return
+    comparison = learner.predictor_check.run(learner.learner, learner.description, learner.weights(model), metrics)
+    if comparison.problem:
+        yield _row("predictor", "differs from the learner's evaluation")
+    elif comparison.subject:
+        yield _row("predictor", f"agrees with the learner on {comparison.subject}")
+    else:
+        yield _row("predictor", "not compared; after a run, try `metisfl evaluate` on held-out examples")
 
 
 def _placement_lines(placement: Placement, layout: Layout, *, script: bool) -> Iterator[str]:

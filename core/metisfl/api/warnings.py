@@ -112,7 +112,7 @@ class WarningReason(StrEnum):
     """The code in learner.sourceRef was replaced after some rounds, or a learner has rejoined with different code."""
     CODE_DIFFERS = "CodeDiffers"
     """Learners have joined with other code than the coordinator or other learners. Set learner.sameCode to refuse
-    such learners."""
+    such learners. In a local run, it can also mean that create_predictor() disagrees with the learner's evaluation."""
     MODEL_NOT_RECEIVED = "ModelNotReceived"
     """Sites have asked for the final model with `metisfl join --output`, or need it for a script or for personal
     layers, and have not stored it."""

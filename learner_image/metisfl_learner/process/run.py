@@ -276,9 +276,12 @@ def _prepare(
         fingerprint_key=settings.fingerprint_key,
     )
 
+    is_first_of_local_group = settings.fingerprints_dir is not None and not settings.ordinal
     try:
         with rare_collections():
-            prepared = prepare(settings.entrypoint, learner_class, context, terms.transport)
+            prepared = prepare(
+                settings.entrypoint, learner_class, context, terms.transport, checks_predictor=is_first_of_local_group
+            )
     except StatisticsNeeded:
         _claim_rows(settings, group, examples=None)
         raise

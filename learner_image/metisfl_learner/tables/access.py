@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from metisfl.sites.row_sets import UsedRows
     from metisfl.spec.derived import Recipe
     from metisfl.spec.table import TableSpec
+    from metisfl.tables.preparation import Preparation
     from metisfl_learner.tables.reading import TableRows
     from metisfl_learner.tables.site_rows import SiteRows
     from metisfl_learner.tables.split import TableSplit
@@ -100,6 +101,9 @@ class TableAccess:
 
     persons_not_counted: bool = False
     """Whether fewer than `minCount` of these persons can fill a cell that the controller shows."""
+
+    on_prepared: Callable[[Table, Preparation], None] | None = None
+    """Gets each table before the learner's code does."""
 
     _counted: str | None = None
     """The name of the table that is in the statistics."""
@@ -206,6 +210,8 @@ class TableAccess:
         if spec.person is not None:
             self._count_held_out(site.split, spec.min_count, statistics.min_count if statistics else 1)
         self.input_names = InputNames.of({COLUMNS: table.features, CLASSES: table.classes})
+        if self.on_prepared is not None:
+            self.on_prepared(table, preparation)
         return table
 
     def _partition(self, rows: TableRows, part: TablePartition | None, log: ContextLogger) -> TableRows:

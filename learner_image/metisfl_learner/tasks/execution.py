@@ -57,6 +57,7 @@ from metisfl_learner.state.seeds import seed_task
 from metisfl_learner.tables.access import TableAccess
 from metisfl_learner.tasks import private_results
 from metisfl_learner.tasks.local_baseline import LocalBaseline
+from metisfl_learner.tasks.predictor_check import PredictorCheck, has_predictor
 from metisfl_learner.terms import Terms
 from metisfl_learner.updates.encoder import Content, Stores, UpdateEncoder
 from metisfl_learner.updates.results import ReceivedModel, Result, Trained
@@ -90,6 +91,7 @@ class PreparedLearner:
     examples: LearnerExamples = field(default_factory=LearnerExamples)
     trained_examples: TrainedExamples | None = None
     """Set if the examples are compared across restarts."""
+    predictor_check: PredictorCheck | None = None
 
     @cached_property
     def parameter_check(self) -> ParameterCheck:
@@ -228,6 +230,7 @@ def prepare(
     kept: Learner | None = None,
     checksums: bool = True,
     known_finite: bool = False,
+    checks_predictor: bool = False,
 ) -> PreparedLearner:
     """Create a learner, check it, and return it ready for tasks. Raises EntrypointError.
 
@@ -235,7 +238,9 @@ def prepare(
     Limiting threads, trying a batch and describing the examples are then skipped, because they can take longer than a
     task. `kept` is an instance to use instead of a new one. It must have loaded the client of this context.
     `checksums` is passed to the UpdateEncoder. `known_finite` says that these initial weights have been checked before.
+    With `checks_predictor`, the first evaluation of a trained version is compared with the learner's predictor.
     """
+    predictor_check = PredictorCheck(context) if checks_predictor and has_predictor(learner_class) else None
     with context.row_tally.counting((context.partition.index, context.partition.count)):
         learner = construct(entrypoint, learner_class, context) if kept is None else kept
     try:
@@ -270,6 +275,7 @@ def prepare(
             ),
             create_baseline=lambda prepared: _create_baseline(prepared, entrypoint, learner_class, context),
             untrained=untrained,
+            predictor_check=predictor_check,
             examples=_describe_examples(learner, context) if first else LearnerExamples(),
         )
         if first:
@@ -392,6 +398,8 @@ def evaluate(
     if prepared.description.test_examples == 0:
         return pb.Evaluation(task_id=task.task_id, model_version=task.model_version)
     evaluation = checks.evaluation(_call_evaluate(prepared, task, model, progress), task.task_id, task.model_version)
+    if (check := prepared.predictor_check) and check.is_pending and task.model_version > 0:
+        check.run(prepared.learner, prepared.description, prepared.weights(model), checks.own_metrics(evaluation))
     if (persons := prepared.description.persons) is not None:
         private_results.count_persons(evaluation, len(persons.test))
     return evaluation

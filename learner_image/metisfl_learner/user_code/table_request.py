@@ -35,14 +35,9 @@ class _ContextWithoutTable(LearnerContext):
         raise _TableRequested(source, options)
 
 
-def options_in_code(
-    learner_class: Callable[[LearnerContext], Learner], parameters: Mapping[str, str]
-) -> tuple[dict[str, Any], bool]:
-    """Return the reading options that the constructor passes to `context.table`, and whether it passes a path.
-
-    Otherwise, it has read the rows itself, or has failed in the attempt, and may have changed them in any way.
-    """
-    context = _ContextWithoutTable(
+def context_without_data(parameters: Mapping[str, str]) -> LearnerContext:
+    """Return a context for code that uses a trained model."""
+    return _ContextWithoutTable(
         learner_id="predictor-0",
         federation="",
         parameters=_Parameters(parameters),
@@ -50,8 +45,17 @@ def options_in_code(
         state_dir=None,
         logger=logs.logger("metisfl_learner"),
     )
+
+
+def options_in_code(
+    learner_class: Callable[[LearnerContext], Learner], parameters: Mapping[str, str]
+) -> tuple[dict[str, Any], bool]:
+    """Return the reading options that the constructor passes to `context.table`, and whether it passes a path.
+
+    Otherwise, it has read the rows itself, or has failed in the attempt, and may have changed them in any way.
+    """
     try:
-        learner_class(context)
+        learner_class(context_without_data(parameters))
     except _TableRequested as requested:
         known = {name: value for name, value in requested.options.items() if _SET_BY_SITE not in repr(value)}
         return known, isinstance(requested.source, str | PathLike) and len(known) == len(requested.options)

@@ -82,6 +82,7 @@ ABOUT_VALUES = frozenset(
         "CalibrationMerged",
         "ClassesBalancedLocally",
         "ClassesDiffer",
+        "CodeDiffers",
         "ColumnConstant",
         "ExamplesOneAtATime",
         "FrozenTensorChanged",

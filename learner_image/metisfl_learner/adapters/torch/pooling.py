@@ -6,7 +6,7 @@ from typing import Any
 
 import torch
 from torch import Tensor
-from torch.nn.functional import cross_entropy
+from torch.nn.functional import cross_entropy, nll_loss
 
 from metisfl_learner.adapters.torch.classification import THRESHOLDS
 from metisfl_learner.adapters.torch.losses import TorchLoss
@@ -20,6 +20,12 @@ def add_predicted_classes(pooled: PooledMetrics, loss: TorchLoss, scores: Any, t
     """
     call = loss.whole_call
     if loss.has_own_labels(scores, targets):
+        if (
+            call is not None
+            and call.function is nll_loss
+            and torch.allclose(call.scores.exp().to(scores), scores, atol=1e-4)
+        ):
+            scores = call.scores  # The model returns probabilities, which must not be taken for logits.
         add_labels(pooled, scores, targets, loss.ignored_label)
     elif call is None:
         return

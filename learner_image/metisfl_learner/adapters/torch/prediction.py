@@ -4,17 +4,22 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from types import ModuleType
 from typing import Any
 
 import torch
-from torch import nn
+from torch import Tensor, nn
+from torch.overrides import TorchFunctionMode
 from torch.utils.data import default_collate
 
 from metisfl.wire.wrapped_names import counterparts
+from metisfl_learner.adapters.torch.losses import scores_of
 from metisfl_learner.adapters.torch.tensors.weights import tensor_of
 from metisfl_learner.prediction import NewExample, Predictor, TrainedModel
+
+_ACTIVATIONS = ("sigmoid", "sigmoid_", "special_expit", "softmax", "special_softmax", "log_softmax")
 
 
 def torch_predictor(
@@ -23,28 +28,108 @@ def torch_predictor(
     *,
     read: Callable[[Path], Iterable[NewExample]] | None = None,
     classes: Sequence[str] | None = None,
+    preprocess: Callable[[Tensor], Tensor] | None = None,
+    postprocess: Callable[[Any], Tensor] | None = None,
 ) -> Predictor:
     """Load the trained weights into `model`, and return a `Predictor` that runs it on the CPU. A classifier must return
-    a logit for each class, or a single logit for the second of two classes. `read` and `classes` are passed on to
-    `Predictor`. The inputs that `read` yields are stacked into one tensor."""
+    a value for each class, or a single one for the second of two classes. The values are taken for probabilities if
+    the model ends with softmax or a sigmoid, and otherwise for logits.
+
+    - `read`, `classes`: these are passed on to `Predictor`. The inputs that `read` yields are stacked into one tensor.
+    - `preprocess`: a function that transforms a batch of inputs as the learner's constructor does.
+    - `postprocess`: a function from the model's outputs to a classifier's probabilities, which are then scaled to a sum
+      of 1, or to the predicted numbers, such as `torch.exp` for a model of the target's logarithm.
+    """
     own_names = counterparts(trained.weights, model.state_dict())
     model.load_state_dict({own_names.get(name, name): tensor_of(array) for name, array in trained.weights.items()})
-    model.cpu().eval()
     is_classifier = bool(trained.classes if classes is None else classes)
+    network = _Network(model, preprocess, postprocess, is_classifier=is_classifier).cpu().eval()
+    return Predictor(TorchPredict(network), read, classes, model)
 
-    def predict(inputs: Any) -> Any:
-        batch = default_collate(inputs) if read else tensor_of(inputs)
+
+@dataclass(frozen=True)
+class TorchPredict:
+    """The function `Predictor.predict` of a module. `network` has all of its steps, so that they can be exported."""
+
+    network: _Network
+
+    def __call__(self, inputs: Any) -> Any:
         with torch.no_grad():
-            outputs = model(batch)
-        outputs = outputs.to(torch.promote_types(outputs.dtype, torch.float32))  # NumPy has no bfloat16.
-        if not is_classifier:
-            return outputs.numpy()
-        if outputs.numel() == len(inputs):
-            logits = outputs.reshape(-1, 1)
-            outputs = torch.cat([torch.zeros_like(logits), logits], dim=1)
-        return outputs.softmax(dim=1).numpy()
+            return self.network(batch_of(inputs)).numpy()
 
-    return Predictor(predict, read, classes)
+
+class _Network(nn.Module):
+    """Maps a batch to probabilities of shape (examples, classes), or to numbers. See `torch_predictor`."""
+
+    def __init__(self, model: nn.Module, preprocess: Any, postprocess: Any, *, is_classifier: bool) -> None:
+        super().__init__()
+        self.model = model
+        self.preprocess = preprocess
+        self._postprocess = postprocess or scores_of
+        self._is_classifier = is_classifier
+        self._has_logits = None if is_classifier and postprocess is None else False
+        """None until the first batch has shown it."""
+
+    def forward(self, batch: Any) -> Tensor:
+        if self.preprocess is not None:
+            batch = self.preprocess(batch)
+        if self._has_logits is None:
+            with _LastActivation() as activation:
+                outputs = scores_of(self.model(batch))
+            self._has_logits = not activation.has_made(outputs)
+        else:
+            outputs = self._postprocess(self.model(batch))
+        outputs = outputs.to(torch.promote_types(outputs.dtype, torch.float32))  # NumPy has no bfloat16.
+        # squeeze() in a model drops the axis of a single example.
+        outputs = torch.atleast_1d(outputs)
+        examples = (batch if isinstance(batch, Tensor) else outputs).shape[0]
+        if not self._is_classifier:
+            return outputs
+        outputs = outputs.reshape(examples, -1)
+        return for_each_class(probabilities_of(outputs) if self._has_logits else outputs)
+
+
+class _LastActivation(TorchFunctionMode):
+    """Records the last call of softmax or a sigmoid. Values alone cannot tell a small logit from a probability."""
+
+    _result: Tensor | None = None
+
+    def __torch_function__(self, function: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        result = function(*args, **(kwargs or {}))
+        if getattr(function, "__name__", "") in _ACTIVATIONS:
+            self._result = result
+        return result
+
+    def has_made(self, outputs: Tensor) -> bool:
+        """Return whether the outputs are probabilities: the call's result, its last column, or rows with a sum of 1."""
+        if self._result is None or (outputs < 0).any():
+            return False
+        result = torch.atleast_1d(self._result)
+        pairs = [(outputs, result), (outputs, result[..., -1])]
+        if outputs.ndim == 2:
+            pairs.append((outputs.sum(dim=1), torch.ones(len(outputs))))
+        return any(a.numel() == b.numel() and not ((a.flatten() - b.flatten()).abs() > 1e-5).any() for a, b in pairs)
+
+
+def batch_of(inputs: Any) -> Any:
+    """Return the argument of `Predictor.predict` as the model's batch."""
+    if isinstance(inputs, list | tuple):
+        return default_collate(inputs)
+    return inputs if isinstance(inputs, Tensor) else tensor_of(inputs)
+
+
+def probabilities_of(logits: Tensor) -> Tensor:
+    """Return probabilities of shape (examples, classes). A single logit is that of the second of two classes."""
+    if logits.shape[1] == 1:
+        logits = torch.cat([torch.zeros_like(logits), logits], dim=1)
+    return logits.softmax(dim=1)
+
+
+def for_each_class(probabilities: Tensor) -> Tensor:
+    """Return rows whose sum is 1. A single probability is that of the second of two classes."""
+    if probabilities.shape[1] == 1:
+        return torch.cat([1 - probabilities, probabilities], dim=1)
+    return probabilities / probabilities.sum(dim=1, keepdim=True)
 
 
 def predictor_of_earlier_project(module: ModuleType, trained: TrainedModel) -> Predictor | None:
