@@ -23,6 +23,12 @@ def _model_options(command: F) -> F:
         click.argument("run", type=click.Path(path_type=Path)),
         click.argument("data", type=click.Path(path_type=Path)),
         parameters_option,
+        click.option(
+            "--threshold",
+            metavar="P",
+            type=float,
+            help="Predict the second of two classes from this probability on.  [default: the more probable class]",
+        ),
         click.option("--analysis", metavar="NAME", help="Which boosted trees to use, if the run has several."),
         click.option(
             "--project",
@@ -91,6 +97,7 @@ def evaluate(run: Path, data: Path, as_json: bool, **options: Any) -> None:
     \b
     Examples:
       metisfl evaluate trained test.csv
+      metisfl evaluate trained test.csv --threshold 0.1
       metisfl evaluate trained photos/test --json | jq .metrics
     """
     with _prediction_errors():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
@@ -9,7 +10,7 @@ from dataclasses import dataclass, replace
 from itertools import islice
 from os import PathLike
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -22,10 +23,12 @@ from metisfl.text import listed, plural
 from metisfl.user_code.entrypoints import explain
 from metisfl.user_code.kept_code import CodeCopy
 from metisfl.user_code.script_command import ENTRYPOINT as SCRIPT
+from metisfl.wire import model_files
 from metisfl.wire.model_files import is_of_mock_run, read_model, read_preparation
 from metisfl_analyses.trees import prediction as trees
 from metisfl_driver.prediction import Notify, PredictionError
 from metisfl_driver.prediction.code import current_code, kept_code
+from metisfl_driver.prediction.far_inputs import moments_of
 from metisfl_driver.prediction.reads import FileReads, absolute_path
 from metisfl_driver.prediction.stored import StoredResult
 from metisfl_learner.exits import DataError
@@ -58,6 +61,24 @@ class Batch:
     targets: NDArray[Any] | None = None
     """For an evaluation: the index of each example's class, or its number."""
 
+    threshold: float | None = None
+    """The probability from which the second of two classes is predicted, in place of the more probable class."""
+
+    @property
+    def predicted(self) -> NDArray[np.intp]:
+        """For a classifier: the index of the class that is predicted for each example."""
+        if self.threshold is None:
+            return np.asarray(self.outputs.argmax(axis=1))
+        return (self.outputs[:, 1] >= self.threshold).astype(np.intp)
+
+
+class Source(NamedTuple):
+    """What a learner's code has made of a result."""
+
+    learner_class: type[Learner]
+    trained: TrainedModel
+    predictor: Predictor
+
 
 def prediction_headings(classes: Sequence[str]) -> list[str]:
     return ["prediction", *(f"probability of {name}" for name in classes)]
@@ -77,7 +98,19 @@ class TableModel:
     """The metrics that the run has reported."""
 
     why_no_scores: str = ""
+    source: Source | None = None
     noun = "row"
+
+    @property
+    def labels(self) -> Sequence[Any]:
+        """The classes as truth values or numbers, if all of them are written like those, and otherwise as texts."""
+        if {name.lower() for name in self.classes} == {"false", "true"}:
+            return [name.lower() == "true" for name in self.classes]
+        # A code such as 01 stays a text.
+        if not all(re.fullmatch(r"-?(0|[1-9][0-9]{0,14})(\.[0-9]+)?", name) for name in self.classes):
+            return self.classes
+        numbers = list(map(float if "." in "".join(self.classes) else int, self.classes))
+        return numbers if len(set(numbers)) == len(numbers) else self.classes
 
     def batches(self, data: Any, *, labelled: bool) -> Iterator[Batch]:
         from metisfl_learner.tables.new_rows import identifying_columns
@@ -95,10 +128,10 @@ class TableModel:
             targets = self._targets(rows) if labelled else None
             for start in range(0, len(rows.numbers), _ROWS_IN_BATCH):
                 part = slice(start, start + _ROWS_IN_BATCH)
-                with _explained("the predictor"):
+                with explained("the predictor"):
                     outputs = self.predict(self.prepare(rows, np.arange(len(rows.numbers))[part]))
                 names = {heading: values[part] for heading, values in identifiers.items()}
-                outputs = _checked(outputs, self.classes, "row ", names["row"])
+                outputs = checked_outputs(outputs, self.classes, "row ", names["row"])
                 yield Batch(names, outputs, None if targets is None else targets[part])
 
     def _targets(self, rows: TableRows) -> NDArray[Any]:
@@ -119,7 +152,14 @@ class ExampleModel:
     predict: Callable[[list[Any]], Any]
     held_out: Mapping[str, float]
     notify: Notify
+    source: Source
     noun = "example"
+
+    @property
+    def labels(self) -> Sequence[Any]:
+        """The classes with the types that the predictor has given them."""
+        given = self.source.predictor.classes
+        return self.classes if given is None else [np.asarray(label).item() for label in given]
 
     def batches(self, data: Any, *, labelled: bool) -> Iterator[Batch]:
         paths = data if isinstance(data, list | tuple) else [data]
@@ -131,14 +171,14 @@ class ExampleModel:
         while batch := list(islice(examples, _EXAMPLES_IN_BATCH)):
             names = [str(example.name) for example in batch]
             targets = np.array([self._target(example) for example in batch]) if labelled else None
-            with _explained("the predictor"):
+            with explained("the predictor"):
                 outputs = self.predict([example.input for example in batch])
-            yield Batch({"example": names}, _checked(outputs, self.classes, "", names), targets)
+            yield Batch({"example": names}, checked_outputs(outputs, self.classes, "", names), targets)
 
     def _examples(self, paths: Sequence[Any], *, labelled: bool) -> Iterator[NewExample]:
         unlabelled = 0
         for path in paths:
-            with _explained(f"reading {path}"):
+            with explained(f"reading {path}"):
                 for fields in self.read(Path(path)):
                     example = NewExample(*fields)
                     if labelled and example.target is None:
@@ -195,8 +235,9 @@ def load_model(
         if predictor.classes is not None:
             trained = replace(trained, classes=[str(name) for name in predictor.classes])
         held_out = result.provenance.held_out_metrics
+        source = Source(learner_class, trained, predictor)
         if predictor.read is not None:
-            yield ExampleModel(trained.classes, predictor.read, predictor.predict, held_out, notify)
+            yield ExampleModel(trained.classes, predictor.read, predictor.predict, held_out, notify, source)
             return
         preparation = trained.preparation
         if preparation is None:
@@ -213,22 +254,35 @@ def load_model(
         )
         yield TableModel(
             classes=trained.classes,
-            reader=reader,
+            reader=replace(reader, moments=moments_of(preparation, result.provenance.statistics)),
             prepare=lambda rows, part: rows.inputs(preparation, part),
             predict=predictor.predict,
             held_out=held_out,
             why_no_scores=_why_no_scores(preparation, trained.classes),
+            source=source,
         )
 
 
-def _trained_model(result: StoredResult, file: Path, given: Mapping[str, str], notify: Notify) -> TrainedModel:
+def read_weights(result: StoredResult, notify: Notify) -> model_files.Model:
+    """Read the model of a result, and warn if it has not learned from real data. Raises PredictionError."""
+    assert result.model is not None
     try:
-        weights = read_model(file)
-        stored = read_preparation(file)
-        preparation = Preparation.model_validate_json(stored) if stored else None
-        with file.open("rb") as opened:
+        weights = read_model(result.model)
+        with result.model.open("rb") as opened:
             if is_of_mock_run(opened):
                 notify(f"warning: {result.name} is of a mock run on invented rows, so its predictions mean nothing")
+        if model_files.is_untrained_model(result.model) or result.provenance.is_untrained:
+            notify(f"warning: {result.name} is untrained: it has the initial weights, so its predictions mean nothing")
+    except (OSError, ValueError) as error:
+        raise PredictionError(str(error)) from error
+    return weights
+
+
+def _trained_model(result: StoredResult, file: Path, given: Mapping[str, str], notify: Notify) -> TrainedModel:
+    weights = read_weights(result, notify)
+    try:
+        stored = read_preparation(file)
+        preparation = Preparation.model_validate_json(stored) if stored else None
     except (OSError, ValueError) as error:
         raise PredictionError(str(error)) from error
     parameters = next(iter(result.settings.parameters.values()), {})
@@ -259,7 +313,7 @@ def _create_predictor(result: StoredResult, trained: TrainedModel, *, is_kept: b
             learner_class = load_class(result.settings.entrypoint, where)
         except EntrypointError as error:
             raise PredictionError(str(error)) from error
-        with _explained("create_predictor()"):
+        with explained("create_predictor()"):
             predictor = learner_class.create_predictor(trained)
     except PredictionError as error:
         raise PredictionError(f"{error}{advice if is_kept else ''}") from error.__cause__
@@ -326,6 +380,7 @@ def _trees(result: StoredResult, parameters: Mapping[str, str], name: str | None
     cohort = Recipe(table=recipe.table, derived=recipe.derived, where=where or None)
     inputs = list(dict.fromkeys(column for column, _ in features))
     reader = _table_reader(cohort, inputs, forest.outcome, _reading_options(settings, parameters, notify), notify, {})
+    reader = replace(reader, moments=moments_of(None, result.provenance.statistics))
     return TableModel(classes, reader, prepare, predict, forest.metrics)
 
 
@@ -362,19 +417,21 @@ def _reading_options(settings: CodeCopy, given: Mapping[str, str], notify: Notif
 
 
 @contextmanager
-def _explained(what: str) -> Iterator[None]:
+def explained(what: str) -> Iterator[None]:
     """Turn the errors of the learner's code into PredictionError. `what` names that code."""
     try:
         yield
     except (DataError, NotImplementedError) as error:
-        raise PredictionError(str(error)) from None
+        raise PredictionError(str(error)) from error
     except Exception as error:
         raise PredictionError(f"{what} raised {explain(error)}") from error
 
 
-def _checked(outputs: Any, classes: Sequence[str], prefix: str, names: Sequence[Any]) -> NDArray[np.floating[Any]]:
+def checked_outputs(
+    outputs: Any, classes: Sequence[str], prefix: str, names: Sequence[Any]
+) -> NDArray[np.floating[Any]]:
     """Return a predictor's outputs as an array. Raises PredictionError unless they are predictions for `names`."""
-    with _explained("converting the predictor's outputs"):
+    with explained("converting the predictor's outputs"):
         values = np.asarray(outputs)
         values = values if values.dtype == np.float32 else values.astype(np.float64)
     if not classes and values.shape == (len(names), 1):

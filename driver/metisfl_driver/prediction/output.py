@@ -6,6 +6,7 @@ import codecs
 import shutil
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from os import PathLike
 from pathlib import Path
 from tempfile import TemporaryFile
@@ -18,7 +19,7 @@ from metisfl.display.formatting import printable
 from metisfl.host.files import replacing
 from metisfl.tables.csv_writing import BYTE_ORDER_MARK, csv_lines
 from metisfl_driver.prediction import PredictionError
-from metisfl_driver.prediction.models import Batch, prediction_headings
+from metisfl_driver.prediction.models import Batch, Model, TableModel, prediction_headings
 
 _FIRST_HEADINGS = (b'"row",', b'"example",')
 
@@ -76,8 +77,12 @@ def write_lines(batches: Iterable[Batch], classes: Sequence[str], stream: TextIO
     for batch in batches:
         heading, names = next(iter(batch.identifiers.items()))
         prefix = "row " if heading == "row" else ""
-        for name, output in zip(names, batch.outputs, strict=True):
-            text = f"{classes[output.argmax()]} with probability {output.max():.2f}" if classes else f"{output:.6g}"
+        if classes:
+            pairs = zip(batch.predicted, batch.outputs, strict=True)
+            texts = [f"{classes[index]} with probability {output[index]:.2f}" for index, output in pairs]
+        else:
+            texts = [f"{output:.6g}" for output in batch.outputs]
+        for name, text in zip(names, texts, strict=True):
             stream.write(printable(f"{prefix}{name}: {text}") + "\n")
         count += len(names)
     return count
@@ -94,10 +99,25 @@ def collect(batches: Iterable[Batch], classes: Sequence[str]) -> dict[str, NDArr
     return {heading: np.concatenate(arrays) for heading, arrays in parts.items()}
 
 
+def with_labels(columns: dict[str, NDArray[Any]], model: Model, data: Any) -> dict[str, NDArray[Any]]:
+    """Give the predicted classes, and the true ones if they were copied, the type that they have in the data."""
+    target = model.reader.target if isinstance(model, TableModel) else None
+    has_texts = target in getattr(data, "columns", ()) and any(isinstance(cell, str) for cell in data[target])
+    if has_texts or list(model.labels) == list(model.classes):
+        return columns
+    labels = {name.lower(): label for name, label in zip(model.classes, model.labels, strict=True)}
+    labels = {f"{label:{form}}": label for label in model.labels for form in (".15g", ".1f")} | labels | {"": np.nan}
+    typed = dict(columns)
+    for heading in columns.keys() & {"prediction", target}:
+        with suppress(KeyError):  # The table has other spellings, which stay as they are.
+            typed[heading] = np.array([labels[text.lower()] for text in columns[heading]])
+    return typed
+
+
 def _columns(batch: Batch, classes: Sequence[str]) -> dict[str, Any]:
     predictions: list[Any] = [batch.outputs]
     if classes:
-        predictions = [[classes[index] for index in batch.outputs.argmax(axis=1)], *batch.outputs.T]
+        predictions = [[classes[index] for index in batch.predicted], *batch.outputs.T]
     return {**batch.identifiers, **dict(zip(prediction_headings(classes), predictions, strict=True))}
 
 

@@ -18,7 +18,7 @@ from metisfl.wire.model_files import find_model
 from metisfl_driver.prediction import Notify, PredictionError
 from metisfl_driver.prediction.code import code_for_program
 from metisfl_driver.prediction.models import Batch, Model, load_model
-from metisfl_driver.prediction.output import check_output, collect, write_csv, write_lines
+from metisfl_driver.prediction.output import check_output, collect, with_labels, write_csv, write_lines
 from metisfl_driver.prediction.scores import Scores, score_classes, score_numbers
 from metisfl_driver.prediction.stored import Provenance, open_result
 
@@ -31,7 +31,8 @@ class Predictions:
     """The number of rows or other examples that have got a prediction."""
 
     columns: Mapping[str, NDArray[Any]] = field(default_factory=dict, repr=False)
-    """Without `output`: the columns of the CSV file, by their headings. You can pass them to `pandas.DataFrame`."""
+    """Without `output`: the columns of the CSV file, by their headings. You can pass them to `pandas.DataFrame`.
+    Classes such as 0 and 1 are numbers, unless the DataFrame that you have passed has them as texts."""
 
 
 def predict(
@@ -44,6 +45,7 @@ def predict(
     project: str | os.PathLike[str] | None = None,
     current_code: bool = False,
     key: str | os.PathLike[str] | None = None,
+    threshold: float | None = None,
 ) -> Predictions:
     """Predict for new data with the result of a run, as `metisfl predict` does. **This executes the run's code.**
 
@@ -57,6 +59,8 @@ def predict(
     - `project`: the folder with today's code, which is used if `run` has no copy, or if `current_code` is true. The
       default is the project from which the run was started, or else the current folder.
     - `key`: the file with the model key, for an archive whose models are encrypted.
+    - `threshold`: the probability from which the second of two classes is predicted. By default, the more probable
+      class is.
 
     Notes and warnings go to standard error. Raises PredictionError, and then leaves a CSV file unchanged.
     """
@@ -64,10 +68,12 @@ def predict(
         check_output(Path(output), data)
     with (
         _opened(run, data, parameters, analysis, project, key, is_current=current_code) as model,
-        closing(_batches(model, data, labelled=False)) as batches,
+        closing(_batches(model, data, threshold, labelled=False)) as batches,
     ):
+        if threshold is not None and len(model.classes) == 2:
+            _notifier()(f"predicting {model.classes[1]!r} from a probability of {threshold:g}")
         if output is None:
-            columns = collect(batches, model.classes)
+            columns = with_labels(collect(batches, model.classes), model, data)
             return Predictions(len(columns["prediction"]), columns)
         if isinstance(output, str | os.PathLike):
             return Predictions(write_csv(batches, model.classes, Path(output)))
@@ -83,16 +89,20 @@ def evaluate(
     project: str | os.PathLike[str] | None = None,
     current_code: bool = False,
     key: str | os.PathLike[str] | None = None,
+    threshold: float | None = None,
 ) -> Scores:
     """Score the result of a run on labelled data, as `metisfl evaluate` does. **This executes the run's code.** The
     arguments are those of `predict`. A table needs the target column, and a folder of images a subfolder for each
     class. Raises PredictionError."""
     with (
         _opened(run, data, parameters, analysis, project, key, is_current=current_code) as model,
-        closing(_batches(model, data, labelled=True)) as batches,
+        closing(_batches(model, data, threshold, labelled=True)) as batches,
     ):
         scores = score_classes(batches, model.classes) if model.classes else score_numbers(batches)
-        return replace(scores, held_out=model.held_out)
+        held_out = model.held_out
+        if threshold not in (None, 0.5):
+            held_out = {name: held_out[name] for name in ("auc", "loss", "log_loss") if name in held_out}
+        return replace(scores, held_out=held_out, threshold=threshold)
 
 
 @contextmanager
@@ -132,12 +142,17 @@ def _opened(
             yield model
 
 
-def _batches(model: Model, data: Any, *, labelled: bool) -> Generator[Batch, None, None]:
-    """Yield the model's batches. Raises PredictionError if there are none."""
+def _batches(model: Model, data: Any, threshold: float | None, *, labelled: bool) -> Generator[Batch, None, None]:
+    """Yield the model's batches. Raises PredictionError if there are none, or if the threshold does not fit."""
+    if threshold is not None and not 0 <= threshold <= 1:
+        raise PredictionError(f"the threshold is {threshold:g}; it must be a probability from 0 to 1")
+    if threshold is not None and len(model.classes) != 2:
+        predicts = f"has {len(model.classes)}" if model.classes else "predicts numbers"
+        raise PredictionError(f"a threshold needs a model with two classes, and this one {predicts}")
     is_empty = True
     for batch in model.batches(data, labelled=labelled):
         is_empty = False
-        yield batch
+        yield replace(batch, threshold=threshold)
     if is_empty:
         name = data if isinstance(data, str | os.PathLike) else "the data"
         raise PredictionError(f"{name} has no {model.noun}{' with a true answer to score' if labelled else ''}")

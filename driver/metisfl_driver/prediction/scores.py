@@ -10,7 +10,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.api.changes import TrivialBaseline
-from metisfl.display.formatting import number, printable
+from metisfl.display.formatting import metric_order, number, printable
 from metisfl.metrics.pooled import values_of
 from metisfl.text import plural
 from metisfl_learner.pooling import PooledMetrics
@@ -44,6 +44,9 @@ class Scores:
     held_out: Mapping[str, float] = field(default_factory=dict)
     """The metrics that the run has reported for the same version, on the learners' held-out examples."""
 
+    threshold: float | None = None
+    """The threshold that was given. `held_out` then lacks the metrics that depend on it."""
+
     def as_json(self) -> dict[str, Any]:
         """Return what `metisfl evaluate --json` prints."""
         return {
@@ -52,6 +55,7 @@ class Scores:
             "baseline": self.baseline.model_dump(),
             "classes": list(self.classes),
             "heldOut": dict(self.held_out),
+            "threshold": self.threshold,
         }
 
     def __str__(self) -> str:
@@ -64,6 +68,8 @@ class Scores:
         title = plural(self.examples, "example")
         if len(self.classes) == 2:
             title += f"; the positive class is {self.classes[1]!r}"
+        if self.threshold is not None:
+            title += f", from a probability of {self.threshold:g}"
         return "\n".join(map(printable, [title, *(f"  {name:<10} {text}" for name, text in rows)]))
 
 
@@ -95,7 +101,7 @@ def score_classes(batches: Iterable[Batch], classes: Sequence[str]) -> Scores:
     probabilities = []
     for batch in batches:
         assert batch.targets is not None
-        predicted = batch.outputs.argmax(axis=1)
+        predicted = batch.predicted
         pooled.add_classes(batch.targets, predicted, len(classes))
         correct += int((predicted == batch.targets).sum())
         of_true_class = batch.outputs[np.arange(len(predicted)), batch.targets].astype(np.float64)
@@ -114,6 +120,7 @@ def score_classes(batches: Iterable[Batch], classes: Sequence[str]) -> Scores:
         metrics["auc"] = float(np.mean([_auc(targets == index, scores[:, index]) for index in positives]))
     method = f"always answering {classes[int(sizes.argmax())]!r}"
     baseline = TrivialBaseline(metric="accuracy", value=sizes.max() / len(targets), method=method)
+    metrics = {name: metrics[name] for name in sorted(metrics, key=metric_order)}
     return Scores(len(targets), metrics, baseline, classes)
 
 

@@ -10,16 +10,19 @@ from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import Literal, TypeAlias
 
 from metisfl.api.analyses import AnalysesDocument, AnalysisResult
+from metisfl.api.statistics import StatisticsDocument
 from metisfl.archive import ArchiveError, Manifest, unpack
-from metisfl.archive.history import stored_code
+from metisfl.archive.history import stored_code, stored_statistics
 from metisfl.archive.manifest import HISTORY
 from metisfl.archive.reading import read_results
 from metisfl.encryption.errors import EncryptionError
 from metisfl.encryption.files import is_encrypted
 from metisfl.encryption.keys import ModelKey, ModelKeyError
 from metisfl.host.downloads import DownloadError
+from metisfl.result import is_untrained
 from metisfl.spec import SpecError, load_federation
 from metisfl.spec.best import BestSpec
 from metisfl.user_code.kept_code import CodeCopy, CodeFiles, CodeHistory
@@ -31,8 +34,10 @@ from metisfl_driver.local.folder.marker import RunIdentity
 from metisfl_driver.local.folder.origin import Origin
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
 from metisfl_driver.local.results.record import RunRecord, SummaryError, read_record
-from metisfl_driver.local.results.stored_versions import save_version
+from metisfl_driver.local.results.stored_versions import NoSuchVersionError, save_version
 from metisfl_driver.prediction import PredictionError
+
+Choice: TypeAlias = Literal["result", "final", "best"]
 
 
 @dataclass(frozen=True)
@@ -45,6 +50,9 @@ class Provenance:
     version: int | None = None
     history: CodeHistory = field(default_factory=CodeHistory)
     record: RunRecord | None = None
+    statistics: StatisticsDocument | None = None
+    held_out_metrics: Mapping[str, float] = field(default_factory=dict)
+    """The metrics of this version on the learners' held-out examples."""
 
     @classmethod
     def of_model(cls, file: Path) -> Provenance:
@@ -62,7 +70,9 @@ class Provenance:
             document = known.record.document
             described = document.best if file.name == folder.best.name else document.global_model
             version = described.version if described else None
-        return replace(known, version=version)
+        models = known.record.models if known.record else ()
+        metrics = next((model.metrics for model in models if model.version == version), ())
+        return replace(known, version=version, held_out_metrics={metric.name: metric.value for metric in metrics})
 
     @classmethod
     def of_run(cls, folder: RunFolder) -> Provenance:
@@ -70,11 +80,24 @@ class Provenance:
         record = None
         with suppress(SummaryError):  # A run that goes on, or was interrupted, has none.
             record = read_record(folder.summary)
-        return cls(folder=folder, history=_code_in_folder(folder), record=record)
+        return cls(
+            folder=folder,
+            history=_code_in_folder(folder),
+            record=record,
+            statistics=record.statistics if record else None,
+        )
 
     @property
     def copy(self) -> CodeCopy | None:
         return self.history.copy_of(self.version)
+
+    @property
+    def is_untrained(self) -> bool:
+        """Whether the run's summary shows that this version is untrained. Files of release 0.7.0 do not say so."""
+        if self.record is None or self.version != 0:
+            return False
+        initial = self.record.federation.spec.initial_model
+        return is_untrained(0, initial_model_is_given=bool(initial.file or initial.url or initial.federation))
 
     @property
     def entrypoint(self) -> str | None:
@@ -94,13 +117,6 @@ class Provenance:
                 return origin.project
         return None
 
-    @property
-    def held_out_metrics(self) -> dict[str, float]:
-        """The metrics of this version on the learners' held-out examples."""
-        models = self.record.models if self.record else ()
-        metrics = next((model.metrics for model in models if model.version == self.version), ())
-        return {metric.name: metric.value for metric in metrics}
-
 
 @dataclass(frozen=True)
 class StoredResult:
@@ -119,23 +135,28 @@ class StoredResult:
 
 
 @contextmanager
-def open_result(path: Path, project: Path | None, key_file: Path | None) -> Iterator[StoredResult]:
-    """Yield the result in a run's folder, in an archive or in a model's file. Raises PredictionError."""
+def open_result(
+    path: Path, project: Path | None, key_file: Path | None, version: Choice = "result"
+) -> Iterator[StoredResult]:
+    """Yield the result in a run's folder, in an archive or in a model's file. Raises PredictionError.
+
+    `project` is a folder or its Federation file. `version` chooses among the models of an archive.
+    """
     if not path.exists():
         raise PredictionError(f"{path} does not exist; name the output folder of a run, an archive or a model's file")
-    if project is not None and not project.is_dir():
+    if project is not None and not project.exists():
         raise PredictionError(f"{project} is not a folder; name the folder of the project")
     with TemporaryDirectory(prefix="metisfl-") as scratch:
         try:
             if path.is_file() and tarfile.is_tarfile(path):
-                result = _result_in_archive(path, Path(scratch), project or Path.cwd(), key_file)
+                result = _result_in_archive(path, Path(scratch), project or Path.cwd(), key_file, version)
             else:
                 result = _result_in_files(path, project)
         except OSError as error:
             raise PredictionError(f"{error.filename or path} cannot be read: {error.strerror or error}") from error
         except (EncryptionError, ModelKeyError) as error:
             raise PredictionError(str(error)) from None
-        yield result
+        yield replace(result, project=result.project.parent) if result.project.is_file() else result
 
 
 def _result_in_files(path: Path, project: Path | None) -> StoredResult:
@@ -164,35 +185,45 @@ def _result_in_files(path: Path, project: Path | None) -> StoredResult:
     return StoredResult(str(model or path), provenance, settings, project, model, analyses)
 
 
-def _result_in_archive(archive: Path, scratch: Path, project: Path, key_file: Path | None) -> StoredResult:
+def _result_in_archive(
+    archive: Path, scratch: Path, project: Path, key_file: Path | None, choice: Choice
+) -> StoredResult:
     try:
         with archive.open("rb") as file:
             manifest = unpack(file, scratch)
         history = stored_code(scratch / HISTORY)
         latest = history.latest or _settings_without_copy(archive, None, project)
+        statistics = stored_statistics(scratch / HISTORY)
+        known = Provenance(
+            history=history, statistics=StatisticsDocument.model_validate_json(statistics) if statistics else None
+        )
         if manifest.version is None:
             analyses, _ = read_results(archive)
-            return StoredResult(str(archive), Provenance(history=history), latest, project, analyses=analyses.root)
+            return StoredResult(str(archive), known, latest, project, analyses=analyses.root)
         model = scratch / "result.safetensors"
-        version = _save_result(scratch, manifest, latest.best, model, key_file)
+        version, metrics = _save_version(scratch, manifest, latest.best, choice, model, key_file)
+    except NoSuchVersionError as error:
+        raise PredictionError(f"{archive}: {error}") from error
     except (ArchiveError, StateError, DownloadError, sqlite3.Error, ValueError) as error:
         raise PredictionError(f"{archive} is not a usable archive: {error}") from error
     if is_encrypted(model):
         raise PredictionError(f"the models in {archive} are encrypted; name the model key with --key")
-    provenance = Provenance(version=version, history=history)
+    provenance = replace(known, version=version, held_out_metrics=metrics)
     settings = provenance.copy or latest
     return StoredResult(f"version {version} in {archive}", provenance, settings, project, model)
 
 
-def _save_result(state: Path, manifest: Manifest, best_by: BestSpec | None, target: Path, key_file: Path | None) -> int:
-    """Save the result in an unpacked archive with all of its tensors, and return the number of its version."""
+def _save_version(
+    state: Path, manifest: Manifest, best_by: BestSpec | None, choice: Choice, target: Path, key_file: Path | None
+) -> tuple[int, dict[str, float]]:
+    """Save a version in an unpacked archive with all of its tensors, and return its number and its metrics."""
     from metisfl_controller.state.store import Store  # Only archives need it, and it takes long to import.
 
     key = ModelKey.read(key_file) if key_file else None
     with closing(Store(state, manifest.uid, manifest.federation)) as store:
         store.best_by = best_by
-        version, _ = save_version(store, "result", target, key)
-    return version
+        version, _ = save_version(store, None if choice == "final" else choice, target, key)
+        return version, {name: mean.value for name, mean in store.history.metrics().get(version, {}).items()}
 
 
 def _folder_around(file: Path) -> RunFolder | None:

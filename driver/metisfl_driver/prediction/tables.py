@@ -10,12 +10,14 @@ from typing import Any
 import numpy as np
 
 from metisfl.spec.derived import Recipe
+from metisfl.spec.table import ColumnSpec
 from metisfl.tables.preparation import is_missing
 from metisfl.text import listed, plural
 from metisfl_driver.prediction import Notify, PredictionError
-from metisfl_learner.tables.clipping import CLIPPED, clip, describe_clipped, without_bounds
+from metisfl_driver.prediction.far_inputs import FarInputs, Moments
+from metisfl_learner.tables.clipping import clip, without_bounds
 from metisfl_learner.tables.derivation import Derivation
-from metisfl_learner.tables.errors import TableError
+from metisfl_learner.tables.errors import TableError, shown
 from metisfl_learner.tables.options import PREFIX, FileOptions
 from metisfl_learner.tables.reading import TableRows, name_of, read_pieces
 from metisfl_learner.tables.splitting import EVALUATE_ON
@@ -40,6 +42,16 @@ class TableReader:
     notify: Notify
     options: Mapping[str, Any] = field(default_factory=dict)
     """The reading options in the learner's code, which the parameters override."""
+
+    moments: Mapping[str, Moments] = field(default_factory=dict)
+
+    @property
+    def file_options(self) -> FileOptions:
+        parameters = {name: value for name, value in self.parameters.items() if name != EVALUATE_ON}
+        try:
+            return FileOptions(**self.options).overridden_by(parameters)
+        except TableError as error:
+            raise PredictionError(f"{error}{self._advice(str(error))}") from None
 
     def all_rows(self, source: Any) -> Iterator[TableRows]:
         """Yield every row, with the columns that the model does not read."""
@@ -75,14 +87,15 @@ class TableReader:
         strict = [column for column in columns if column.name not in behind_inputs]
 
         clipped: Counter[str] = Counter()
+        unknown: dict[str, str] = {}
+        far = FarInputs({name: self.moments[name] for name in self.inputs if name in self.moments})
         invalid: list[str] = []
         empty, rows_read = [column.name for column in tolerant], 0
         try:
-            parameters = {name: value for name, value in self.parameters.items() if name != EVALUATE_ON}
             pieces = read_pieces(
                 source,
                 [*without_bounds(tolerant), *strict],
-                FileOptions(**self.options).overridden_by(parameters),
+                self.file_options,
                 lambda text: self.notify(f"warning: {text}"),
                 others=[*recipe.columns, recipe.table.person],
                 lenient=behind_inputs,
@@ -91,16 +104,19 @@ class TableReader:
             for piece in pieces:
                 rows, counts = clip(piece, tolerant)
                 clipped.update(counts)
+                unknown = {**piece.unknown, **unknown}
                 empty = [name for name in empty if is_missing(rows.columns[name]).all()]
                 rows_read += len(rows.numbers)
                 derivation = Derivation(rows, recipe, clips=True)
                 invalid = invalid or derivation.replaced(names)
                 selected = derivation.table(names)
+                far.add(selected.columns, selected.numbers)
                 yield selected, len(rows.numbers) - len(selected.numbers)
         except TableError as error:
             raise PredictionError(f"{error}{self._advice(str(error))}") from None
-        if clipped:
-            self.notify(f"warning: {CLIPPED} ({describe_clipped(name_of(source), clipped)})")
+        changes = [_describe_change(recipe.columns[name], count, unknown.get(name)) for name, count in clipped.items()]
+        for finding in (*changes, *far.findings()):
+            self.notify(f"warning: {name_of(source)}: {finding}")
         if empty and rows_read >= _MANY_ROWS:
             where = f"{name_of(source)} has no value in {listed([repr(name) for name in empty])}"
             self.notify(f"warning: {where}; the model gets a missing value for every row")
@@ -114,3 +130,16 @@ class TableReader:
         if f"parameter {PREFIX}" in message.replace("'", ""):
             return "\nGive a parameter with -p NAME=VALUE"
         return ""
+
+
+def _describe_change(column: ColumnSpec, count: int, unknown: str | None) -> str:
+    """Describe the values that `clip` has changed in a column. `unknown` is the first of them, if it is a category."""
+    if unknown is None:
+        return (
+            f"column '{column.name}' is beyond its min or max in {plural(count, 'row')}, and is clipped there; check "
+            "the unit and the codes for missing values"
+        )
+    return (
+        f"column '{column.name}' has an unknown category in {plural(count, 'row')}, such as {shown(unknown)}, which is "
+        f"taken as missing; the model knows {listed(map(shown, column.values or ()))}"
+    )

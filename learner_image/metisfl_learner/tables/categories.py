@@ -26,7 +26,7 @@ _WHOLE_NUMBER = re.compile(r"([-+]?[0-9]{1,18})([.,]00?)?")
 def to_indices(cells: Cells, values: Sequence[str], notation: Notation, *, strict: bool = True) -> NDArray[np.int32]:
     """Return the index of each cell in `values`, and ABSENT for missing values. Other values become UNKNOWN, or raise
     CellError if `strict` is set. Raises TableError for a wrong mapping."""
-    index_of = _matcher(values, notation)
+    index_of = matcher(values, notation)
     texts, positions = distinct_codes(cells)
     indices: NDArray[np.int32] = np.array([index_of(text) for text in texts], np.int32)[positions]
     if strict and (unknown := indices == UNKNOWN).any():
@@ -40,7 +40,7 @@ def to_indices(cells: Cells, values: Sequence[str], notation: Notation, *, stric
 def declares_labels(cells: Cells, values: Sequence[str], notation: Notation) -> bool:
     """Return whether `values` stand for the column's labels instead of its codes. That is one choice for the whole
     column, because a label can look like another value's code."""
-    index_of = _matcher(values, notation)
+    index_of = matcher(values, notation)
     options = notation.own
     labels = labels_of(cells, options)
 
@@ -97,7 +97,7 @@ def without_midnight(text: str) -> str:
     return text.strip().removesuffix(" 00:00:00")
 
 
-def _matcher(values: Sequence[str], notation: Notation) -> Callable[[str], int]:
+def matcher(values: Sequence[str], notation: Notation) -> Callable[[str], int]:
     """Return a function that gives a cell's index in `values`, ABSENT or UNKNOWN. The column's own options win over
     declared values, and these win over other markers, so NA can be a country."""
     options = notation.own

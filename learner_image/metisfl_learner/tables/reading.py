@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 from metisfl.spec.table import ColumnSpec, ColumnType, comparable
 from metisfl.tables.preparation import Columns, Preparation
 from metisfl.tables.threads import in_threads
-from metisfl_learner.tables.categories import ABSENT, declares_labels, to_indices
+from metisfl_learner.tables.categories import ABSENT, UNKNOWN, declares_labels, to_indices
 from metisfl_learner.tables.cells import BOOLEANS, Cells, ReaderArguments, Sheet
 from metisfl_learner.tables.dates import to_days
 from metisfl_learner.tables.errors import CellError, TableError
@@ -59,6 +59,9 @@ class TableRows:
 
     unused: Sequence[tuple[str, Cells]] = ()
     """With `keep_unused`: the heading and the cells of each column that was not converted, or has parts."""
+
+    unknown: Mapping[str, str] = field(default_factory=dict)
+    """The first undeclared value of each `lenient` category that has one."""
 
     def partition(self, index: int, count: int) -> TableRows:
         """Return one of `count` disjoint parts. A row stays in its part when others change, as do all rows of a
@@ -190,6 +193,10 @@ class _RowReader:
         }
         if absent:
             self.note(f"it lacks these optional columns: {', '.join(map(repr, absent))}")
+        unknown = {}
+        for column in present:
+            if column.values and column.name in self.lenient and (found := converted[column.name] == UNKNOWN).any():
+                unknown[column.name] = sheet.columns[position(column.name)].all_texts()[found.argmax()]
         # A time stamp often identifies a row, so it is kept beside a prediction although its parts are used.
         used = [position(column.name) for column in present if not column.parts]
         return TableRows(
@@ -200,6 +207,7 @@ class _RowReader:
             warnings=self._warnings,
             float32=[name for name, cells in numeric.items() if _is_float32(cells)],
             unused=_unused_columns(sheet, used) if self.keep_unused else (),
+            unknown=unknown,
         )
 
     def _with_one_decimal_mark(self, sheet: Sheet, numeric: Mapping[str, Cells]) -> Sheet:

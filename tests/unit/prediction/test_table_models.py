@@ -15,6 +15,7 @@ import torch
 from sklearn import metrics
 
 import metisfl
+from metisfl_driver.prediction.far_inputs import FarInputs, Moments
 from metisfl_learner.tables import pieces
 from tests.unit.prediction.stored_runs import command, edit, inputs, network, project, table, train
 
@@ -138,8 +139,9 @@ def test_unknown_values_are_counted_once_over_all_pieces(regression, patients, m
     patients.loc[100, "ward"] = "c"
     patients.to_csv("new.csv", index=False)
     result = command("predict", "run", "new.csv", "-o", "out.csv")
-    assert result.stderr.count("warning") == 1
-    assert "new.csv: 2 in 'age', 1 in 'ward'" in result.stderr
+    assert result.stderr.count("warning") == 2
+    assert "new.csv: column 'age' is beyond its min or max in 2 rows" in result.stderr
+    assert "new.csv: column 'ward' has an unknown category in 1 row, such as 'c'" in result.stderr
     expected = regression(patients.assign(age=patients.age.clip(0, 120)))
     np.testing.assert_allclose(pd.read_csv("out.csv").prediction, expected, rtol=1e-5)
 
@@ -188,6 +190,8 @@ def test_text_stays_text_in_a_spreadsheet(patients, monkeypatch):
         ("predict run new.csv -o out.csv -p table.colour=red", "there is no parameter table.colour"),
         ("predict run new.csv -o out.csv --analysis risk", "omit --analysis"),
         ("predict run new.csv -o out.csv --current-code", "name its folder with --project"),
+        ("predict run new.csv -o out.csv --threshold 0.2", "two classes, and this one predicts numbers"),
+        ("predict run new.csv -o out.csv --threshold 20", "a probability from 0 to 1"),
         ("evaluate run new.csv", "'outcome'"),
         ("evaluate run unlabelled.csv", "has no row with a true answer"),
     ],
@@ -254,3 +258,52 @@ def test_dates_are_read_in_the_day_order_of_the_training_whatever_a_batch_sugges
     batch.assign(seen=dates.strftime("%m/%d/%Y")).to_csv("test.csv", index=False)
     scores = json.loads(command("evaluate", "run", "test.csv", "--json", "-p", "table.dates=MM/DD/YYYY").stdout)
     assert scores["metrics"]["rmse"] == pytest.approx(1, rel=1e-3)
+
+
+def test_codes_and_other_units_are_named_with_their_rows(regression, patients, monkeypatch):
+    monkeypatch.setattr(pieces, "PIECE_BYTES", 2000)
+    coded = patients.copy()
+    coded.loc[[3, 190], "weight"] = 999
+    coded.to_csv("coded.csv", index=False)
+    said = command("predict", "run", "coded.csv").stderr
+    assert "column 'weight' is far outside the training data in 2 rows, such as 999 in row 5 " in said
+    assert said.count("warning") == 1
+    pounds = patients.weight * 2.2
+    patients.assign(weight=pounds).to_csv("pounds.csv", index=False)
+    assert f"training data in {(pounds > 75 + 5 * 12).sum()} rows" in command("predict", "run", "pounds.csv").stderr
+
+
+def test_new_rows_of_skewed_columns_are_not_far():
+    random = np.random.default_rng(0)
+    size = (2, 20_000)
+    columns = {
+        "income": random.lognormal(10, 1, size),
+        "debt": -random.lognormal(5, 1.5, size),
+        "rain": random.exponential(2, size) * (random.random(size) < 0.02),
+        "rare": (random.random(size) < 0.0005).astype(float),
+        "saturation": 100 - random.exponential(2, size),
+        "profit": random.standard_t(4, size),
+    }
+    far = FarInputs({name: Moments(trained.mean(), trained.std()) for name, (trained, _) in columns.items()})
+    far.add({name: new for name, (_, new) in columns.items()}, np.arange(20_000))
+    assert list(far.findings()) == []
+
+
+@pytest.mark.parametrize("labels", [[0, 1], [False, True], ["0", "1"], ["01", "02"], [0.5, 1.0]], ids=str)
+def test_predicted_classes_can_be_compared_with_the_frames(patients, labels):
+    probabilities = classifier(list(map(str, labels)))(patients)
+    frame = patients.assign(outcome=np.array(labels)[probabilities.argmax(axis=1)])
+    columns = metisfl.predict("run", frame).columns
+    assert list(columns["prediction"]) == list(frame.outcome) == list(columns["outcome"])
+
+
+def test_a_threshold_decides_when_the_second_class_is_predicted(patients):
+    risks = classifier(["no", "yes"])(patients)[:, 1]
+    threshold = round(float(np.quantile(risks, 0.7)), 4)
+    y = np.arange(200) % 10 == 0
+    patients.assign(outcome=np.where(y, "yes", "no")).to_csv("test.csv", index=False)
+    command("predict", "run", "new.csv", "-o", "out.csv", "--threshold", threshold)
+    assert list(pd.read_csv("out.csv").prediction == "yes") == list(risks >= threshold)
+    scores = json.loads(command("evaluate", "run", "test.csv", "--json", "--threshold", threshold).stdout)["metrics"]
+    assert list(scores)[:3] == ["auc", "recall", "precision"]
+    assert scores["precision"] == pytest.approx(metrics.precision_score(y, risks >= threshold))

@@ -1,0 +1,98 @@
+"""Finds numbers that lie far outside the training rows, from a column's mean and standard deviation alone. Pure.
+
+Extremes are single persons' values, so no model has them. Correct values of a skewed column, such as rainfall, lie up
+to 40 deviations from its mean, whereas a temperature in the wrong unit lies at 25. The limit for one value therefore
+grows with the column's deviation relative to its mean, as the tail of a log-normal distribution does. A second rule
+holds for any distribution: by Chebyshev's inequality, at most 4 % of the training rows are beyond 5 deviations.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+import numpy as np
+
+from metisfl.api.statistics import StatisticsDocument
+from metisfl.display.formatting import number
+from metisfl.spec.table import Scaling
+from metisfl.tables.preparation import Columns, Preparation
+from metisfl.text import plural
+
+# These distances are in standard deviations.
+_SHIFTED = 5
+_NEAREST_LIMIT = 15
+_FARTHEST_LIMIT = 200
+_LOG_NORMAL_LIMIT = 5.5
+
+# A column is named if at least this many of its values, and this share of them, are shifted.
+_SHIFTED_VALUES = 10
+_SHIFTED_SHARE = 0.25
+
+
+class Moments(NamedTuple):
+    """The mean and the standard deviation of a column in the training rows."""
+
+    mean: float
+    deviation: float
+
+    @property
+    def limits(self) -> tuple[float, float]:
+        """How many deviations a single value may lie below and above the mean."""
+        variation = self.deviation / max(abs(self.mean), self.deviation / 100)
+        variance = math.log1p(variation**2)
+        tail = math.expm1(_LOG_NORMAL_LIMIT * math.sqrt(variance) - variance / 2) / variation
+        away_from_zero = min(max(tail, _NEAREST_LIMIT), _FARTHEST_LIMIT)
+        # A column that varies by more than its mean can have a long tail on both sides, as a balance does.
+        towards_zero = _NEAREST_LIMIT * (1 if variation <= 1 else 3)
+        return (towards_zero, away_from_zero) if self.mean >= 0 else (away_from_zero, towards_zero)
+
+
+def moments_of(preparation: Preparation | None, statistics: StatisticsDocument | None) -> dict[str, Moments]:
+    """Return the moments in a model's scaling, or else in the statistics of its run. Private ones are too inexact."""
+    if preparation and preparation.table.scaling is Scaling.STANDARD and not preparation.table.is_private:
+        return {name: Moments(scaling.offset, scaling.scale) for name, scaling in preparation.numbers.items()}
+    columns = statistics.columns if statistics and statistics.count_error is None else []
+    return {each.name: Moments(each.mean, each.deviation or 1) for each in columns if each.mean is not None}
+
+
+class FarInputs:
+    """Counts the far values of some columns, over all pieces of a table."""
+
+    def __init__(self, moments: Mapping[str, Moments]) -> None:
+        self._moments = moments
+        self._present: Counter[str] = Counter()
+        self._shifted: Counter[str] = Counter()
+        self._far: Counter[str] = Counter()
+        self._first: dict[tuple[str, bool], str] = {}
+        """A description of the first value, by its column and by whether it is far or only shifted."""
+
+    def add(self, columns: Columns, row_numbers: np.typing.NDArray[np.intp]) -> None:
+        for name, moments in self._moments.items():
+            values = columns[name]
+            distances = (values - moments.mean) / moments.deviation
+            if 0 <= moments.mean <= 1 and moments.deviation**2 >= moments.mean * (1 - moments.mean) / 2:
+                distances[(values == 0) | (values == 1)] = 0  # The column can be the indicator of something rare.
+            below, above = moments.limits
+            self._present[name] += int(np.count_nonzero(~np.isnan(values)))
+            for is_far, counts, chosen in (
+                (False, self._shifted, np.abs(distances) > _SHIFTED),
+                (True, self._far, (distances < -below) | (distances > above)),
+            ):
+                if chosen.any():
+                    counts[name] += int(chosen.sum())
+                    self._first.setdefault((name, is_far), f"{values[chosen][0]:g} in row {row_numbers[chosen][0]}")
+
+    def findings(self) -> Iterator[str]:
+        """Yield a sentence for each column with far values."""
+        for name, (mean, deviation) in self._moments.items():
+            is_shifted = self._shifted[name] >= max(_SHIFTED_VALUES, _SHIFTED_SHARE * self._present[name])
+            if count := self._shifted[name] if is_shifted else self._far[name]:
+                yield (
+                    f"column '{name}' is far outside the training data in {plural(count, 'row')}, such as "
+                    f"{self._first[name, not is_shifted]} (training had a mean of {number(mean)} and a deviation of "
+                    f"{number(deviation)}); these predictions are unreliable, so check the unit and the codes for "
+                    "missing values"
+                )
