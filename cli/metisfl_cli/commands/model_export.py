@@ -6,10 +6,10 @@ import json
 import shlex
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from functools import partial
+from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -21,9 +21,10 @@ if TYPE_CHECKING:
     from metisfl.spec import Federation
     from metisfl.spec.table import TableSpec
     from metisfl.user_code.kept_code import CodeCopy
-    from metisfl_driver.prediction.stored import Provenance
+    from metisfl_driver.prediction.stored import Choice, Provenance, StoredResult
     from metisfl_learner.terms import Terms
 
+_ANALYSES = "this run has the results of analyses, and no trained model; `metisfl results` writes them to files"
 _SHOWN_CLASSES = 10
 _PREDICTION = {
     "model.joblib": ["import joblib", "predicted = joblib.load({file}).predict(x)"],
@@ -37,9 +38,8 @@ _PREDICTION = {
 """For each kind of exported file, the lines of Python that compute its outputs for the inputs `x`."""
 
 
-@click.command(short_help="Convert a trained model to the format of its framework.")
-@click.argument("file", type=click.Path(path_type=Path))
-@click.argument("model", type=click.Path(path_type=Path))
+@click.command(short_help="Convert a trained model to the format of its framework, or to ONNX.")
+@click.argument("paths", metavar="[FILE] RUN", nargs=-1, required=True, type=click.Path(path_type=Path))
 @click.option(
     "-o",
     "--output",
@@ -52,120 +52,281 @@ _PREDICTION = {
 @click.option(
     "--version",
     type=click.Choice(["result", "final", "best"]),
-    help="Which version of a run's folder to export. The result is the best version if the run keeps one, and "
-    "otherwise the final one.  [default: final]",
+    help="Which version of a run to export. The result is the best version if the run keeps one, and "
+    "otherwise the final one.  [default: result, or final if FILE is given without --format onnx]",
+)
+@click.option(
+    "file_format",
+    "--format",
+    type=click.Choice(["framework", "onnx"]),
+    default="framework",
+    show_default=True,
+    help="onnx writes a PyTorch predictor, with the preparation of a table's columns.",
+)
+@click.option(
+    "--example",
+    metavar="PATH",
+    type=click.Path(path_type=Path, exists=True),
+    help="For onnx: data that shows the shape of the inputs, if they are neither rows of a table nor images.",
+)
+@click.option(
+    "--key",
+    metavar="FILE",
+    type=click.Path(path_type=Path, dir_okay=False),
+    help="The model key, for an archive whose models are encrypted.",
 )
 @click.option("--merge", is_flag=True, help="Merge adapters such as LoRA into their base model, and write all of it.")
 @click.option("--learner", metavar="NAME", help="Learner of the FILE, such as silo-a-0.  [default: the first one]")
-@click.option("--current-code", is_flag=True, help="Use the code beside FILE, even if the run has a copy of its own.")
+@click.option("--current-code", is_flag=True, help="Use the project's code, even if the run has a copy of its own.")
 @parameters_option
 @click.pass_context
-def export(
-    context: click.Context,
-    file: Path,
-    model: Path,
-    output: Path,
-    version: str | None,
-    merge: bool,
-    learner: str | None,
-    current_code: bool,
-    parameters: dict[str, str],
-) -> None:
-    """Write MODEL in the format of its framework: a folder for from_pretrained, a .keras file, a fitted estimator of
-    scikit-learn, or a state dict of PyTorch. These are loaded again and compared with MODEL. A model that was trained
-    on a table comes with the preparation of its inputs.
+def export(context: click.Context, /, paths: tuple[Path, ...], **options: Any) -> None:
+    """Write the model of RUN in the format of its framework: a folder for from_pretrained, a .keras file, a fitted
+    estimator of scikit-learn, or a state dict of PyTorch. With --format onnx, write a file for ONNX Runtime, whose
+    answers are first compared with those of `metisfl predict`.
 
-    MODEL is a safetensors file of the federation in FILE, or the output folder of a run. A learner of that federation
-    is created in this process, as by `metisfl check`, so some data must be on this machine. If the code has changed
-    since the run, the command executes the run's own copy of it.
+    RUN is the output folder of a run, an archive of `metisfl export`, or a model's file. The command executes the run's
+    own copy of its code, so only use runs that you trust.
+
+    If the learner has no create_predictor, also give its Federation FILE. A learner of that federation is then created
+    in this process, as by `metisfl check`, so some data must be on this machine.
 
     \b
     Examples:
-      metisfl model export federation.yaml trained --version result -o adapter
+      metisfl model export trained
+      metisfl model export study.tar --format onnx -o served
       metisfl model export federation.yaml trained --version result --merge -o fine-tuned
     """
     require("learner", "threadpoolctl")
     from metisfl.display.formatting import size
-    from metisfl.wire.model_files import is_of_mock_run, read_model, read_preparation
-    from metisfl_cli.learners import chosen_learner, failures_shown, read_federation
-    from metisfl_cli.run_folders.exported_version import chosen_file, version_lines
-    from metisfl_cli.trial import learner as trial
+    from metisfl_cli.learners import failures_shown, read_federation
     from metisfl_driver.prediction import PredictionError
-    from metisfl_driver.prediction.stored import Provenance
-    from metisfl_learner.tasks.export import export_model
 
-    federation = read_federation(context, file)
-    if federation.spec.learner.command:
+    if len(paths) > 2:
+        raise click.UsageError("name one run, and the folder to write to with --output")
+    request = _Request(file=paths[0] if len(paths) == 2 else None, run=paths[-1], **options)
+    request.check()
+    federation = read_federation(context, request.file) if request.file else None
+    if federation is not None and federation.spec.learner.command:
         raise click.UsageError(
             "a script has no export, because only it knows its model's format. Save the model after its loop or after "
             "trainer.train(), where it is the final one. Or load MODEL into the script's model, without wrappers: "
             "model.load_state_dict(safetensors.torch.load_file(MODEL))"
         )
 
-    terms = chosen_learner(federation, learner)
+    output = request.output
     try:
-        if output.exists() and any(output.iterdir()):
-            raise click.UsageError(f"{output} is not empty; choose an empty or new folder with --output")
-        model = chosen_file(model, version)
-        weights = read_model(model)
-        preparation = read_preparation(model)
-        provenance = Provenance.of_model(model)
-        with model.open("rb") as opened:
-            if is_of_mock_run(opened):
-                click.echo(f"warning: {model} is of a mock run on invented rows; the export does not say so", err=True)
-    except OSError as error:
-        raise click.UsageError(f"{error.filename} cannot be read: {error.strerror}") from error
-    except (PredictionError, ValueError) as error:
-        raise click.UsageError(str(error)) from error
-
-    click.echo("\n".join(version_lines(model)))
-    _warn_of_other_parameters(federation, terms, parameters, provenance)
-    federation = _with_code_of_run(context, federation, provenance, is_current=current_code)
-    click.echo(f"creating {federation.spec.learner.entrypoint} as {terms.learner_id}", err=True)
-    try:
+        result = _open_version(context, request, federation)
         with _staging_folder(output) as staging, failures_shown():
-            export_model(trial.prepare(federation, terms, parameters), weights, staging, merge=merge)
-            if preparation:
-                _write_preparation(preparation, staging)
+            if federation is None or request.is_onnx:
+                instructions = _export_predictor(request, result, staging)
+            else:
+                instructions = _export_learner(request, result, federation, staging)
     except OSError as error:
         raise click.ClickException(f"{output} cannot be written: {error.strerror or error}") from error
-    except click.ClickException as error:
-        if preparation and _has_other_columns(preparation, federation.spec.derived_table):
-            raise click.ClickException(
-                f"{error.message}\n{model} was trained with another target or other columns than spec.table now "
-                "declares. Restore them for the export; the run's folder has them in its federation.yaml"
-            ) from error
-        raise
+    except PredictionError as error:
+        advice = ""
+        if isinstance(error.__cause__, NotImplementedError) and not request.is_onnx:
+            command = f"metisfl model export federation.yaml {shlex.quote(str(request.run))} --version result"
+            advice = f"\nWithout a predictor, an export needs the project and some of its data: {command}"
+        raise click.ClickException(f"{error}{advice}") from error
 
     for written in sorted(filter(Path.is_file, output.rglob("*"))):
         click.echo(f"{written}: {size(written.stat().st_size)}")
-    if preparation:
-        trained_with = _kept_parameters(provenance.copy, terms)
-        reading = terms.parameters if trained_with is None else trained_with
-        click.echo(_how_to_predict(output, preparation, {**reading, **parameters}))
-    elif federation.spec.table is not None:
-        click.echo(
-            f"warning: {model} does not say how the table was prepared, so the export does not either; export a file "
-            "that the federation has saved",
-            err=True,
+    if instructions:
+        click.echo(instructions)
+
+
+@dataclass(frozen=True)
+class _Request:
+    """The command's arguments and options."""
+
+    file: Path | None
+    run: Path
+    output: Path
+    version: Choice | None
+    file_format: str
+    example: Path | None
+    key: Path | None
+    merge: bool
+    learner: str | None
+    current_code: bool
+    parameters: dict[str, str]
+
+    @property
+    def is_onnx(self) -> bool:
+        return self.file_format == "onnx"
+
+    def check(self) -> None:
+        """Raise click.ClickException if the options do not fit together, or if their packages are missing."""
+        if self.output.exists() and any(self.output.iterdir()):
+            raise click.UsageError(f"{self.output} is not empty; choose an empty or new folder with --output")
+        if self.learner and self.file is None:
+            raise click.UsageError("--learner chooses from a Federation file; name that file before the run")
+        if self.example and not self.is_onnx:
+            raise click.UsageError("--example is only for --format onnx")
+        if self.is_onnx:
+            if self.merge or self.learner:
+                raise click.UsageError("--format onnx exports the whole predictor; omit --merge and --learner")
+            require("onnx", "torch", "onnx", "onnxruntime", "onnxscript")
+
+
+def _open_version(context: click.Context, request: _Request, federation: Federation | None) -> StoredResult:
+    """Return the version to export, and say which it is. Raises click.UsageError."""
+    import tarfile
+
+    from metisfl_cli.run_folders.exported_version import chosen_file, version_lines
+    from metisfl_driver.prediction import PredictionError
+    from metisfl_driver.prediction.stored import open_result
+
+    run = request.run
+    version = request.version or ("result" if federation is None or request.is_onnx else "final")
+    try:
+        if run.is_dir() and (run / "results.json").exists():
+            raise click.UsageError(_ANALYSES)
+        is_archive = not run.is_dir() and tarfile.is_tarfile(run)
+        if not is_archive:
+            run = chosen_file(run, version if run.is_dir() else request.version)
+        result = context.with_resource(open_result(run, request.file, request.key, version))
+    except OSError as error:
+        raise click.UsageError(f"{error.filename} cannot be read: {error.strerror}") from error
+    except PredictionError as error:
+        raise click.UsageError(str(error).replace("with --project", "before it")) from error
+    if result.model is None:
+        raise click.UsageError(_ANALYSES)
+    click.echo(f"exporting {result.name}" if is_archive else "\n".join(version_lines(run)))
+    return result
+
+
+def _export_predictor(request: _Request, result: StoredResult, folder: Path) -> str:
+    """Write the model that `create_predictor` builds, and return how to use it. Raises PredictionError and OSError."""
+    from metisfl_driver.prediction.models import explained, load_model
+    from metisfl_learner.adapters.predictor_export import export_predictor
+    from metisfl_learner.user_code.table_request import context_without_data
+
+    data = [request.example] if request.example else []
+    with load_model(result, request.parameters, None, _notify, is_current=request.current_code, data=data) as model:
+        assert model.source is not None
+        learner_class, trained, predictor = model.source
+        if request.is_onnx:
+            _notify("converting the model to ONNX, and comparing it with predict …")
+            from metisfl_driver.prediction.onnx_export import export_onnx
+
+            instructions = _how_to_run_onnx(request.output, export_onnx(model, folder, request.example))
+            needs_code = predictor.read is not None
+        else:
+            if not learner_class.export_model.__module__.startswith("metisfl_learner."):
+                _notify("note: the learner's own export_model is only called with the Federation file and its data")
+            with explained("the export"):
+                context = context_without_data(trained.parameters)
+                export_predictor(predictor, trained, learner_class.framework, folder, context, merge=request.merge)
+            instructions = _add_preparation(request, result, folder, result.settings.reading_options)
+            needs_code = True
+    if needs_code and result.settings.code.files and not request.current_code:
+        result.settings.code.write(folder / "code")
+        instructions += f"\ncreate_predictor in {request.output / 'code'} shows how the model gets its inputs."
+    return instructions
+
+
+def _export_learner(request: _Request, result: StoredResult, federation: Federation, folder: Path) -> str:
+    """Let a learner write the model, and return how to use it. Raises PredictionError, ReportedError and OSError."""
+    from metisfl.wire.model_files import read_preparation
+    from metisfl_cli.learners import chosen_learner
+    from metisfl_cli.trial import learner as trial
+    from metisfl_driver.prediction.models import read_weights
+    from metisfl_learner.exits import ReportedError
+    from metisfl_learner.tasks.export import export_model
+    from metisfl_learner.tasks.predictor_check import has_predictor
+    from metisfl_learner.user_code.loading import EntrypointError, load_class
+
+    assert result.model is not None
+    terms = chosen_learner(federation, request.learner)
+    weights = read_weights(result, _notify)
+    preparation = read_preparation(result.model)
+    _warn_of_other_parameters(federation, terms, request.parameters, result.provenance)
+    with _with_code_of_run(federation, result.provenance, is_current=request.current_code) as as_run:
+        _notify(f"creating {as_run.spec.learner.entrypoint} as {terms.learner_id}")
+        learner_class = load_class(as_run.spec.learner.entrypoint)
+        try:
+            export_model(trial.prepare(as_run, terms, request.parameters), weights, folder, merge=request.merge)
+        except ReportedError as error:
+            is_interrupted = isinstance(error.origin, KeyboardInterrupt)
+            if isinstance(error, EntrypointError) and has_predictor(learner_class) and not is_interrupted:
+                _notify(f"note: exporting the predictor, because the learner cannot be created ({error})")
+            elif preparation and _has_other_columns(preparation, federation.spec.derived_table):
+                raise click.ClickException(
+                    f"{error}\n{result.name} was trained with another target or other columns than spec.table now "
+                    "declares. Restore them for the export; the run's folder has them in its federation.yaml"
+                ) from error
+            else:
+                raise
+    if not any(folder.iterdir()):
+        return _export_predictor(request, result, folder)
+
+    if not preparation and federation.spec.table is not None:
+        _notify(
+            f"warning: {result.name} does not say how the table was prepared, so the export does not either; export a "
+            "file that the federation has saved"
         )
+    trained_with = _kept_parameters(result.provenance.copy, terms)
+    return _add_preparation(request, result, folder, terms.parameters if trained_with is None else trained_with)
+
+
+def _notify(line: str) -> None:
+    from metisfl.display.formatting import printable
+
+    click.echo(printable(line), err=True)
 
 
 @contextmanager
 def _staging_folder(output: Path) -> Iterator[Path]:
     """Yield a temporary folder, whose files are only moved to `output` if the block succeeds."""
+    is_new = not output.exists()
     output.mkdir(parents=True, exist_ok=True)
-    with TemporaryDirectory(dir=output, prefix=".unfinished-") as unfinished:
-        yield Path(unfinished)
-        for written in list(Path(unfinished).iterdir()):
-            written.rename(output / written.name)
+    try:
+        with TemporaryDirectory(dir=output, prefix=".unfinished-") as unfinished:
+            yield Path(unfinished)
+            for written in list(Path(unfinished).iterdir()):
+                written.rename(output / written.name)
+    finally:
+        if is_new and not any(output.iterdir()):
+            output.rmdir()
 
 
-def _write_preparation(preparation: str, folder: Path) -> None:
-    from metisfl.wire.model_files import PREPARATION_FILE
+def _add_preparation(request: _Request, result: StoredResult, folder: Path, reading: Mapping[str, str]) -> str:
+    """If the model was trained on a table, write its preparation, and return instructions for predicting."""
+    from metisfl.wire.model_files import PREPARATION_FILE, read_preparation
 
+    preparation = read_preparation(result.model) if result.model else ""
+    if not preparation:
+        return ""
     text = json.dumps(json.loads(preparation), indent=2, ensure_ascii=False)
     (folder / PREPARATION_FILE).write_text(f"{text}\n", encoding="utf-8")
+    files = [file.name for file in folder.iterdir()]
+    return _how_to_predict(request.output, files, preparation, {**reading, **request.parameters})
+
+
+def _how_to_run_onnx(output: Path, description: Mapping[str, Any]) -> str:
+    """Return instructions for an ONNX export. The indented lines form a Python program."""
+    inputs = description["inputs"]
+    lines = [
+        "import numpy as np, onnxruntime",
+        f"session = onnxruntime.InferenceSession({str(output / 'model.onnx')!r})",
+        f"{', '.join(description['outputs'])}, = session.run(None, {{",
+    ]
+    for name, entry in inputs.items():
+        if "values" in entry:
+            example = f"np.array([{entry['values'][0]!r}])"
+        elif "mean" in entry:
+            example = f"np.array([{entry['mean']:.4g}], 'float64')"
+        else:
+            example = f"np.zeros({[1, *entry['shape'][1:]]}, {entry['type']!r})"
+        lines.append(f"    {name!r}: {example},")
+    text = f"\nONNX Runtime gives the same answers as predict. {output / 'model.json'} describes all inputs:\n\n"
+    text += "".join(f"    {line}\n" for line in [*lines, "})"])
+    if derived := [name for name, entry in inputs.items() if "derived" in entry]:
+        text += f"\nCompute these inputs from the table's other columns: {listed(derived)}"
+    return text
 
 
 def _has_other_columns(preparation: str, declared: TableSpec | None) -> bool:
@@ -176,7 +337,7 @@ def _has_other_columns(preparation: str, declared: TableSpec | None) -> bool:
     return declared is None or trained_table.target != declared.target or trained_table.columns != declared.columns
 
 
-def _how_to_predict(output: Path, preparation: str, parameters: dict[str, str]) -> str:
+def _how_to_predict(output: Path, files: list[str], preparation: str, parameters: dict[str, str]) -> str:
     """Return instructions for predicting from a table with the exported model.
 
     The indented lines of the text form a Python program.
@@ -190,7 +351,7 @@ def _how_to_predict(output: Path, preparation: str, parameters: dict[str, str]) 
     ]
     for name, program in _PREDICTION.items():
         file = output / name
-        if file.exists():
+        if name in files:
             lines += [line.format(file=repr(str(file))) for line in program]
     text = (
         "\nThe model takes prepared inputs (filled, scaled and one-hot encoded), and gives wrong results for the "
@@ -211,18 +372,16 @@ def _how_to_predict(output: Path, preparation: str, parameters: dict[str, str]) 
     return text.rstrip()
 
 
-def _with_code_of_run(
-    context: click.Context, federation: Federation, provenance: Provenance, *, is_current: bool
-) -> Federation:
-    """Let this process import the code that made the model, and return the federation with its entrypoint."""
+@contextmanager
+def _with_code_of_run(federation: Federation, provenance: Provenance, *, is_current: bool) -> Iterator[Federation]:
+    """Let the block import the code that made the model, and yield the federation with its entrypoint."""
     from metisfl_driver.prediction.code import code_for_program
 
     learner = federation.spec.learner
-    notify = partial(click.echo, err=True)
-    code = code_for_program(provenance, learner.entrypoint, notify, is_current=is_current, option="--current-code")
-    entrypoint = context.with_resource(code)
-    learner = learner.model_copy(update={"entrypoint": entrypoint})
-    return federation.model_copy(update={"spec": federation.spec.model_copy(update={"learner": learner})})
+    code = code_for_program(provenance, learner.entrypoint, _notify, is_current=is_current, option="--current-code")
+    with code as entrypoint:
+        learner = learner.model_copy(update={"entrypoint": entrypoint})
+        yield federation.model_copy(update={"spec": federation.spec.model_copy(update={"learner": learner})})
 
 
 def _kept_parameters(copy: CodeCopy | None, learner: Terms) -> Mapping[str, str] | None:

@@ -13,6 +13,7 @@ import pytest
 import metisfl
 from metisfl.user_code.kept_code import CodeHistory
 from tests.cluster.image_pods import pod, service
+from tests.support import kept_script
 from tests.support.package_index import write_wheel
 
 LEARNER = """
@@ -76,10 +77,11 @@ def test_pods_run_the_project_with_the_versions_of_its_submission(
     assert result.model["w"].tolist() == [2 * 5 * 2.0 * 3.0]
     assert (result.rounds, list(result.metrics["w"])) == (2, [30.0, 60.0])
     assert result.report.is_file()
-    # The download has the modules that the learners ran, and no other file of the project.
+    # The download has the modules and settings that the learners used, and no other file of the project.
     history = CodeHistory.model_validate_json((tmp_path / "out" / "kept-code.json").read_bytes())
     code = history.copy_of(2).code
     assert code.files == {name: files[name].encode() for name in ("learner.py", "clinic/models/tiny.py")}
+    assert code.settings == {"settings.json": files["settings.json"].encode()}
     assert history.digests_of(2) == {code.sha256}
     assert handle.status().state == "Complete"
     assert "round committed" in handle.logs()
@@ -88,6 +90,15 @@ def test_pods_run_the_project_with_the_versions_of_its_submission(
     again = metisfl.submit(folder, namespace=restricted_lab.namespace, index_url="http://index:8080")
     with pytest.warns(UserWarning, match="this is the earlier result"):
         assert again.wait(60, output=tmp_path / "again").model["w"].tolist() == [60]
+    handle.delete()
+
+
+@pytest.mark.slow
+def test_pods_keep_the_code_and_the_settings_of_a_script(restricted_lab: Any, tmp_path: Path) -> None:
+    project = kept_script.write(tmp_path / "project", "python tools/train.py")
+    handle = metisfl.submit(project, namespace=restricted_lab.namespace)
+    handle.wait(240, output=tmp_path / "out")
+    assert kept_script.predict_after_edits(project, tmp_path / "out") == kept_script.ANSWER
     handle.delete()
 
 

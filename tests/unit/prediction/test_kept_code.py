@@ -23,6 +23,7 @@ from metisfl.spec import parse_federation
 from metisfl.user_code.kept_code import CodeCopy, CodeFiles, CodeHistory
 from metisfl.workspace import ARCHIVE
 from metisfl_driver.submission.objects import zipped
+from metisfl_learner.tables import read_inputs
 from tests.unit.prediction.stored_runs import command, edit, federation, inputs, network, project, table, train
 
 TABLE = table(["no", "yes"])
@@ -336,3 +337,21 @@ def test_an_edited_settings_file_changes_no_prediction_unless_it_is_named(file, 
         monkeypatch.chdir(tmp_path)
         shutil.rmtree("project")
         assert predicted() == 6
+
+
+def test_a_predictor_is_exported_without_the_project_or_its_data(patients):
+    project()
+    train(network(2), table=TABLE)
+    Path("project/federation.yaml").write_text(json.dumps(federation(table=TABLE)))
+    command("export", "./run", "-o", "run.tar")
+    assert "exporting the predictor" in command("model", "export", "project", "run.tar", "-o", "a").stderr
+    sys.modules.pop("learner", None)
+    code = Path("project/learner.py").read_text()
+    shutil.rmtree("project")
+    command("model", "export", "run", "-o", "b")
+    command("model", "export", "run.tar", "-o", "c")
+    for folder in "abc":
+        torch.testing.assert_close(torch.load(f"{folder}/model.pt"), network(2).state_dict())
+        np.testing.assert_allclose(read_inputs(folder, "new.csv"), inputs(patients), atol=1e-6)
+        assert Path(folder, "code/learner.py").read_text() == code
+    assert "there is no best version" in command("model", "export", "run.tar", "--version", "best").stderr

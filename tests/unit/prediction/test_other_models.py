@@ -7,6 +7,7 @@ import shutil
 import sys
 from pathlib import Path
 
+import joblib
 import numpy as np
 import pandas as pd
 import pytest
@@ -153,3 +154,19 @@ def test_a_faulty_predictor_is_explained(old, new, message):
     result = command("predict", "run", "points.txt", "-o", "out.csv")
     assert message in result.stderr
     assert (result.exit_code, Path("out.csv").exists()) == (1, False)
+
+
+ESTIMATOR = """from sklearn.linear_model import LinearRegression
+        model = LinearRegression().fit([[0], [1]], [0, slope])
+        return Predictor(model.predict, read)"""
+
+
+@pytest.mark.parametrize("has_estimator", [True, False])
+def test_a_predictor_of_another_framework_is_exported(has_estimator):
+    own_run(OWN.replace("return Predictor(lambda x: slope * np.array(x), read)", ESTIMATOR) if has_estimator else OWN)
+    said = command("model", "export", "run").stderr
+    if has_estimator:
+        assert joblib.load("exported/model.joblib").predict([[2]]) == pytest.approx(12)
+    else:
+        assert "only the weights are written" in said
+        assert metisfl.read_model("exported/model.safetensors")["weight"] == 2

@@ -54,9 +54,17 @@ def export_keras(model: keras.Model, folder: Path, inputs: Any, warn: Warn) -> N
         require_same_outputs(_flat_outputs(loaded, inputs), expected, _ADVICE, coarse=coarse)
 
 
+def invented_inputs(model: keras.Model, features: int) -> Array | None:
+    """Return a few rows with this many features or else in the shape of the model's input, or None if it is unknown."""
+    shape = (None, features) if features else getattr(model, "input_shape", None)
+    if not isinstance(shape, tuple) or None in shape[1:]:
+        return None
+    return np.random.default_rng(0).random((4, *shape[1:]), np.float32)
+
+
 def _flat_outputs(model: keras.Model, inputs: Any) -> Array:
     """Return the model's predictions for `inputs` as one vector."""
-    outputs = keras.tree.flatten(model.predict(inputs, verbose=0))
+    outputs = [] if inputs is None else keras.tree.flatten(model.predict(inputs, verbose=0))
     # Ragged and sparse outputs are left out.
     return np.concatenate([np.empty(0), *(output.ravel() for output in outputs if isinstance(output, np.ndarray))])
 

@@ -15,6 +15,7 @@ from torch import Tensor, nn
 from metisfl_learner.adapters.exports import require_same_outputs
 from metisfl_learner.adapters.torch import merging
 from metisfl_learner.adapters.torch.tensors import quantized
+from metisfl_learner.adapters.torch.tensors.weights import tensor_of
 from metisfl_learner.adapters.torch.tensors.wrappers import SentNames, plain_names, unwrapped
 from metisfl_learner.learner import Array, LearnerContext
 
@@ -37,6 +38,11 @@ def export_module(model: nn.Module, folder: Path, context: LearnerContext, batch
         if len(_float_types(inner)) > 1 and not quantized.is_quantized(inner):
             inner.float()
         _export_whole(inner, folder, context, batch, _outputs(inner, batch))
+
+
+def export_weights(weights: Mapping[str, Array], folder: Path) -> None:
+    """Write the weights of a module as its state dict. Raises ValueError."""
+    _export_state({name: tensor_of(array) for name, array in weights.items()}, folder / STATE_DICT_FILE)
 
 
 def _export_state(state: Mapping[str, Tensor], file: Path) -> None:
