@@ -39,7 +39,6 @@ ADDED = {
     "context.masks_metrics": "0.8.0",
     "torch_predictor(preprocess=)": "0.8.0",
     "torch_predictor(postprocess=)": "0.8.0",
-    "Predictor(model=)": "0.8.0",
     "context.report": "0.8.0",
     "metisfl_learner.script.report": "0.8.0",
 }
