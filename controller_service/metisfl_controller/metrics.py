@@ -85,6 +85,14 @@ class ControllerMetrics:
         self._awaited_sites = gauge(
             "metisfl_awaited_sites", "Absent learners of an external group that training is waiting for", "group"
         )
+        self._absent = gauge(
+            "metisfl_learner_absent",
+            "1 for each learner that has a pod or has joined, and is not connected; only in federations of up to "
+            f"{MAX_WORK_SERIES} learners",
+            "learner",
+            "group",
+            registry=round_registry,
+        )
 
         self._work_seconds = gauge(
             "metisfl_work_seconds",
@@ -180,6 +188,12 @@ class ControllerMetrics:
         self._awaited_sites.clear()
         for group, count in counts.items():
             self._awaited_sites.labels(self._federation, group).set(count)
+
+    def absent_learners(self, learners: Iterable[str]) -> None:
+        """Export the learners that are not connected. Others lose their series."""
+        self._absent.clear()
+        for learner in learners:
+            self._absent.labels(self._federation, learner, learner.rpartition("-")[0]).set(1)
 
     def long_work(self, works: Mapping[str, WorkDocument], stalled_members: Iterable[str] = ()) -> None:
         """Export the long work of learners, beginning with what has stalled. Other learners lose their series.

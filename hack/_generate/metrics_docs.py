@@ -8,6 +8,7 @@ from metisfl.api.documents import WorkDocument
 from metisfl.logs import logger
 from metisfl_controller.metrics import ControllerMetrics
 from metisfl_operator.metrics import OperatorMetrics
+from metisfl_operator.watching.overview import GAUGES, Figure
 from metisfl_operator.watching.resync import WatchedFederation
 
 from . import ROOT, replace_between
@@ -30,6 +31,7 @@ def registries() -> dict[str, CollectorRegistry]:
     controller.learners("ready", 1)
     controller.evaluators("working", 1)
     controller.awaited_sites({"hospital": 0})
+    controller.absent_learners(["a-0"])
     work = WorkDocument(activity="Training", fraction=0.5, seconds=60, silent_seconds=0, seconds_left=60)
     controller.long_work({"a-0": work})
     controller.privacy(1, 3, incomplete=False)
@@ -37,7 +39,8 @@ def registries() -> dict[str, CollectorRegistry]:
     controller.learner_metrics("a-0", {"accuracy": 0.5})
     operator = OperatorMetrics(CollectorRegistry())
     conditions = (("Queued", "True", "Pending"),)
-    queued = WatchedFederation(generation=1, state="queued", queued="Pending", conditions=conditions)
+    figures = tuple(Figure(gauge, labels, 1) for gauge, (labels, _) in GAUGES.items())
+    queued = WatchedFederation(generation=1, state="queued", queued="Pending", conditions=conditions, figures=figures)
     operator.follow(lambda: {("docs", "docs"): queued}, lambda: 0.0)
     operator.follow_namespaces(["docs"], lambda _: False)
     return {"controller": controller.registry, "operator": operator.registry}

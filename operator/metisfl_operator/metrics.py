@@ -15,6 +15,7 @@ from prometheus_client.registry import Collector
 
 from metisfl.host.listening import ALL_ADDRESSES, HttpServer
 from metisfl_operator.reconcile.reconciler import InvalidFederationError
+from metisfl_operator.watching.overview import GAUGES
 from metisfl_operator.watching.queue import Key
 from metisfl_operator.watching.resync import STATES, WatchedFederation
 
@@ -104,7 +105,7 @@ class OperatorMetrics:
 
 @dataclass(frozen=True)
 class _EachFederation(Collector):
-    """Collects the gauges for each federation's conditions and queue state.
+    """Collects the gauges for each federation's status.
 
     It reads what the watch has reported, so the series need no reconciliation, and end when a federation is deleted.
     """
@@ -124,9 +125,15 @@ class _EachFederation(Collector):
             "1 for each federation that waits in a queue",
             labels=(*federation, "reason"),
         )
+        gauges = {
+            name: GaugeMetricFamily(f"metisfl_operator_federation_{name}", meaning, labels=(*federation, *labels))
+            for name, (labels, meaning) in GAUGES.items()
+        }
         for key, entry in self.index().items():
+            for figure in entry.figures:
+                gauges[figure.gauge].add_metric((*key, *figure.labels), figure.value)
             for condition in entry.conditions:
                 conditions.add_metric((*key, *condition), 1)
             if entry.queued:
                 queued.add_metric((*key, entry.queued), 1)
-        yield from (conditions, queued)
+        yield from (conditions, queued, *gauges.values())

@@ -34,6 +34,10 @@ def has_type(value, expected):
         return isinstance(value, list) and all(has_type(each, arguments[0]) for each in value)
     if origin is None and issubclass(expected, Enum):
         return value in [each.value for each in expected]
+    if isinstance(value, dict) and hasattr(expected, "from_json"):
+        # The classes leave the items of some lists unparsed.
+        parsed = expected.from_json(value)
+        return holds(value, json.loads(JSONEncoder().encode(parsed))) and has_type(parsed, expected)
     fields = get_type_hints(type(value))
     return isinstance(value, int | float if expected is float else origin or expected) and all(
         has_type(getattr(value, name), each) for name, each in fields.items()

@@ -7,7 +7,7 @@
 {{- $json := $.Files.Get $path }}
 {{- if $suffix }}
 {{- /* Grafana refuses two dashboards with the same uid, or with the same title in one folder. */}}
-{{- $dashboard := fromJson $json }}
+{{- $dashboard := $json | replace "/d/metisfl-federation?" (printf "/d/metisfl-federation%s?" $suffix) | fromJson }}
 {{- $title := printf "%s (%s/%s)" $dashboard.title $.Release.Namespace $.Release.Name }}
 {{- $json = set (set $dashboard "uid" (print $uid $suffix)) "title" $title | toPrettyJson }}
 {{- end }}

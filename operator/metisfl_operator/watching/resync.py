@@ -23,6 +23,7 @@ from metisfl_operator.reconcile.reconciler import is_ours
 from metisfl_operator.resources.metadata import Manifest
 from metisfl_operator.watching.object_cache import ObjectCache
 from metisfl_operator.watching.object_store import name_of
+from metisfl_operator.watching.overview import Figure, figures
 from metisfl_operator.watching.queue import Key
 
 log = logging.getLogger(__name__)
@@ -59,6 +60,7 @@ class WatchedFederation:
     """Why it waits in a queue, as the reason of that condition."""
     conditions: tuple[tuple[str, str, str], ...] = ()
     """The type, status and reason of each condition."""
+    figures: tuple[Figure, ...] = ()
 
     @property
     def is_at_rest(self) -> bool:
@@ -77,7 +79,9 @@ def watched(manifest: Mapping[str, Any]) -> WatchedFederation:
         (condition.reason for condition in true_conditions if condition.type == ConditionType.QUEUED), ""
     )
     conditions = tuple((condition.type, condition.status, condition.reason) for condition in status.conditions)
-    return WatchedFederation(generation, _state(status.conditions), queued_reason, conditions)
+    is_private = "differentialPrivacy" in manifest.get("spec", {}).get("privacy", {})
+    shown = tuple(figures(status, is_private=is_private))
+    return WatchedFederation(generation, _state(status.conditions), queued_reason, conditions, shown)
 
 
 def _state(conditions: Iterable[Condition]) -> str:

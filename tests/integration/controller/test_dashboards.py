@@ -10,6 +10,7 @@ import numpy as np
 import pytest
 from prometheus_client import CollectorRegistry, generate_latest
 
+from metisfl.api.documents import WorkDocument
 from metisfl.logs import logger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_controller.metrics import ControllerMetrics
@@ -25,7 +26,9 @@ RECENT = 2
 """The number of rounds between the first and the last scrape within $__rate_interval. That is barely longer, so
 that Prometheus does not extrapolate."""
 VARIABLES = {"$__rate_interval": "130001ms", "$__range": "3h", "$namespace": "team-a", "$federation": "test"}
-BEHIND = "Unknown: the operator is behind the API server"
+BEHIND = "The operator is behind the API server"
+STATES = DASHBOARDS["federation"]["panels"][0]["fieldConfig"]["defaults"]["mappings"][0]["options"]
+STATE = {word["text"]: int(number) for number, word in STATES.items()}
 PRIVATE = {
     "arrays": {"w": np.ones(4, np.float32)},
     "privacy": {"differentialPrivacy": {"unit": "Learner", "epsilon": "3", "clipNorm": "2"}},
@@ -45,22 +48,27 @@ class Recording:
         self.scrapes.append((self.time, text, {"namespace": namespace, "pod": pod}))
 
     def query(self, server, query):
-        for name, value in {**VARIABLES, "$learner": "a-0"}.items():
+        for name, value in {**VARIABLES, "$learner": "a-0", "$metric": "accuracy"}.items():
             query = query.replace(name, value)
         return server.query(query, self.time)
 
-    def panels(self, server):
-        """The values of each panel at the end, by their legends."""
+    def panels(self, server, *titles):
+        """The values of each panel at the end, by their legends. A table's cells are also named by their labels."""
+
+        def legend(target, labels):
+            if target.get("format") == "table":
+                return " ".join([target["legendFormat"], *labels.values()])
+            return re.sub(r"{{(\w+)}}", r"{\1}", target["legendFormat"]).format(**labels)
+
         return {
             f"{name}: {panel['title']}": {
-                re.sub(r"{{(\w+)}}", r"{\1}", target["legendFormat"]).format(**found["metric"]): float(
-                    found["value"][1]
-                )
+                legend(target, found["metric"]): float(found["value"][1])
                 for target in panel["targets"]
                 for found in self.query(server, target["expr"])
             }
             for name, dashboard in DASHBOARDS.items()
             for panel in dashboard["panels"]
+            if not titles or panel["title"] in titles
         }
 
     def choices(self, server):
@@ -74,16 +82,35 @@ class Recording:
         }
 
 
-def federation(**conditions):
-    usual = {"message": "text", "observedGeneration": 1, "lastTransitionTime": "2024-05-01T10:00:00Z"}
+def federation(figures=(), **conditions):
+    usual = {
+        "message": "RowsDropped (a-0): text",
+        "observedGeneration": 1,
+        "lastTransitionTime": "2024-05-01T10:00:00Z",
+    }
     listed = [{"type": kind, "status": status, "reason": why, **usual} for kind, (status, why) in conditions.items()]
-    return watched({"metadata": {"generation": 1}, "status": {"conditions": listed}})
+    return watched({"metadata": {"generation": 1}, "status": {"conditions": listed, **dict(figures)}})
+
+
+def progress(committed, best, accuracy):
+    """The figures in the status of a run of nine rounds."""
+    model = {"version": committed, "sha256": "0" * 64, "location": "models"}
+    result = {"version": best, "metrics": [{"name": "accuracy", "value": accuracy}]}
+    return {"currentRound": committed, "maxRounds": 9, "globalModel": model, "result": result}
+
+
+def exported(only=None, *, leads=True, lag=0.0, refused=False):
+    metrics = OperatorMetrics(CollectorRegistry())
+    metrics.follow(lambda: {("team-a", "test"): only} if only else {}, lambda: lag)
+    metrics.follow_namespaces(["team-b"], lambda _: refused)
+    metrics.leader.set(leads)
+    return generate_latest(metrics.registry).decode()
 
 
 def operator():
     dead = ("False", "Unschedulable")
     index = {
-        ("team-a", "test"): federation(ControllerAvailable=("True", "Serving"), Progressing=("True", "Training")),
+        ("team-a", "test"): federation(progress(ROUNDS, 4, "0.5"), Progressing=("True", "Training")),
         ("team-a", "dead"): federation(ControllerAvailable=dead, Progressing=dead),
         ("team-b", "test"): federation(Suspended=("True", "Suspended"), Progressing=("False", "Suspended")),
     }
@@ -119,7 +146,8 @@ async def test_every_panel_shows_the_numbers_of_the_history(tmp_path, training, 
                 table, f"metisfl_round{{.*}} {version + 1}.0", f"metisfl_model_metric.* {version * 7 / 64}"
             )
             recording.time += ROUND_SECONDS
-            recording.add(text)
+            # These gauges are only set at the controller's ticks, so the tests below cover them.
+            recording.add(re.sub(r"^metisfl_(work|learner_absent).*\n", "", text, flags=re.MULTILINE))
             aggregated.append(float(re.search(r"metisfl_aggregation_seconds_sum\S+ (\S+)", text)[1]))
             with replicas["operator-1"].reconciling(iter((0.0, 0.3)).__next__):
                 pass
@@ -141,42 +169,58 @@ async def test_every_panel_shows_the_numbers_of_the_history(tmp_path, training, 
 
     deadline = float(re.search(r"metisfl_round_deadline_timestamp_seconds{\S+ (\S+)", text)[1])
     assert deadline - seconds(status["round"]["startedAt"]) == pytest.approx(600)
-    accuracy, own = {"accuracy (Learners)": history[-1]["metrics"][0]["value"]}, {"accuracy": ROUNDS / 16}
+    accuracy = history[-1]["metrics"][0]["value"]
+    own = {"This learner": ROUNDS / 16, "Lowest": ROUNDS / 16, "Highest": ROUNDS / 8}
     sent = mean(lambda each: each["bytesSent"]) / ROUND_SECONDS
     received = mean(lambda each: each["bytesReceived"]) / ROUND_SECONDS
     # The rejected upload is in no round of the history. It is half as large as the updates of a round.
     received *= 1 + 0.5 / RECENT
     accepted = 1 + sum(each["updates"] for each in history)
+    headline = {
+        "State": {BEHIND: STATE["Unknown"]},
+        "Progress": {"Progress": ROUNDS / 9},
+        "Rounds": {"current": status["currentRound"], "limit": 9, "result": 4},
+        "Learners ready": {"ready": 2, "desired": 2},
+        "Privacy budget ε": {"differential privacy": -1},
+    }
+    states = {state: int(state in ("Running", "Stuck", "Suspended")) for state in STATE if state != "Unknown"}
+    overall = {"States": states, "Operator": {BEHIND: 1}}
     expected = {
-        "federation: Conditions": {"ControllerAvailable: True (Serving)": 1, "Progressing: True (Training)": 1},
-        "federation: Round": {"round": status["currentRound"]},
-        "federation: Model version": {"version": history[-1]["version"]},
-        "federation: Learners ready": {"ready": 2, "desired": 2},
-        "federation: Metrics": accuracy,
-        "federation: Metrics of the global model": accuracy,
+        **{f"{name}: {title}": values for name in ("federation", "site") for title, values in headline.items()},
+        **{f"{name}: {title}": values for name in ("federations", "operator") for title, values in overall.items()},
+        "federation: Model": {"Result accuracy Learners": 0.5, "Last seen accuracy Learners": accuracy},
+        "federation: Waiting for": {},
+        "federation: Warnings": {},
+        "federation: $metric": {"Learners": accuracy},
         "federation: Learners": {"desired": 2, "connected": 2, "ready": 2, "participating": 2},
         "federation: Duration of a round": {
-            "mean": mean(lambda each: seconds(each["endedAt"]) - seconds(each["startedAt"]))
+            "just ended": mean(lambda each: seconds(each["endedAt"]) - seconds(each["startedAt"])),
+            "mean": np.mean([seconds(each["endedAt"]) - seconds(each["startedAt"]) for each in history]),
         },
-        "federation: Time in the controller": {
-            "aggregate": np.diff(aggregated)[-RECENT:].mean(),
-            "commit": mean(lambda each: each["phaseSeconds"]["commit"]),
+        "federation: Total time in the controller": {
+            "aggregation": aggregated[-1],
+            "commit": sum(each["phaseSeconds"]["commit"] for each in history),
         },
         "federation: Network": {"sent": sent, "received": received},
         "federation: Uploads": {"accepted": accepted, "duplicate": 0, "late": 0, "rejected": 1},
-        "federation: Privacy budget ε": {},
-        "federations: Problems": {"team-a/dead: Unschedulable": 1, BEHIND: 1},
-        "federations: Round": {"team-a/test": status["currentRound"]},
-        "federations: Rounds in the last hour": {"team-a/test": len(history)},
+        "federations: Federations": {
+            "State test team-a Training": STATE["Running"],
+            "State dead team-a Unschedulable": STATE["Stuck"],
+            "State test team-b Suspended": STATE["Suspended"],
+            "Progress test team-a": ROUNDS / 9,
+            "Round test team-a": status["currentRound"],
+            "Round dead team-a": 0,
+            "Round test team-b": 0,
+            "Learners ready test team-a": 1,
+        },
+        "federations: Round": {"team-a/test": status["currentRound"], "team-a/dead": 0, "team-b/test": 0},
         "federations: Learners ready": {"team-a/test": 1},
         "federations: Rejected updates": {"team-a/test": 1},
         "federations: Network": {"team-a/test": sent + received},
         "federations: Model versions not yet in spec.output": {"team-a/test": 0},
-        "federations: Spent ε": {},
-        "site: Metrics on this learner's data": own,
-        "site: Model version": {"version": ROUNDS},
-        "site: Metrics over time": own,
-        "site: Lowest and highest of all learners": {"accuracy, lowest": ROUNDS / 16, "accuracy, highest": ROUNDS / 8},
+        "site: Metrics on this learner's data": {f"{column} accuracy": value for column, value in own.items()},
+        "site: Current work": {},
+        "site: $metric": own,
         "operator: Federations": dict.fromkeys(("progressing", "waiting", "suspended"), 1)
         | dict.fromkeys(("failed", "complete", "queued"), 0),
         "operator: Reconciliations": {"success": 1 / ROUND_SECONDS, "invalid": 0, "error": 0},
@@ -186,39 +230,94 @@ async def test_every_panel_shows_the_numbers_of_the_history(tmp_path, training, 
     with prometheus(tmp_path, recording.scrapes) as server:
         shown, choices = recording.panels(server), recording.choices(server)
     assert shown == {panel: pytest.approx(values, rel=1e-4) for panel, values in expected.items()}
-    assert choices == {"namespace": {"team-a", "team-b"}, "federation": {"test", "dead"}, "learner": {"a-0", "a-1"}}
+    assert choices == {
+        "namespace": {"team-a", "team-b"},
+        "federation": {"test", "dead"},
+        "learner": {"a-0", "a-1"},
+        "metric": {"accuracy"},
+    }
 
 
 def test_all_is_said_to_be_well_only_if_that_is_known(tmp_path):
-    def exported(only=None, *, leads=True, lag=0.0, refused=False):
-        metrics = OperatorMetrics(CollectorRegistry())
-        metrics.follow(lambda: {("team-a", "test"): only} if only else {}, lambda: lag)
-        metrics.follow_namespaces(["team-b"], lambda _: refused)
-        metrics.leader.set(leads)
-        return generate_latest(metrics.registry).decode()
-
-    well, no_operator = "No federation reports a problem", "Unknown: Prometheus finds no active operator"
-    training, refusal = ("True", "Training"), ("False", "NoMatchingParent")
+    no_operator, well, no_data = "Prometheus finds no active operator", "Up to date", "Prometheus has no data of it"
+    training, completed, refusal = ("True", "Training"), ("False", "Completed"), ("False", "NoMatchingParent")
+    missing, killed = ("True", "LearnersMissing"), ("False", "OutOfMemory")
+    conditions = [
+        ({"Progressing": training}, "Running", "Training"),
+        ({"Progressing": training, "RouteAccepted": refusal}, "Degraded", "NoMatchingParent"),
+        ({"Progressing": training, "LearnersReady": killed}, "Degraded", "OutOfMemory"),
+        ({"Progressing": missing, "LearnersReady": killed}, "Stuck", "OutOfMemory"),
+        ({"Progressing": missing, "LearnersReady": ("False", "Starting")}, "Waiting", "LearnersMissing"),
+        ({"Progressing": ("False", "Queued")}, "Waiting", "Queued"),
+        ({"Progressing": ("False", "Failed"), "Failed": ("True", "NoUpdates")}, "Failed", "NoUpdates"),
+        ({"Progressing": completed, "RouteAccepted": refusal}, "Complete", "Completed"),
+        ({"Progressing": completed, "ModelDelivered": ("False", "DeliveryFailed")}, "Degraded", "DeliveryFailed"),
+    ]
     moments = [
-        ("unrelated 1\n", no_operator),
-        (exported(leads=False), no_operator),
-        (exported(lag=7.0), BEHIND),
-        (exported(refused=True), "Unknown: the operator has no access to namespace team-b"),
-        (exported(), well),
-        (exported(federation(Progressing=training, RouteAccepted=("True", "RouteAccepted"))), well),
-        (exported(federation(Progressing=training, RouteAccepted=refusal)), "team-a/test: NoMatchingParent"),
-        (exported(federation(Progressing=("False", "Completed"), RouteAccepted=refusal)), well),
+        ("unrelated 1\n", no_operator, "Unknown", no_data),
+        (exported(leads=False), no_operator, "Unknown", no_data),
+        (exported(federation(Progressing=training), lag=7.0), BEHIND, "Unknown", BEHIND),
+        (exported(refused=True), "No access to namespace team-b", "Unknown", no_data),
+        *((exported(federation(**given)), well, state, reason) for given, state, reason in conditions),
     ]
     recording = Recording()
-    for text, _ in moments:
+    for text, *_ in moments:
         recording.time += 400  # Prometheus looks back for five minutes.
         recording.add(text, "metisfl-system", "operator-1")
     with prometheus(tmp_path, recording.scrapes) as server:
-        for (time, _, _), (text, expected) in zip(recording.scrapes, moments, strict=True):
-            shown = Recording(time).panels(server)
-            assert list(shown["federations: Problems"]) == [expected]
-            is_unknown = "Unknown: Prometheus has no conditions of this federation" in shown["federation: Conditions"]
-            assert is_unknown == ("Progressing" not in text)
+        for (time, _, _), (_, of_operator, state, reason) in zip(recording.scrapes, moments, strict=True):
+            shown = Recording(time).panels(server, "Operator", "State")
+            assert shown["federations: Operator"] == {of_operator: of_operator != well}
+            assert shown["federation: State"] == {reason: STATE[state]}
+
+
+def test_a_long_round_shows_whom_it_waits_for_and_the_result_outlasts_the_controller(tmp_path):
+    controller = ControllerMetrics(CollectorRegistry(), "test", logger("test"))
+    work = WorkDocument(activity="Training", fraction=0.75, seconds=8100, silent_seconds=1, seconds_left=2700)
+    controller.long_work({"a-0": work}, stalled_members=["b-0/learners-1"])
+    controller.absent_learners(["west-0"])
+    controller.awaited_sites({"west": 1, "east": 1, "north": 0})
+    controller.model_metrics({"accuracy": np.nan}, "Learners")
+    recording = Recording()
+    recording.add(generate_latest(controller.registry).decode())
+    recording.add(exported(federation(Progressing=("True", "Training"))), "metisfl-system", "operator-1")
+    recording.time += 3600
+    ended = federation(
+        progress(6, 4, "0.9") | {"privacy": {"epsilon": "2.5", "incomplete": True}},
+        Progressing=("False", "Completed"),
+        Complete=("True", "Plateau"),
+        ControllerAvailable=("False", "Expired"),
+        Warnings=("True", "WarningsReported"),
+    )
+    recording.add(exported(ended), "metisfl-system", "operator-1")
+    with prometheus(tmp_path, recording.scrapes) as server:
+        during, after = Recording().panels(server), recording.panels(server)
+
+    assert during["federation: State"] == {"NoProgress": STATE["Stuck"]}
+    own = {
+        "State Training a-0": 0,
+        "Progress Training a-0": 0.75,
+        "So far Training a-0": 8100,
+        "Left Training a-0": 2700,
+    }
+    assert during["site: Current work"] == own
+    assert during["federation: Waiting for"] == own | {"State b-0/learners-1": 2, "State west-0": 1, "State east": 1}
+    assert during["federation: Duration of a round"] == {"longest work in progress": 8100}
+
+    assert after["federation: State"] == {"Plateau": STATE["Complete"]}
+    assert after["federation: Progress"] == {"Progress": 1}
+    assert after["federation: Rounds"] == {"current": 6, "limit": 9, "result": 4}
+    assert after["federation: Privacy budget ε"] == {"at least": 2.5}
+    assert after["federation: Warnings"] == {"hidden RowsDropped": 1}
+    assert after["federation: Model"]["Result accuracy Learners"] == 0.9
+    assert np.isnan(after["federation: Model"]["Last seen accuracy Learners"])
+    assert after["federation: Waiting for"] == {}
+
+
+async def test_a_learner_whose_pod_has_not_connected_is_named(served):
+    async with served(learnerGroups=[{"name": "a", "replicas": 2}]) as table:
+        text = await scrape(table, "metisfl_learner_absent.* 1.0")
+    assert sorted(re.findall(r'metisfl_learner_absent.*learner="(.*)"', text)) == ["a-0", "a-1"]
 
 
 async def test_epsilon_is_that_of_the_status_and_a_lower_bound_is_marked(tmp_path, training):
@@ -237,7 +336,8 @@ async def test_epsilon_is_that_of_the_status_and_a_lower_bound_is_marked(tmp_pat
         shown = recording.panels(server)
     assert 0 < epsilon < 3
     assert shown["federation: Privacy budget ε"] == {"spent": epsilon, "budget": 3}
-    assert shown["federations: Spent ε"] == {"team-a/test": epsilon, "team-b/test, at least": 1.5}
+    spent = {cell: value for cell, value in shown["federations: Federations"].items() if cell.startswith("ε")}
+    assert spent == {"ε test spent team-a": epsilon, "ε test at least team-b": 1.5}
 
 
 async def test_a_diverged_model_shows_no_old_loss_and_a_restart_keeps_the_metrics(training, served):

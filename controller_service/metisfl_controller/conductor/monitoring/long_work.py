@@ -11,7 +11,7 @@ from metisfl.display.work import advice, work_text
 from metisfl.text import shortened
 from metisfl.time_limits import LONG_WORK_SECONDS
 from metisfl_controller.conductor.learners.connections import Connections
-from metisfl_controller.metrics import ControllerMetrics
+from metisfl_controller.metrics import MAX_WORK_SERIES, ControllerMetrics
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.progress import Work
 from metisfl_controller.rounds.machine import Machine
@@ -51,10 +51,21 @@ class LongWork:
         self._watched_at = now
         if self.machine.phase is Phase.ENDED:
             self.metrics.long_work({})
+            self.metrics.absent_learners(())
             return
         self.update_warnings()
         self.metrics.long_work(self.documents(), self._stalled_members)
+        self.metrics.absent_learners(self._absent())
         self._end_if_loading_hangs(now)
+
+    def _absent(self) -> list[str]:
+        """Return the learners that have a pod or have joined, and are not connected. Large federations name none."""
+        registry = self.connections.registry
+        if max(registry.desired, len(registry.learners)) > MAX_WORK_SERIES:
+            return []
+        groups = registry.sources.spec.learner_groups
+        with_pods = {f"{group.name}-{ordinal}" for group in groups for ordinal in range(group.pods)}
+        return [name for name in with_pods | registry.learners.keys() if not self.connections.has_stream(name)]
 
     def update_warnings(self) -> None:
         """Warn of each learner that has stalled, and withdraw the warnings of those that have recovered."""
