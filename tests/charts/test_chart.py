@@ -16,7 +16,9 @@ from helm_python.errors import HelmError
 from hack._generate import chart_readme
 from metisfl import __version__
 from metisfl_driver.cluster.crd import crd
+from metisfl_operator import names
 from metisfl_operator.settings import Settings as OperatorSettings
+from tests.support.network_policies import Peer, admits
 from tests.support.pod_security import violations
 
 Render = Callable[..., list[dict[str, Any]]]
@@ -329,3 +331,16 @@ def test_without_metrics_there_is_no_port_and_no_monitor_of_the_operator(render:
     (container,) = operator_pod(objects)["containers"]
     assert [port["name"] for port in container["ports"]] == ["health"]
     assert one(objects, "PodMonitor")["metadata"]["name"] == "metisfl-controllers"
+
+
+@pytest.mark.parametrize(("values", "reaches_api_server"), [({}, True), ({"operatorEgress": []}, False)])
+def test_the_operator_works_in_a_namespace_that_denies_all(
+    render: Render, values: Any, reaches_api_server: bool
+) -> None:
+    made = {each["kind"]: each for each in render(networkPolicies=values, crds={"enabled": False})}
+    own = made["NetworkPolicy"]
+    policies = [own, {"metadata": own["metadata"], "spec": {"podSelector": {}, "policyTypes": ["Ingress", "Egress"]}}]
+    labels = made["Deployment"]["spec"]["template"]["metadata"]["labels"]
+    operator = Peer("10.0.0.1", own["metadata"]["namespace"], labels)
+    assert admits(policies, "egress", operator, Peer("10.0.0.2", "team", names.labels("f", names.CONTROLLER)), 8080)
+    assert admits(policies, "egress", operator, Peer("192.0.2.1"), 6443) is reaches_api_server

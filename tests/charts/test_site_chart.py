@@ -110,6 +110,10 @@ def test_pods_are_restricted_and_reached_by_nobody(objects: Callable[..., Any]) 
     }
     assert "ports" not in container
     assert made["NetworkPolicy"]["spec"]["ingress"] == []
+    assert made["NetworkPolicy"]["spec"]["policyTypes"] == ["Ingress"]
+    rules = [{"ports": [{"port": 443}]}]
+    limited = objects({**CONTENT, "networkPolicy": {"egress": rules}})["NetworkPolicy"]["spec"]
+    assert (limited["policyTypes"], limited["egress"]) == (["Ingress", "Egress"], rules)
     assert "NetworkPolicy" not in objects({**CONTENT, "networkPolicy": {"enabled": False}})
 
 

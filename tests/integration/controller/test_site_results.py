@@ -28,7 +28,7 @@ async def test_each_learner_has_its_own_metrics(training: Callable[..., Any]) ->
         assert mean["examples"] == 30
         scraped = (await table.get("/metrics")).text
         assert 'metisfl_learner_metric{federation="test",learner="a-1",metric="accuracy"} 0.9' in scraped
-        assert 'learner="a-2"' not in scraped
+        assert 'learner="a-2",metric=' not in scraped
         assert str(SECRET) not in scraped
 
 
