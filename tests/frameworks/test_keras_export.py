@@ -6,7 +6,8 @@ import numpy as np
 import pandas as pd
 import pytest
 
-from metisfl_learner import TrainingTask
+from metisfl_learner import Predictor, TrainedModel, TrainingTask
+from metisfl_learner.adapters.predictor_export import export_predictor
 
 keras = pytest.importorskip("keras", reason="needs the extra keras")
 
@@ -72,3 +73,9 @@ def test_a_file_that_only_load_weights_reads_is_exported_with_a_warning(export):
     expected, learner = export(keras.layers.Dense(2, own_activation))
     assert "load_weights" in learner.context.warnings.messages["ExportNeedsCode"]
     np.testing.assert_array_equal(learner.model.predict_on_batch(X), expected)
+
+
+def test_a_predictor_is_exported_without_a_learner(tmp_path, make_context):
+    model = keras.Sequential([keras.Input((3,)), keras.layers.Dense(2, "softmax")])
+    export_predictor(Predictor(model.predict), TrainedModel({}, {}), "keras", tmp_path, make_context(), merge=False)
+    np.testing.assert_equal(keras.saving.load_model(tmp_path / "model.keras").get_weights(), model.get_weights())

@@ -312,7 +312,7 @@ def _how_to_run_onnx(output: Path, description: Mapping[str, Any]) -> str:
     lines = [
         "import numpy as np, onnxruntime",
         f"session = onnxruntime.InferenceSession({str(output / 'model.onnx')!r})",
-        f"{', '.join(description['outputs'])}, = session.run(None, {{",
+        f"[{', '.join(description['outputs'])}] = session.run(None, {{",
     ]
     for name, entry in inputs.items():
         if "values" in entry:

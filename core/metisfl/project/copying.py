@@ -36,6 +36,8 @@ from metisfl.user_code.kept_code import CodeFiles, unpacked
 MAX_BYTES = 4 << 20
 """Larger code probably contains data, and is not kept."""
 
+_MOST_FILES = 500
+
 _OFTEN_DATA = (".json", ".txt", ".sql")
 """Outside of a folder for settings, a file of these types is only kept if its whole name occurs."""
 
@@ -75,15 +77,15 @@ def _copy_from(root: Path, spec: FederationSpec) -> CopiedCode | None:
         return None
     if secrets := [name for name, content in required.items() if _has_secret(name, content)]:
         return _nothing(f"{secrets[0]} {Reason.KEY}", imported.sha256)
+    if sum(map(len, required.values())) > MAX_BYTES:
+        return _nothing(f"it is larger than {MAX_BYTES >> 20} MiB", imported.sha256)
 
     search = _Search(root, spec)
-    search.mention([*command, *required])
+    search.mention(command)
     for name, content in required.items():
         search.keep(name, content)
     if root.name not in INSTALL_FOLDERS:
         search.run()
-    if sum(map(len, search.kept.values())) > MAX_BYTES:
-        return _nothing(f"it is larger than {MAX_BYTES >> 20} MiB", imported.sha256)
 
     modules = {name: content for name, content in search.kept.items() if name.endswith(".py")}
     settings = {name: content for name, content in search.kept.items() if name not in modules}
@@ -134,9 +136,11 @@ class _Search:
 
     def __init__(self, root: Path, spec: FederationSpec) -> None:
         self.kept: dict[str, bytes] = {}
-        self.left_out: dict[str, Reason] = {}
+        self.left_out: dict[str, str] = {}
         self._root = root
-        self._words = {"__init__"}
+        self._words: set[str] = set()
+        self._words_of_settings = {"__init__"}
+        self._words_of_modules: list[set[str]] = []
         self._text = ""
         self._data = [root / path for path in file_rules.data_paths(spec)]
         for group in spec.learner_groups:
@@ -145,15 +149,20 @@ class _Search:
                 self._data.append(data)
             self.mention(parameters.values())
 
-    def mention(self, texts: Iterable[str]) -> None:
+    def mention(self, texts: Iterable[str], *, in_module: bool = False) -> None:
         text = "\n".join(["", *texts])
         self._text += text
-        self._words.update(_WORD.findall(text))
+        words = set(_WORD.findall(text)) - {"__main__"}
+        self._words |= words
+        if in_module:
+            self._words_of_modules.append(words)
+        else:
+            self._words_of_settings |= words
 
     def keep(self, name: str, content: bytes) -> None:
         self.kept[name] = content
         if name.endswith(".py"):
-            self.mention(_names_in_code(content))
+            self.mention([name, *_names_in_code(content)], in_module=True)
         elif not name.endswith((".txt", ".sql")):
             self.mention([re.sub(r"#.*", "", content.decode(errors="replace"))])
 
@@ -169,9 +178,13 @@ class _Search:
                         waiting |= _entries(path, ignores)
 
     def _is_named(self, path: Path) -> bool:
-        # Tools such as Hydra choose among the files of a folder by rules of their own.
         folders = path.parts[len(self._root.parts) : -1]
-        if path.suffix != ".py" and file_rules.SETTINGS_FOLDERS.intersection(folders):
+        if path.suffix == ".py":
+            # The words of all modules together would name most of a large repository.
+            needed = set(_WORD.findall(" ".join([*folders, path.stem]))) - self._words_of_settings
+            return any(needed <= words for words in self._words_of_modules)
+        # Tools such as Hydra choose among the files of a folder by rules of their own.
+        if file_rules.SETTINGS_FOLDERS.intersection(folders):
             return True
         has_words = self._words.issuperset(_WORD.findall(path.stem))
         return has_words and (path.suffix.lower() not in _OFTEN_DATA or path.name in self._text)
@@ -181,6 +194,9 @@ class _Search:
         name = file.relative_to(self._root).as_posix()
         target = file.resolve()
         if name in self.kept or (file.suffix != ".py" and any(map(target.is_relative_to, self._data))):
+            return
+        if len(self.kept) >= _MOST_FILES or sum(map(len, self.kept.values())) > MAX_BYTES:
+            self.left_out["further files"] = "it would be too large"
             return
         reason = file_rules.reason_against(file, self._root, ignores)
         if reason is None and file.is_symlink():

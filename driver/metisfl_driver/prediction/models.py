@@ -296,7 +296,7 @@ def _code_of(
     # A run's folder has the files of a ConfigMap, and the class of a notebook.
     folder = result.provenance.folder
     own = [folder.source] if folder and folder.source.is_dir() else []
-    expected = [absolute_path(path) for path in (*data, *own)]
+    expected = [absolute_path(path) for path in (*data, *own, result.model) if path]
     reads = FileReads(notify, expected=expected, watched=[absolute_path(result.project), Path.cwd()])
     if not is_kept:
         return current_code(result.provenance, result.settings.entrypoint, [*own, result.project], reads)

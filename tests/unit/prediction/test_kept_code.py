@@ -264,7 +264,8 @@ def test_named_modules_and_settings_are_kept_and_data_and_secrets_are_not():
     ]
     kept = {
         "tools/train.py": f"import net, json\nimport_module(f'nets.{{name}}')\nFILES = {names!r}",
-        "tools/net.py": "",
+        "tools/net.py": "import helper",
+        "tools/helper.py": "",
         "nets/small.py": "from . import blocks",
         "nets/blocks.py": "",
         "conf/loss/any.yaml": "_target_: losses.Focal",
@@ -274,6 +275,7 @@ def test_named_modules_and_settings_are_kept_and_data_and_secrets_are_not():
     }
     others = {
         "nets/large.py": "",
+        "nets/helper.py": "",
         "backup/net.py": "",
         "train.json": '{"name": "Ada Lovelace"}',
         "rows.json": json.dumps([{"age": 40, "ill": 1}] * 9),
@@ -348,7 +350,7 @@ def test_a_predictor_is_exported_without_the_project_or_its_data(patients):
     sys.modules.pop("learner", None)
     code = Path("project/learner.py").read_text()
     shutil.rmtree("project")
-    command("model", "export", "run", "-o", "b")
+    assert not command("model", "export", "run", "-o", "b").stderr
     command("model", "export", "run.tar", "-o", "c")
     for folder in "abc":
         torch.testing.assert_close(torch.load(f"{folder}/model.pt"), network(2).state_dict())

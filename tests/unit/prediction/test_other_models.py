@@ -13,12 +13,14 @@ import pandas as pd
 import pytest
 import torch
 from PIL import Image
+from safetensors.torch import save_file
 from sklearn import metrics
 from torch import nn
 
 import metisfl
 from metisfl.api.analyses import AnalysesDocument
 from metisfl.spec.reading.documents import yaml_text
+from metisfl.wire.model_files import ModelOrigin
 from tests.support import analyses_in_memory
 from tests.unit.analyses.boosted_trees import TREES, examples, loaded, matrix
 from tests.unit.prediction.stored_runs import command, edit, federation, project, train
@@ -170,3 +172,11 @@ def test_a_predictor_of_another_framework_is_exported(has_estimator):
     else:
         assert "only the weights are written" in said
         assert metisfl.read_model("exported/model.safetensors")["weight"] == 2
+
+
+@pytest.mark.parametrize("origin", list(ModelOrigin))
+def test_an_untrained_result_is_named(origin):
+    own_run(OWN)
+    metadata = {"metisfl.version": "0", "metisfl.origin": origin.value}
+    save_file({"weight": torch.ones(1)}, "run/best.safetensors", metadata)
+    assert ("is untrained" in command("predict", "run", "points.txt").stderr) == (origin is ModelOrigin.UNTRAINED)
