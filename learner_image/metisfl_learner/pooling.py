@@ -9,7 +9,7 @@ For example:
 
 When a framework adapter collects the sums for pooled metrics, it skips targets that the loss ignores or that have a
 negative class index. Class weights and sample weights do not affect these metrics, except that the Keras adapter leaves
-out targets with a weight of 0. The scikit-learn adapter does not support the metric `perplexity`.
+out targets with a weight of 0. The scikit-learn adapter does not support `perplexity` and `dice`.
 
 The metric `auc` is computed from a histogram of the scores, and scores in the same bin count as ties. The reported
 `auc` is therefore inexact if a model gives all examples nearly the same score.
@@ -27,13 +27,24 @@ examples. Then return the object's `sums` as `Evaluation.sums`.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.metrics import calibration, roc
-from metisfl.metrics.pooled import AUC, C_INDEX, CALIBRATION, CONFUSION_MATRIX, MAX_SUMS, POOLED_METRICS, Sums, sums_of
+from metisfl.metrics.pooled import (
+    AUC,
+    C_INDEX,
+    CALIBRATION,
+    CONFUSION_MATRIX,
+    DICE,
+    MAX_SUMS,
+    POOLED_METRICS,
+    Sums,
+    sums_of,
+)
 from metisfl.metrics.private import NOISY_COUNTS, PREDICTIONS, Predictions
 from metisfl_learner.concordance import count_pairs
 
@@ -83,6 +94,10 @@ class PooledMetrics:
     @property
     def needs_scores(self) -> bool:
         return any(name in self.names for name in (AUC, CALIBRATION, PREDICTIONS))
+
+    @property
+    def needs_segmentation(self) -> bool:
+        return DICE in self.names
 
     @property
     def needs_survival(self) -> bool:
@@ -190,6 +205,27 @@ class PooledMetrics:
                 self.add_scores(targets, np.log(values) - np.log1p(-values))
             self.add_risks(targets, values)
 
+    def add_segmentation(self, targets: Any, predicted: Any, classes: int | None = None) -> None:
+        """Add whole images or volumes, the *cases*, for the metric `dice`. Both arrays have the same shape.
+
+        - With `classes`, they are label maps of shape (cases, …), with values from 0, the background, to `classes` - 1.
+        - Without it, they are masks of 0 and 1 with the shape (cases, channels, …). Each channel is a class. Channels
+          may overlap, and none is the background.
+
+        Voxels with a negative target are ignored. For each case and class, Dice is 2 |A ∩ B| / (|A| + |B|). The metric
+        is its mean over the cases whose target has the class, and then over the classes.
+        """
+        if not self.needs_segmentation:
+            return
+        targets, predicted = np.asarray(targets), np.asarray(predicted)
+        if targets.shape != predicted.shape or targets.ndim < (3 if classes is None else 2):
+            raise ValueError(
+                "dice needs label maps of shape (cases, …) and their number of classes, or masks of shape (cases, "
+                f"channels, …); these are targets of shape {targets.shape} and predictions of shape {predicted.shape}"
+            )
+        for case in zip(targets, predicted, strict=True):
+            self._add(DICE, partial(_dice_sums, *case, classes))
+
     def add_survival(self, targets: Any, risks: Any) -> None:
         """Add the predictions of a survival model, for the metric `c_index` (the concordance index). `targets` has the
         shape (examples, 2). Its first column is the time, and its second is 1 for an event or 0 if the example was
@@ -247,6 +283,16 @@ class PooledMetrics:
             if earlier_sums is not None and earlier_sums.shape != sums.shape:
                 raise ValueError(f"the batches of {name} differ in their number of classes or outputs")
             self._sums[name] = sums if earlier_sums is None else POOLED_METRICS[name].add(earlier_sums, sums)
+
+
+def _dice_sums(target: NDArray[Any], predicted: NDArray[Any], classes: int | None) -> Sums:
+    """Return the sums of `dice` for the label maps of one case or, without `classes`, for its masks."""
+    if classes is None:
+        return np.hstack([_dice_sums(*channel, 2) for channel in zip(target, predicted, strict=True)])
+    counted = target >= 0
+    true, found = (_class_numbers(labels[counted], classes) for labels in (target, predicted))
+    both, in_true, in_found = (np.bincount(each, minlength=classes)[1:] for each in (true[true == found], true, found))
+    return np.array([in_true > 0, 2 * both / np.maximum(in_true + in_found, 1)], np.float64)
 
 
 def _checked_probabilities(given: Any) -> NDArray[np.float64]:

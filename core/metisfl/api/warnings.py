@@ -199,7 +199,7 @@ class WarningReason(StrEnum):
     """A learner's local baseline was not trained or evaluated, so the comparison with it is incomplete."""
     ROWS_DROPPED = "RowsDropped"
     """Rows of a table without a value in the target column, or between stray quotation marks, are not used. The
-    same holds for images in a format that Pillow cannot read."""
+    same holds for images that cannot be read."""
     VALUES_MISSING = "ValuesMissing"
     """More than half of the values in a column of a site's table are missing."""
     COLUMN_CONSTANT = "ColumnConstant"
@@ -280,6 +280,8 @@ class WarningReason(StrEnum):
 
     HELD_OUT_EXAMPLES_TRAINED = "HeldOutExamplesTrained"
     """A learner's held-out examples are also its training examples, or those of another learner of a local run."""
+    EXAMPLES_NOT_COUNTED = "ExamplesNotCounted"
+    """The number of examples in a stream, or behind a sampler, had to be assumed, so the site's weight may be wrong."""
     EXAMPLES_REPEATED = "ExamplesRepeated"
     """Several learners of a local run train on the same examples, which therefore count several times. At an
     external site: other learners are given the same path, and the site has not confirmed with `metisfl join -p` that

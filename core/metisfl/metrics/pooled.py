@@ -24,6 +24,7 @@ AUC = "auc"
 CALIBRATION = "calibration"
 C_INDEX = "c_index"
 CONFUSION_MATRIX = "confusion_matrix"
+DICE = "dice"
 MAX_SUMS = 16_384
 """Maximum number of values for one metric: 128 classes in a confusion matrix, 8 for the AUC, and 5,461 for precision,
 recall or F1."""
@@ -73,6 +74,12 @@ def _recall(counts: Sums) -> float:
 def _f1(counts: Sums) -> float:
     correct, actual, predicted = counts
     return _macro_average(2 * correct, actual + predicted, counts)
+
+
+def _dice(sums: Sums) -> float:
+    """The mean over the classes that occur, of each one's mean over the cases that have it."""
+    cases, scores = sums[:, sums[0] > 0]
+    return float((scores / cases).mean()) if len(cases) else math.nan
 
 
 def _rmse(sums: Sums) -> float:
@@ -135,6 +142,8 @@ POOLED_METRICS: Mapping[str, PooledMetric] = {
     CALIBRATION: PooledMetric(3 * calibration.BINS, calibration.error, without_small_counts=calibration.merged),
     # Rows: concordant pairs within a site, comparable pairs, and the events, which only the site's gate reads.
     C_INDEX: PooledMetric(3, _c_index, without_small_counts=_withhold_few_events),
+    # Rows: the cases whose target has the class, and the sum of their Dice coefficients. The background has no column.
+    DICE: PooledMetric(2, _dice),
     # Rows: examples, and their squared errors. R² adds the mean of the targets, and their squared deviations from it.
     "rmse": PooledMetric(2, _rmse),
     "r2": PooledMetric(4, _r2, _add_moments, signed_rows=(2,), mean_rows=(2,)),

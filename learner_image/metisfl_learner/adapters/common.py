@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
@@ -61,6 +62,14 @@ class ExampleMeans:
     def result(self) -> dict[str, float]:
         """Return the means by name."""
         return {name: float(total) / self._counts[name] for name, total in self._sums.items()}
+
+
+def is_undefined(name: str, value: Any) -> bool:
+    """Return whether a metric is not defined for some examples, which its mean then leaves out.
+
+    A loss is never left out, because its NaN shows that the model has diverged.
+    """
+    return "loss" not in name.lower() and math.isnan(value)
 
 
 def metric_names(metrics: Mapping[str, Any], warn: Warn) -> dict[str, float]:

@@ -4,16 +4,25 @@ from __future__ import annotations
 
 import numpy as np
 
+from metisfl_learner.adapters.segmentation import add_segmentation_scores
 from metisfl_learner.learner import Array
 from metisfl_learner.pooling import PooledMetrics
 
 
-def add_outputs(pooled: PooledMetrics, outputs: Array, targets: Array) -> None:
+def add_outputs(pooled: PooledMetrics, outputs: Array, targets: Array, channel_axis: int = -1) -> None:
     """Add a model's outputs to the pooled metrics, without knowing its loss.
 
     Depending on the metrics and the dtype, the outputs are read as risks, regression values, boolean decisions or
-    logits (see `add_logits`). Raises ValueError if they are ambiguous or do not fit.
+    logits (see `add_logits`). `channel_axis` has the classes of a segmentation. Raises ValueError if the outputs are
+    ambiguous or do not fit.
     """
+    if pooled.needs_segmentation:
+        add_segmentation_scores(pooled, outputs, targets, channel_axis)
+        if len(pooled.names) == 1:
+            return
+        outputs = np.moveaxis(outputs, channel_axis, -1)
+        if targets.ndim == outputs.ndim:
+            targets = np.moveaxis(targets, channel_axis, -1)
     are_decisions = outputs.dtype == np.bool_
     outputs = outputs.astype(np.float64)
     targets = targets.astype(np.float64)

@@ -146,10 +146,12 @@ def federate(
     sampler.
 
     Raises ValueError for trainer settings that would ignore or replace the global model, such as DeepSpeed and
-    `load_best_model_at_end`, and for data sets without a length.
+    `load_best_model_at_end`, and for data sets without a length. Raises TypeError for any other kind of trainer.
     """
     if (exchange := Exchange.of_script()) is None:
         return
+    with refusals(exchange):
+        _require_known(trainer)
     if hasattr(trainer, "fit_loop"):
         from metisfl_learner.script.lightning_trainer import add_rounds
 
@@ -158,6 +160,14 @@ def federate(
         from metisfl_learner.script.transformers_callback import Rounds
 
         trainer.add_callback(Rounds(trainer, exchange, keep=keep, send=send, input_names=input_names, version=version))
+
+
+def _require_known(trainer: Any) -> None:
+    if not hasattr(trainer, "fit_loop") and not hasattr(trainer, "callback_handler"):
+        raise TypeError(
+            f"script.federate takes a trainer of Transformers, TRL or Lightning, and not a {type(trainer).__name__}; "
+            "let it train one epoch at a time inside `for epoch in script.rounds(model, examples=…)`"
+        )
 
 
 def report(fraction: float | None = None) -> None:

@@ -10,7 +10,7 @@ from typing import Any
 
 from metisfl_learner.adapters.best_values import BestValues
 from metisfl_learner.adapters.torch.batch_sizes import step_sizes
-from metisfl_learner.checks.example_sets.fingerprints import count_examples
+from metisfl_learner.checks.example_sets.counting import count_examples
 from metisfl_learner.script.exchange import Exchange
 from metisfl_learner.script.hooks import run_early
 from metisfl_learner.script.keeping import Kept, generators_of
@@ -58,8 +58,9 @@ class _Rounds:
             _require_supported(trainer)  # The module may have added callbacks.
             loader = _one_loader(trainer.train_dataloader, "training")
             held_out = _validation_loader(trainer)
+            examples = count_examples(loader)
+            test_examples = count_examples(held_out)
 
-        examples = count_examples(loader)
         step_size, smallest_step_size = step_sizes(
             loader, examples, trainer.num_training_batches, trainer.accumulate_grad_batches
         )
@@ -67,7 +68,7 @@ class _Rounds:
         kept = Kept(stateful, self._exchange.read_settings()) if self._keep else None
 
         # Join the federation, and wait for the first round. A kept position means that the script was restarted.
-        evaluate = partial(self._evaluate, trainer) if count_examples(held_out) else None
+        evaluate = partial(self._evaluate, trainer) if test_examples else None
         names = replace(self._names, holders=(trainer.datamodule,))
         self._loop = Loop(self._exchange, evaluate, kept, names, self._version)
         self._epochs = self._loop.run(module, self._send, loader, held_out, step_size, smallest_step_size)

@@ -10,7 +10,7 @@ import sys
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Collection, Generator, Iterator, Mapping, Sequence, Sized
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Mapping, Sequence, Sized
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from itertools import count
@@ -21,8 +21,8 @@ import numpy as np
 
 from metisfl.wire.own_state import check_state
 from metisfl.wire.tensor_files import widest_first
+from metisfl_learner.checks.example_sets.counting import count_examples
 from metisfl_learner.checks.example_sets.description import ExampleSet, LearnerExamples
-from metisfl_learner.checks.example_sets.fingerprints import count_examples
 from metisfl_learner.exits import is_about_data
 from metisfl_learner.learner import Evaluation
 from metisfl_learner.script.exchange import (
@@ -180,8 +180,10 @@ class Loop:
         complete(trained, self._evaluate)
         with refusals(self._exchange):
             self._check_version()
+            doubts: dict[str, str] = {}
             described = LearnerExamples(
-                _describe_examples("examples", examples), _describe_examples("test_examples", test_examples)
+                _describe_examples("examples", examples, doubts),
+                _describe_examples("test_examples", test_examples, doubts),
             )
             counts = {"examples": described.train.count, "test_examples": described.test.count}
             if described.test.count and self._evaluate is None:
@@ -196,6 +198,7 @@ class Loop:
                 with suppress(TypeError):  # A DataLoader has no length if its sampler has none.
                     self._epoch_steps = len(examples)
             self._model = model = model_of(trained, send, not_trainable, self._settings)
+            model.warnings.update(doubts)
             names = self._names.declared(model, examples, test_examples).to_json()
             sizes = {**counts, "batch_size": size, "smallest_batch": smallest_batch or size}
             self._join(model, described, {**sizes, "input_names": names})
@@ -386,10 +389,10 @@ def refusals(exchange: Exchange) -> Iterator[None]:
         raise
 
 
-def _describe_examples(name: str, examples: Any) -> ExampleSet:
-    """Describe the data that a script has passed, or only its number of examples."""
-    if isinstance(examples, Sized) and not isinstance(examples, str) and getattr(examples, "ndim", 1) > 0:
-        return ExampleSet.of(examples, count_examples(examples))
+def _describe_examples(name: str, examples: Any, warnings: dict[str, str]) -> ExampleSet:
+    """Describe the data that a script has passed, or only its number of examples, and add to its `warnings`."""
+    if isinstance(examples, Sized | Iterable) and not isinstance(examples, str) and getattr(examples, "ndim", 1) > 0:
+        return ExampleSet.of(examples, count_examples(examples, warnings.setdefault))
     return ExampleSet(_checked_count(name, examples))
 
 

@@ -9,7 +9,7 @@ import numpy as np
 
 from metisfl.metrics.pooled import POOLED_METRICS
 from metisfl.text import listed
-from metisfl_learner.adapters.common import ExampleMeans
+from metisfl_learner.adapters.common import ExampleMeans, is_undefined
 from metisfl_learner.script.exchange import Message
 from metisfl_learner.warnings.pending_warnings import Warn
 
@@ -59,11 +59,14 @@ def _combined(parts: Sequence[Message]) -> Message:
     """Merge the evaluations of several ranks: average their metrics by examples, and add up their pooled sums."""
     means = ExampleMeans()
     counts = Counter[str]()
+    undefined = {}
     sums: Message = {}
     for part in parts:
         for name, value in part["metrics"].items():
             count = part["metric_examples"].get(name, part["examples"])
-            if count:
+            if count and is_undefined(name, value):
+                undefined[name] = value
+            elif count:
                 means.add({name: value}, count)
                 counts[name] += count
         for name, values in part["sums"].items():
@@ -74,4 +77,9 @@ def _combined(parts: Sequence[Message]) -> Message:
     examples = sum(part["examples"] for part in parts)
     # Only metrics that do not cover all examples need a count of their own.
     metric_examples = {name: count for name, count in counts.items() if count != examples}
-    return {"examples": examples, "metrics": means.result(), "metric_examples": metric_examples, "sums": sums}
+    return {
+        "examples": examples,
+        "metrics": undefined | means.result(),
+        "metric_examples": metric_examples,
+        "sums": sums,
+    }

@@ -12,7 +12,7 @@ from transformers import DefaultFlowCallback, TrainerCallback, TrainerControl
 from transformers.trainer_utils import has_length
 
 from metisfl_learner.adapters.torch.batch_sizes import step_sizes
-from metisfl_learner.checks.example_sets.fingerprints import count_examples
+from metisfl_learner.checks.example_sets.counting import count_examples
 from metisfl_learner.script.exchange import Exchange, LoopSettings
 from metisfl_learner.script.hooks import run_early
 from metisfl_learner.script.keeping import Kept, generators_of

@@ -84,6 +84,7 @@ ABOUT_VALUES = frozenset(
         "ClassesDiffer",
         "CodeDiffers",
         "ColumnConstant",
+        "ExamplesNotCounted",
         "ExamplesOneAtATime",
         "FrozenTensorChanged",
         "HeldOutExamplesTrained",

@@ -15,8 +15,8 @@ from torch.utils.data import ConcatDataset, DataLoader, Dataset, Subset, SubsetR
 
 from metisfl_learner.adapters.torch import TorchLearner
 from metisfl_learner.checks.example_sets.comparison import compare_train_and_test, compare_with_earlier
+from metisfl_learner.checks.example_sets.counting import count_examples
 from metisfl_learner.checks.example_sets.description import ExampleSet, LearnerExamples, class_names
-from metisfl_learner.checks.example_sets.fingerprints import count_examples
 from metisfl_learner.checks.example_sets.records import TrainedExamples, compare_with_peers
 from metisfl_learner.tasks.execution import prepare
 from tests.conformance.rounds import context

@@ -9,7 +9,7 @@ from typing import Any
 
 import jax
 
-from metisfl_learner.adapters.common import batches_in_order, metric_names
+from metisfl_learner.adapters.common import batches_in_order, is_undefined, metric_names
 from metisfl_learner.adapters.evaluation_size import evaluation_size
 from metisfl_learner.adapters.jax.examples import Examples, count, take
 from metisfl_learner.adapters.jax.loss import JaxLoss, arguments
@@ -52,9 +52,13 @@ class HeldOut:
         """Return the metrics of a model. `training_size` is the batch size of the last training task."""
         batch_size = evaluation_size(self._bytes_per_example(params, state), training_size)
         means_and_weights: dict[str, list[tuple[Any, Any]]] = defaultdict(list)
+        covered: dict[str, int] = {}
         for rows in batches_in_order(self.count, batch_size):
             for name, value in self._compiled_measure(params, state, take(self._examples, rows)).items():
-                means_and_weights[name].append(value if isinstance(value, tuple) else (value, len(rows)))
+                mean, weight = value if isinstance(value, tuple) else (value, len(rows))
+                is_left_out = weight and is_undefined(name, mean)
+                means_and_weights[name].append((mean, 0 if is_left_out else weight))
+                covered[name] = covered.get(name, 0) + (0 if is_left_out else len(rows))
             context.report((rows[-1] + 1) / self.count)
 
         def batches() -> Iterator[Examples]:
@@ -64,7 +68,10 @@ class HeldOut:
 
         sums = self._pooling.sums(params, state, batches())
         means = {name: _weighted_mean(pairs) for name, pairs in means_and_weights.items()}
-        return Evaluation(self.count, metric_names(means, context.warn), sums=sums)
+        metrics = metric_names(means, context.warn)
+        counts = zip(metrics, covered.values(), strict=True)
+        in_part = {name: examples for name, examples in counts if 0 < examples < self.count}
+        return Evaluation(self.count, metrics, metric_examples=in_part, sums=sums)
 
     def _measure(self, params: Tree, state: Tree, batch: Examples) -> Mapping[str, Any]:
         if self._metrics is not None:

@@ -10,7 +10,12 @@ import keras
 import numpy as np
 
 from metisfl_learner.adapters.common import batches_in_order
-from metisfl_learner.checks.example_sets.fingerprints import is_torch
+from metisfl_learner.checks.example_sets.counting import count_examples, given_count
+from metisfl_learner.checks.example_sets.forms import (
+    is_loader,
+    is_torch,
+)
+from metisfl_learner.warnings.pending_warnings import Warn
 
 Examples: TypeAlias = tuple[Any, ...] | Iterable[Any]
 """(x, y) or (x, y, sample_weight), each of arrays; or a tf.data.Dataset, a PyDataset or a DataLoader of PyTorch, with
@@ -60,6 +65,17 @@ def size_of(name: str, examples: Examples, *, count_all: bool = False) -> Size:
         return Size(sum(sizes), len(sizes), tuple(sizes), is_counted=False)
     sizes = [_batch_size(batch) for batch in batches_of(examples)]
     return Size(sum(sizes), len(sizes), tuple(sizes))
+
+
+def different_examples(examples: Any, per_epoch: int, warn: Warn) -> int:
+    """Return the site's number of examples. It differs from those `per_epoch` if a sampler draws a fixed number."""
+    has_sampler = is_loader(examples) and not is_torch(examples.dataset, "IterableDataset")
+    if not has_sampler or examples.batch_sampler is None:
+        return given_count(examples) or per_epoch
+    count = count_examples(examples, warn)
+    # Keras counts the rows of batches, of which a collate function can make several from one item.
+    draws_each_once = examples.batch_size and len(examples.sampler) == count and given_count(examples) is None
+    return per_epoch if draws_each_once else count
 
 
 def _inferred_sizes(examples: Any) -> list[int]:

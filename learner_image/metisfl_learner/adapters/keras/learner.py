@@ -97,8 +97,8 @@ class KerasLearner(Learner):
 
         data = TrainingData(train)
         self._own_batch_sizes = data.size.batch_sizes
-        self.train_examples = data.size.examples
-        self.test_examples = examples.size_of("test", test).examples
+        self.train_examples = examples.different_examples(train, data.size.examples, context.warn)
+        self.test_examples = examples.different_examples(test, examples.size_of("test", test).examples, context.warn)
         if self.train_examples == 0 and not context.evaluator:
             raise ValueError("there are no training examples")
 
@@ -172,7 +172,7 @@ class KerasLearner(Learner):
         check_steps(self, task, weights, trained, without_terms)
 
         reported = self.__metrics_to_report(logs, "train_")
-        logged_examples = self._fitting.logged_examples
+        logged_examples = min(self._fitting.logged_examples or 0, self.train_examples)
         metric_examples = dict.fromkeys(reported, logged_examples) if logged_examples else {}
         return TrainingResult(
             trained, self.train_examples, batches=steps, metrics=reported, metric_examples=metric_examples

@@ -11,6 +11,7 @@ import numpy as np
 from metisfl_learner.adapters.keras.examples import Examples, as_numpy, in_batches
 from metisfl_learner.adapters.keras.metrics import has_mask, ignored_class, loss_name, returns_logits
 from metisfl_learner.adapters.logits import add_logits
+from metisfl_learner.adapters.segmentation import add_segmentation_scores
 from metisfl_learner.learner import Array
 from metisfl_learner.pooling import PooledMetrics
 
@@ -39,6 +40,10 @@ def pooled_sums(
         outputs = as_numpy(outputs).astype(np.float64)
         targets = as_numpy(y).astype(np.float64)
 
+        if pooled.needs_segmentation:
+            _add_segmentation(pooled, model, outputs, targets, as_numpy(sample_weights))
+            if len(names) == 1:
+                continue
         if sample_weights is not None:
             is_counted = as_numpy(sample_weights) != 0
             if is_counted.ndim > 1 and is_counted.shape[-1] == 1:
@@ -55,6 +60,16 @@ def pooled_sums(
         else:
             _add_classes(pooled, model, outputs, targets)
     return pooled.sums
+
+
+def _add_segmentation(
+    pooled: PooledMetrics, model: keras.Model, outputs: Array, targets: Array, weights: Array | None
+) -> None:
+    axis = 1 if keras.config.image_data_format() == "channels_first" else -1
+    is_ignored = targets == ignored_class(model)
+    if weights is not None:
+        is_ignored |= np.expand_dims(weights == 0, tuple(range(weights.ndim, targets.ndim)))
+    add_segmentation_scores(pooled, outputs, np.where(is_ignored, -1, targets), axis, are_logits=returns_logits(model))
 
 
 def _add_classes(pooled: PooledMetrics, model: keras.Model, outputs: Array, targets: Array) -> None:

@@ -11,11 +11,13 @@ from torch.amp.grad_scaler import OptState
 from torch.optim.lr_scheduler import ReduceLROnPlateau
 
 from metisfl_learner.adapters.lightning.progress import KeptProgress
-from metisfl_learner.adapters.torch.batches import batch_size
 from metisfl_learner.adapters.torch.gradients import TorchStepTerms
 from metisfl_learner.adapters.torch.means import Mean, Means
 from metisfl_learner.adapters.torch.optimizers import learning_rates
 from metisfl_learner.adapters.torch.tensors.parameter_names import parameters_in_state
+from metisfl_learner.checks.example_sets.forms import (
+    batch_size,
+)
 from metisfl_learner.learner import TrainingTask
 
 

@@ -21,7 +21,7 @@ def pooling_hooks(pooled: PooledMetrics) -> dict[str, Callable[..., None]]:
     def add(trainer: Any, module: Any, returned: Any, *batch: Any) -> None:
         if not (isinstance(returned, Mapping) and {"outputs", "targets"} <= returned.keys()):
             raise ValueError('for pooled_metrics, validation_step() must return {"outputs": …, "targets": …}')
-        add_outputs(pooled, _array(returned["outputs"]), _array(returned["targets"]))
+        add_outputs(pooled, _array(returned["outputs"]), _array(returned["targets"]), channel_axis=1)
 
     return {"on_validation_batch_end": add} if pooled.names else {}
 

@@ -10,8 +10,10 @@ from torch.nn.modules.batchnorm import _BatchNorm, _NormBase
 from torch.nn.modules.dropout import _DropoutNd
 
 from metisfl.text import listed
-from metisfl_learner.adapters.torch.batches import batch_size
 from metisfl_learner.adapters.torch.tensors.parameter_names import memory_of
+from metisfl_learner.checks.example_sets.forms import (
+    batch_size,
+)
 from metisfl_learner.context.usage import Usage
 
 _SHOWN_LAYERS = 8

@@ -28,9 +28,15 @@ from torch.utils.data import (
 )
 
 from metisfl_learner.adapters.common import batches_in_order, class_labels
+from metisfl_learner.checks.example_sets.counting import count_examples
 from metisfl_learner.checks.example_sets.description import TARGETS
+from metisfl_learner.checks.example_sets.forms import (
+    batch_size,
+    lists_targets,
+)
 from metisfl_learner.context.usage import Usage
 from metisfl_learner.learner import Array, TrainingTask
+from metisfl_learner.warnings.pending_warnings import Warn
 
 Examples: TypeAlias = Dataset[Any] | DataLoader[Any] | tuple[Tensor, ...] | Mapping[str, Tensor]
 """A map-style data set, a DataLoader over one, or tensors of the same length: a dictionary of them, or a tuple with the
@@ -85,13 +91,13 @@ class Batches(Protocol):
         ...
 
 
-def batches_of(name: str, examples: Examples | None, collate: Collate | None = None) -> Batches:
+def batches_of(name: str, examples: Examples | None, collate: Collate | None, warn: Warn) -> Batches:
     """Return the batches of the data with this `name`, "train" or "test". Raises TypeError and ValueError for data that
     cannot be used."""
     if examples is None:
         return DatasetBatches(Columns(name, (torch.empty(0),)))
     if isinstance(examples, DataLoader):
-        return LoaderBatches(name, examples)
+        return LoaderBatches(name, examples, warn)
     if isinstance(examples, TensorDataset):
         examples = examples.tensors
     if isinstance(examples, Mapping) and _are_data_sets(examples.values()):
@@ -213,10 +219,11 @@ def _together_or_alone(collate: Collate, examples: list[Any]) -> list[Any]:
 class LoaderBatches:
     """Takes batches from the user's DataLoader, with its own batch size, sampler, collate_fn and workers."""
 
-    def __init__(self, name: str, loader: DataLoader[Any]) -> None:
+    def __init__(self, name: str, loader: DataLoader[Any], warn: Warn) -> None:
+        _require_lengths(name, loader)
         self.source = self._loader = loader
         self.dataset = loader.dataset
-        self.examples = _count_examples(name, loader)
+        self.examples = count_examples(loader, warn)
         if self.examples and not len(loader):
             raise ValueError(
                 f"the {name} DataLoader gives no batch: it has drop_last, and {self.examples} examples are less than "
@@ -259,10 +266,11 @@ class LoaderBatches:
     def an_epoch(self, task: TrainingTask) -> int:
         size = self.size(task)
         batches = len(self._loader)
-        last_size = self.examples - (batches - 1) * size
+        draws = len(_sampler_of(self._loader))
+        last_size = draws - (batches - 1) * size
         # The last batch is skipped if it is the only one that is too short for the site's policy.
         is_only_last_short = 0 < last_size < _min_batch_size(task.usage) <= size
-        if is_only_last_short and size < self.examples:
+        if is_only_last_short and size < draws:
             return batches - 1
         return batches
 
@@ -360,38 +368,13 @@ def _sampler_of(loader: DataLoader[Any]) -> Any:
     return getattr(loader.batch_sampler, "sampler", loader.sampler)
 
 
-def _count_examples(name: str, loader: DataLoader[Any]) -> int:
-    """Return how many examples a pass over a loader uses. A sampler may leave some out."""
+def _require_lengths(name: str, loader: DataLoader[Any]) -> None:
+    """Raise TypeError unless it is known how many batches a pass over the loader has."""
     if isinstance(loader.dataset, IterableDataset):
         raise TypeError(f"the data set of the {name} DataLoader has no length; a map-style data set is needed")
-    if loader.batch_sampler is None:  # each item of the data set is a batch
-        return sum(batch_size(batch) for batch in loader)
     sampler = _sampler_of(loader)
     if not hasattr(sampler, "__len__"):
         raise TypeError(f"the sampler of the {name} DataLoader, {type(sampler).__name__}, has no length")
-    return len(sampler)
-
-
-def batch_size(batch: Any) -> int:
-    """Return the number of examples in a batch, or 0 if its form is unknown.
-
-    This is the length of a dictionary's first tensor, or of a tuple's last one, which holds the targets.
-    """
-    if isinstance(batch, Tensor):
-        return batch.size(0) if batch.ndim else 0
-    if isinstance(batch, Mapping):
-        return _first_size(batch.values())
-    if isinstance(batch, tuple | list):
-        return _first_size(reversed(batch))
-    return 0
-
-
-def _first_size(parts: Iterable[Any]) -> int:
-    """Return the first batch size among `parts` that is known, or 0 if none is."""
-    for part in parts:
-        if size := batch_size(part):
-            return size
-    return 0
 
 
 def tensors_in(batch: Any) -> Iterator[Tensor]:
@@ -408,7 +391,10 @@ def parts_of(batch: Any, size: int | None) -> list[Any]:
     """Divide a batch into parts of at most `size` examples. With None, the batch stays whole."""
     if size is None or (total := batch_size(batch)) <= size:
         return [batch]
-    return [_slice_rows(batch, slice(start, start + size)) for start in range(0, total, size)]
+    slices = [slice(start, start + size) for start in range(0, total, size)]
+    if lists_targets(batch):
+        return [tuple(column[rows] for column in batch) for rows in slices]
+    return [_slice_rows(batch, rows) for rows in slices]
 
 
 def _slice_rows(batch: Any, rows: slice) -> Any:

@@ -37,6 +37,10 @@ def call(model: nn.Module, batch: Any) -> tuple[Any, Any]:
             "outputs_and_targets()"
         )
     *inputs, targets = batch
+    if isinstance(targets, Mapping) and isinstance(inputs[0], Mapping) and targets.keys() == inputs[0].keys():
+        accepted = _forward_argument_names(model)
+        if accepted is not None and not accepted & targets.keys():
+            raise TypeError(f"the crops have {', '.join(map(str, targets))}: name the key of their targets 'label'")
     if len(inputs) == 1 and isinstance(inputs[0], tuple | list):
         inputs = list(inputs[0])
     elif len(inputs) == 1 and isinstance(inputs[0], Mapping):
@@ -71,9 +75,12 @@ def _call_with_keywords(model: nn.Module, batch: Mapping[str, Any]) -> tuple[Any
     if not keywords:
         # No name fits the model, but a single input can be passed by position.
         if len(inputs) != 1:
+            advice = "give the columns the names of its arguments"
+            if target_name is None and len(inputs) > 1:
+                advice = _advice_without_targets(batch)
             raise TypeError(
                 f"the data have {', '.join(map(str, batch))}, and the model's forward() takes "
-                f"{', '.join(accepted or ())}: give the columns the names of its arguments"
+                f"{', '.join(accepted or ())}: {advice}"
             )
         return model(*inputs.values()), targets
 
@@ -81,6 +88,14 @@ def _call_with_keywords(model: nn.Module, batch: Mapping[str, Any]) -> tuple[Any
     if targets is not None and accepts_labels:
         keywords = {**keywords, "labels": targets}
     return model(**keywords), targets
+
+
+def _advice_without_targets(batch: Mapping[str, Any]) -> str:
+    first, second, *_ = (name for name, value in batch.items() if isinstance(value, Tensor))
+    return (
+        "no key is known as that of the targets. Name it 'label', or add a method like this one to your learner: "
+        f"def outputs_and_targets(self, batch): return self.model(batch[{first!r}]), batch[{second!r}]"
+    )
 
 
 def _forward_argument_names(model: nn.Module) -> set[str] | None:

@@ -9,7 +9,10 @@ from typing import Any
 import torch
 from torch import nn
 
-from metisfl_learner.adapters.torch.batches import batch_size, tensors_in
+from metisfl_learner.adapters.torch.batches import tensors_in
+from metisfl_learner.checks.example_sets.forms import (
+    batch_size,
+)
 
 
 def bytes_per_example(model: nn.Module, forward: Callable[[Any], Any], batch: Any) -> int:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from functools import cached_property, partial
@@ -11,18 +12,11 @@ from typing import Any
 import torch
 from torch import nn
 
+from metisfl_learner.adapters.common import is_undefined
 from metisfl_learner.adapters.evaluation_size import evaluation_size
 from metisfl_learner.adapters.torch import pooling, snapshots  # noqa: F401 - the import registers the types
 from metisfl_learner.adapters.torch.batch_norm import frozen_norms, normalises_batches, without_single_examples
-from metisfl_learner.adapters.torch.batches import (
-    Collate,
-    Examples,
-    batch_size,
-    first_column,
-    keeps_order,
-    moved,
-    parts_of,
-)
+from metisfl_learner.adapters.torch.batches import Collate, Examples, first_column, keeps_order, moved, parts_of
 from metisfl_learner.adapters.torch.calls import call
 from metisfl_learner.adapters.torch.devices import move_to_device
 from metisfl_learner.adapters.torch.evaluation_size import bytes_per_example
@@ -31,7 +25,7 @@ from metisfl_learner.adapters.torch.kept_state import KeptOptimizerState
 from metisfl_learner.adapters.torch.labels import predicted_tokens
 from metisfl_learner.adapters.torch.losses import BatchLoss, LossFunction, TorchLoss, scores_of
 from metisfl_learner.adapters.torch.means import Mean, Means, WeightedFloat, mean_of
-from metisfl_learner.adapters.torch.metrics import Collected, Metric
+from metisfl_learner.adapters.torch.metrics import Collected, Metric, are_masks, mean_over_examples
 from metisfl_learner.adapters.torch.module_learner import ModuleLearner
 from metisfl_learner.adapters.torch.optimizers import GradientDescent, OptimizerFactory, ignores_rate, require_factory
 from metisfl_learner.adapters.torch.precision import (
@@ -55,6 +49,10 @@ from metisfl_learner.adapters.torch.tensors.buffers import restored_buffers
 from metisfl_learner.adapters.torch.tensors.parameter_names import first_names, parameters_in_state
 from metisfl_learner.adapters.torch.tensors.sending import Send
 from metisfl_learner.checks.advice import describing
+from metisfl_learner.checks.example_sets.forms import (
+    batch_size,
+    lists_targets,
+)
 from metisfl_learner.checks.ignored_settings import warn_if_given
 from metisfl_learner.checks.training_checks import check_steps, warn_of_unused_optimizer
 from metisfl_learner.compat.members import documented
@@ -99,12 +97,13 @@ class TorchLearner(ModuleLearner):
       With FedProx, the gradient of the proximal term is added before clipping. With SCAFFOLD, the correction is not
       clipped.
     - `metrics`: a mapping from metric names to functions. Each function gets the outputs and targets of all held-out
-      examples at once. If sequence lengths differ between batches, the batches are padded to the same length: outputs
-      with 0, class labels with the loss's ignore index, and float targets with NaN. If a function raises ValueError,
-      its metric is left out. For metrics that are means over examples, override `measure` instead. By default,
-      `measure` reports the loss and, for classification, the accuracy.
+      examples at once. If the batches differ in shape, this needs padding: 0 for outputs, the loss's ignore index for
+      class labels, and NaN for float targets. If padding changes a function's result, the function gets each example
+      alone and unpadded instead, and the metric is the mean of the results that are not NaN. If a function raises
+      ValueError, its metric is left out. For metrics that are means over examples, override `measure` instead. By
+      default, `measure` reports the loss and, for classification, the accuracy.
     - `pooled_metrics`: the names of metrics that the controller computes over the examples of all sites, such as
-      `["f1"]` or `["rmse"]`.
+      `["f1"]`, `["dice"]` or `["rmse"]`.
     - `keep_optimizer`: if true, the optimiser's state, such as Adam's moments, is carried over from one round to the
       next.
     - `mixed_precision`: the dtype for torch.autocast, either torch.bfloat16 or torch.float16.
@@ -285,6 +284,7 @@ class TorchLearner(ModuleLearner):
     def evaluate(self, weights: Weights) -> Evaluation:
         examples = 0
         means = Means()
+        left_out = Counter[str]()
         collected = Collected(self._metrics, self.context.logger)
         pooled = PooledMetrics(self._pooled_metrics)
 
@@ -298,15 +298,24 @@ class TorchLearner(ModuleLearner):
                 size = batch_size(batch) or batch_size(targets)
                 examples += size
                 with describing(batch):
-                    means.add(self._batch_means(outputs, targets, size, self._loss_weight(batch, size)))
-                collected.add(outputs, targets, self._loss.ignored_label)
+                    means.add(self._batch_means(outputs, targets, size, self._loss_weight(batch, size), left_out))
+                collected.add(outputs, targets, self._loss.ignored_label, are_lists=lists_targets(batch))
                 self._pool(pooled, batch, outputs, targets)
                 self.context.report(examples / max(1, self._test.examples))
 
         metrics = means.result()
         if math.isnan(metrics.get("accuracy", 0)):
             del metrics["accuracy"]  # soft targets have none
-        return Evaluation(examples, {**metrics, **collected.result()}, sums=pooled.sums)
+        for name, mean in collected.result().items():
+            metrics[name] = mean.value
+            left_out[name] = 0 if mean.weight is None else examples - mean.weight
+
+        # Repeated draws and several crops of an example count once. A custom batch, such as a graph, can hold many.
+        different = min(examples, self.test_examples) if examples and batch_size(batch) else examples
+        in_part = {
+            name: different - count * different // examples for name, count in left_out.items() if 0 < count < examples
+        }
+        return Evaluation(different, metrics, metric_examples=in_part, sums=pooled.sums)
 
     def outputs_and_targets(self, batch: Any) -> tuple[Any, Any]:
         """Call the model with a batch, and return the outputs and the targets. The batch is already on the model's
@@ -322,7 +331,8 @@ class TorchLearner(ModuleLearner):
 
     def measure(self, outputs: Any, targets: Any) -> Mapping[str, Any]:
         """Return the metrics of one batch. Each must be a mean over the batch's examples, given as a number or a tensor
-        with one element."""
+        with one element. Return NaN for a metric that is not defined, such as Dice for an empty mask. The mean then
+        leaves these examples out, unless the metric has "loss" in its name."""
         return {name: WeightedFloat(mean) for name, mean in self._default_means(outputs, targets).items()}
 
     def loss_terms(self, batch: Any) -> int:
@@ -346,13 +356,27 @@ class TorchLearner(ModuleLearner):
     def _has_own_measure(self) -> bool:
         return getattr(self.measure, "__func__", None) is not TorchLearner.measure
 
-    def _batch_means(self, outputs: Any, targets: Any, examples: int, loss_terms: int) -> dict[str, Mean]:
-        """Return a batch's metrics as weighted means. A mean without a weight of its own gets `loss_terms`."""
+    def _batch_means(
+        self, outputs: Any, targets: Any, examples: int, loss_terms: int, left_out: Counter[str]
+    ) -> dict[str, Mean]:
+        """Return a batch's metrics as weighted means. A mean without a weight of its own gets `loss_terms`. The
+        examples for which a metric is not defined are counted in `left_out`."""
         if self._has_own_measure:
-            means = {name: mean_of(value, examples) for name, value in self.measure(outputs, targets).items()}
+            means = {}
+            for name, value in self.measure(outputs, targets).items():
+                means[name] = mean_of(value, examples)
+                if not isinstance(value, WeightedFloat) and is_undefined(name, value):
+                    means[name] = self._mean_where_defined(name, outputs, targets)
+                    left_out[name] += examples - means[name].weight
         else:
             means = self._default_means(outputs, targets)
         return {name: mean.or_weight(loss_terms) for name, mean in means.items()}
+
+    def _mean_where_defined(self, name: str, outputs: Any, targets: Any) -> Mean:
+        """Measure each mask of a batch alone, because a single empty one can make the mean of the batch NaN."""
+        can_divide = are_masks(targets) and isinstance(outputs, torch.Tensor) and len(targets) > 1
+        batches = [(outputs, targets)] if can_divide else []
+        return mean_over_examples(name, lambda example: self.measure(*example).get(name, math.nan), batches)
 
     def _default_means(self, outputs: Any, targets: Any) -> dict[str, Mean]:
         """Return a batch's loss and, if it can be computed, its accuracy."""
@@ -372,6 +396,8 @@ class TorchLearner(ModuleLearner):
             self._pool_classes(pooled, self._loss(outputs, targets), scores_of(outputs), targets)
         if pooled.needs_values:
             pooling.add_values(pooled, scores_of(outputs), targets)
+        if pooled.needs_segmentation:
+            pooling.add_segmentation(pooled, self._loss, outputs, targets)
         if pooled.needs_survival:
             pooling.add_survival(pooled, scores_of(outputs), targets)
         if "perplexity" in pooled.names:

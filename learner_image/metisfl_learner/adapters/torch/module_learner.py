@@ -88,8 +88,8 @@ class ModuleLearner(Learner):
     def _begin_with(self, train: Examples | None, test: Examples | None, collate: Collate | None) -> None:
         """Set the data. This is the part of the construction that differs between the learners of a group."""
         torch.set_num_threads(self.context.threads)
-        self._train = batches_of("train", train, collate)
-        self._test = batches_of("test", test, collate)
+        self._train = batches_of("train", train, collate, self.context.warn)
+        self._test = batches_of("test", test, collate, self.context.warn)
         self.train_examples = self._train.examples
         self.test_examples = self._test.examples
         if self.train_examples == 0 and not self.context.evaluator:

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
 
 import torch
 from torch import Tensor
 from torch.nn.functional import cross_entropy, nll_loss
+from torch.overrides import TorchFunctionMode
 
+from metisfl_learner.adapters.segmentation import add_segmentation_scores
 from metisfl_learner.adapters.torch.classification import THRESHOLDS
-from metisfl_learner.adapters.torch.losses import TorchLoss
+from metisfl_learner.adapters.torch.losses import BatchLoss, TorchLoss, scores_of
 from metisfl_learner.pooling import PooledMetrics
 
 
@@ -57,6 +60,32 @@ def add_decisions(pooled: PooledMetrics, logits: Tensor, targets: Tensor) -> Non
         targets = targets.movedim(1, -1).flatten(0, -2)
     pooled.add_decisions(_array(targets), _array(logits > 0))
     pooled.add_logits(_array(targets), _array(logits))
+
+
+def add_segmentation(pooled: PooledMetrics, loss: BatchLoss, outputs: Any, targets: Any) -> None:
+    """Add a batch for `dice`. Of several outputs, as with deep supervision, the first is the prediction."""
+    scores = scores_of(outputs)
+    if isinstance(scores, Mapping | tuple | list):
+        scores = next(iter(scores.values() if isinstance(scores, Mapping) else scores))
+    if not (isinstance(scores, Tensor) and isinstance(targets, Tensor)):
+        return
+    with _SigmoidCalls() as calls:
+        ignored = loss(outputs, targets).ignored_label
+    if isinstance(own_label := getattr(loss.custom, "ignore_index", None), int):
+        ignored = own_label
+    labels = targets.cpu().float()
+    labels = labels.masked_fill(labels == ignored, -1)
+    add_segmentation_scores(pooled, scores.cpu().float().numpy(), labels.numpy(), 1, are_logits=calls.has_sigmoid)
+
+
+class _SigmoidCalls(TorchFunctionMode):
+    """Notices whether a loss applies a sigmoid, and so takes logits."""
+
+    has_sigmoid = False
+
+    def __torch_function__(self, function: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        self.has_sigmoid |= getattr(function, "__name__", "").endswith(("sigmoid", "with_logits"))
+        return function(*args, **(kwargs or {}))
 
 
 def add_values(pooled: PooledMetrics, outputs: Any, targets: Any) -> None:

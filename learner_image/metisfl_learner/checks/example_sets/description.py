@@ -11,7 +11,11 @@ from typing import Any, Self
 import numpy as np
 
 from metisfl.host.files import PRIVATE, replacing
-from metisfl_learner.checks.example_sets.fingerprints import Fingerprints, count_examples, fingerprints_of, is_torch
+from metisfl_learner.checks.example_sets.fingerprints import Fingerprints, fingerprints_of
+from metisfl_learner.checks.example_sets.forms import (
+    is_loader,
+    is_torch,
+)
 from metisfl_learner.checks.example_sets.trends import trends_of
 
 TARGETS = ("labels", "label", "label_ids", "targets", "target")
@@ -44,8 +48,9 @@ class ExampleSet:
         try:
             described = replace(described, classes=tuple(map(str, class_names(data))))
             # If the counts differ, the learner uses an unknown part of the data, or the items are batches.
-            if count_examples(data) == count:
-                described = replace(described, fingerprints=fingerprints_of(data))
+            has_batches = is_loader(data) and getattr(data, "batch_sampler", True) is None and count > len(data.dataset)
+            if not has_batches and len(fingerprints := fingerprints_of(data)) == count:
+                described = replace(described, fingerprints=fingerprints)
                 described = replace(described, trends=trends_of(data))
         except Exception as error:  # noqa: BLE001 - data that only the user's own loop can read must keep working
             logging.getLogger(__name__).debug("the examples have no fingerprints: %s", error)

@@ -1,7 +1,7 @@
 """Computes a 64-bit fingerprint for each example, without importing a framework.
 
-Rows of arrays and tables are hashed. Reading all examples of any other data set could take hours, so such a data set is
-identified by its length and a few examples, and each example by its position in it.
+Rows of arrays and tables are hashed, and `ImageFiles` has the hashes of its files. Reading all examples of any other
+data set could take hours, so it is identified by its length and a few examples, and each example by its position.
 
 The second method finds identical data sets and their subsets, but not a partial overlap between two separate data sets.
 The sample is read twice with fixed seeds, so that random augmentation does not look like a change. If the two readings
@@ -13,8 +13,7 @@ from __future__ import annotations
 import math
 import random
 import sys
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable, Mapping
 from datetime import date
 from functools import partial
 from pathlib import PurePath
@@ -23,6 +22,17 @@ from typing import Any, TypeAlias
 import numpy as np
 from numpy.typing import NDArray
 from xxhash import xxh3_64_intdigest
+
+from metisfl_learner.checks.example_sets.counting import chosen_indices, count_examples
+from metisfl_learner.checks.example_sets.forms import (
+    columns_of,
+    fixed_random_numbers,
+    has_data_sets,
+    is_array,
+    is_loader,
+    is_torch,
+    shape_of,
+)
 
 Fingerprints: TypeAlias = NDArray[np.uint64]
 PlainValue: TypeAlias = str | bytes | int | float | date | PurePath | None
@@ -44,32 +54,6 @@ class NoFingerprintsError(Exception):
     """No fingerprints can be computed that would identify these examples again."""
 
 
-def is_torch(data: Any, kind: str) -> bool:
-    """Return whether `data` is an instance of the class `kind` of torch.utils.data."""
-    module = sys.modules.get("torch.utils.data")
-    return module is not None and isinstance(data, getattr(module, kind))
-
-
-def chosen_indices(loader: Any) -> Any:
-    """Return the part of its data set to which a DataLoader's sampler is limited, as by SubsetRandomSampler, or else
-    None."""
-    sampler = getattr(getattr(loader, "batch_sampler", None), "sampler", loader.sampler)
-    # Lightning wraps the sampler if there are several ranks.
-    sampler = getattr(getattr(sampler, "dataset", None), "_sampler", sampler)
-    return getattr(sampler, "indices", None)
-
-
-def count_examples(data: Any) -> int:
-    """Count the examples in a data set, a DataLoader, columns, or a dictionary of data sets. Raises TypeError."""
-    if is_loader(data):
-        indices = chosen_indices(data)
-        return len(data.dataset if indices is None else indices)
-    if has_data_sets(data):
-        return sum(map(count_examples, data.values()))
-    columns = columns_of(data)
-    return _shape(columns[0])[0] if columns else 0
-
-
 def fingerprints_of(data: Any) -> Fingerprints:
     """Return one value for each example that `count_examples` counts.
 
@@ -88,7 +72,7 @@ def _fingerprints(data: Any, loader: Any, known: dict[int, Fingerprints]) -> Fin
 
 def _new_fingerprints(data: Any, loader: Any, known: dict[int, Fingerprints]) -> Fingerprints:
     """Compute the fingerprints of `data` in the way that suits its type. The arguments are as in `_fingerprints`."""
-    if count_examples(data) > _MAX_EXAMPLES:
+    if not is_loader(data) and count_examples(data) > _MAX_EXAMPLES:
         raise NoFingerprintsError("there are too many examples")
     if is_loader(data):
         whole = _fingerprints(data.dataset, data, known)
@@ -100,6 +84,8 @@ def _new_fingerprints(data: Any, loader: Any, known: dict[int, Fingerprints]) ->
         return np.concatenate([_fingerprints(part, loader, known) for part in data.datasets])
     if has_data_sets(data):
         return np.concatenate([_fingerprints(part, loader, known) for part in data.values()])
+    if isinstance(hashes := getattr(data, "content_hashes", None), np.ndarray):
+        return hashes
     if is_torch(data, "TensorDataset"):
         return _fingerprints_of_columns(list(data.tensors))
     if isinstance(data, tuple | Mapping) or is_array(data):
@@ -116,36 +102,10 @@ def _sampled_parts(data: Any) -> set[int]:
     return set() if is_torch(data, "TensorDataset") else {id(data)}
 
 
-def is_loader(data: Any) -> bool:
-    return hasattr(data, "dataset") and hasattr(data, "sampler")
-
-
-def is_array(data: Any) -> bool:
-    return hasattr(data, "ndim")
-
-
-def has_data_sets(data: Any) -> bool:
-    """Return whether `data` is a dictionary of data sets, as opposed to a dictionary of arrays."""
-    return isinstance(data, Mapping) and not any(map(is_array, columns_of(data)))
-
-
-def columns_of(data: Any) -> list[Any]:
-    """Flatten nested tuples and dictionaries into a list of their values, leaving out None."""
-    if isinstance(data, Mapping):
-        data = tuple(data.values())
-    if isinstance(data, tuple):
-        return [column for part in data for column in columns_of(part)]
-    return [] if data is None else [data]
-
-
-def _shape(column: Any) -> tuple[int, ...]:
-    return tuple(column.shape) if is_array(column) else (len(column),)
-
-
 def _fingerprints_of_columns(columns: list[Any]) -> Fingerprints:
     """Return a hash of each row of these columns. If they are too large or not dense, identify rows by position."""
-    rows = _shape(columns[0])[0]
-    value_count = sum(math.prod(_shape(column)) for column in columns)
+    rows = shape_of(columns[0])[0]
+    value_count = sum(math.prod(shape_of(column)) for column in columns)
     are_dense = all(hasattr(column, "__array__") for column in columns)
     are_small_enough = rows <= _MAX_HASHED_ROWS and value_count <= _MAX_HASHED_VALUES
     if are_dense and are_small_enough:
@@ -225,20 +185,6 @@ def _fingerprints_by_position(read: Callable[[int], Any], count: int) -> Fingerp
     if sample() != hashes:
         raise NoFingerprintsError("the examples differ each time that they are read")
     return np.arange(count, dtype=np.uint64) + np.uint64(_hash_value([count, *hashes]))
-
-
-@contextmanager
-def fixed_random_numbers() -> Iterator[None]:
-    """Make random augmentation repeatable. Afterwards, the global generators continue where they were."""
-    with ExitStack() as restore:
-        restore.callback(random.setstate, random.getstate())
-        restore.callback(np.random.set_state, np.random.get_state())
-        random.seed(0)
-        np.random.seed(0)
-        if torch := sys.modules.get("torch"):
-            restore.callback(torch.set_rng_state, torch.get_rng_state())
-            torch.default_generator.manual_seed(0)
-        yield
 
 
 def _hash_value(value: Any) -> int:

@@ -19,14 +19,15 @@ import numpy as np
 from numpy.typing import NDArray
 from xxhash import xxh3_64_intdigest, xxh3_128_digest
 
+from metisfl_learner.checks.example_sets.counting import chosen_indices, count_examples
 from metisfl_learner.checks.example_sets.fingerprints import (
     Fingerprints,
     PlainValue,
     as_array,
     as_loader_reads,
-    chosen_indices,
+)
+from metisfl_learner.checks.example_sets.forms import (
     columns_of,
-    count_examples,
     fixed_random_numbers,
     has_data_sets,
     is_array,

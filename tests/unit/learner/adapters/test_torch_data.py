@@ -173,7 +173,7 @@ ROWS = TensorDataset(INPUTS, LABELS)
         (DataLoader(ROWS, batch_size=5, drop_last=True), 23),
         (DataLoader(ROWS, batch_size=5, sampler=SubsetRandomSampler(range(12))), 12),
         (DataLoader(ROWS, batch_sampler=BatchSampler(SubsetRandomSampler(range(12)), 5, drop_last=False)), 12),
-        (DataLoader(ROWS, batch_sampler=[[0, 1, 2], [3, 4]]), 23),
+        (DataLoader(ROWS, batch_sampler=[[0, 1, 2], [3, 4]]), 5),
         (DataLoader([(INPUTS[:9], LABELS[:9]), (INPUTS[9:], LABELS[9:])], batch_size=None), 23),  # type: ignore[arg-type]
     ],
     ids=["plain", "drop_last", "sampler", "batch_sampler", "list of batches", "batches in the data set"],

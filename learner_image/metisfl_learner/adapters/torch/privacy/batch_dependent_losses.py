@@ -15,10 +15,13 @@ from typing import Any, TypeAlias
 import torch
 from torch import Tensor, nn
 
-from metisfl_learner.adapters.torch.batches import batch_size, parts_of, tensors_in
+from metisfl_learner.adapters.torch.batches import parts_of, tensors_in
 from metisfl_learner.adapters.torch.generators import seeded
 from metisfl_learner.adapters.torch.means import Mean, Means
 from metisfl_learner.adapters.torch.tensors.buffers import restored_buffers
+from metisfl_learner.checks.example_sets.forms import (
+    batch_size,
+)
 
 Loss: TypeAlias = Callable[[Any, Any], Tensor]
 """A function from outputs and targets to their mean loss."""

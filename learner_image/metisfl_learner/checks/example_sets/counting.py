@@ -1,0 +1,202 @@
+"""Counts the different examples in a site's data, which are its weight in the mean, without importing a framework.
+
+A DataLoader has the examples that its sampler can draw, however many draws an epoch has. PyTorch's samplers state which
+those are. Any other sampler is copied and run, which reads no example.
+"""
+
+from __future__ import annotations
+
+import copy
+import sys
+from collections.abc import Callable, Collection, Iterable, Sized
+from itertools import islice
+from numbers import Integral, Number
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from metisfl_learner.checks.example_sets.forms import (
+    batch_size,
+    columns_of,
+    fixed_random_numbers,
+    has_data_sets,
+    is_array,
+    is_loader,
+    is_torch,
+    shape_of,
+)
+
+_GIVE_NUMBER = "give the site's number of examples as an attribute of the data set or loader: data.site_examples = N"
+_DRAWS_PER_EXAMPLE = 30
+"""After this many uniform draws for each example, it is practically certain that each was drawn twice."""
+_MAX_DRAWS = 3_000_000
+_NEARLY_ALL = 0.98
+"""A random sampler that has drawn this share of a data set is taken to draw from all of it."""
+
+
+class UnknownSelectionError(Exception):
+    """It cannot be found out which examples a sampler draws from."""
+
+
+def count_examples(data: Any, warn: Callable[[str, str], object] = lambda *_: None) -> int:
+    """Count the different examples in a data set, a DataLoader, columns, or a dictionary of data sets.
+
+    The attribute `site_examples` of the data, or of a loader's data set, takes precedence. `warn` is told if the result
+    rests on an assumption. Raises TypeError if the number cannot be known, as for a stream of batches.
+    """
+    if (given := given_count(data)) is not None:
+        return given
+    if is_loader(data):
+        return _count_in_loader(data, warn)
+    if has_data_sets(data):
+        return sum(count_examples(part, warn) for part in data.values())
+    if _is_stream(data):
+        if not (is_torch(data, "IterableDataset") and isinstance(data, Sized)):
+            raise _unknown_count(data)
+        doubt = f"the length of {type(data).__name__} is used as the site's weight, but it may count batches"
+        warn("ExamplesNotCounted", f"{doubt}; {_GIVE_NUMBER}")
+    columns = columns_of(data)
+    return shape_of(columns[0])[0] if columns else 0
+
+
+def given_count(data: Any) -> int | None:
+    """Return the number of examples that the user has given for `data`, if any. Raises TypeError."""
+    given = getattr(data, "site_examples", None)
+    if given is None:
+        return given_count(data.dataset) if is_loader(data) else None
+    if not isinstance(given, Integral) or int(given) < 0:
+        raise TypeError("site_examples must be a whole number of at least 0")
+    return int(given)
+
+
+def _count_in_loader(loader: Any, warn: Callable[[str, str], object]) -> int:
+    forms_batches = getattr(loader, "batch_sampler", True) is not None or is_torch(loader.sampler, "BatchSampler")
+    if _is_stream(loader.dataset):
+        if not (forms_batches and isinstance(loader.dataset, Sized)):
+            raise _unknown_count(loader.dataset)
+        return len(loader.dataset)
+    try:
+        indices = chosen_indices(loader)
+    except UnknownSelectionError:
+        doubt = "it is not known which examples the DataLoader's sampler draws from, so the site's weight may be wrong"
+        warn("ExamplesNotCounted", f"{doubt}; {_GIVE_NUMBER}")
+        return len(loader.dataset if isinstance(loader.dataset, Sized) else loader.sampler)
+
+    items = len(loader.dataset if indices is None else indices)
+    if forms_batches:
+        return items
+    # The items may be batches, whose sizes are only known after reading them all.
+    with fixed_random_numbers():
+        sizes = [_examples_in_item(item) for item in islice(loader, items + 1)]
+    if set(sizes) == {1}:
+        return items
+    if len(sizes) != items:
+        raise _unknown_count(loader.dataset)
+    return sum(sizes)
+
+
+def _examples_in_item(item: Any) -> int:
+    target = item[-1] if isinstance(item, tuple | list) else item
+    has_one_label = isinstance(target, Number) or getattr(target, "ndim", None) == 0
+    return 1 if has_one_label else batch_size(item) or 1
+
+
+def _is_stream(data: Any) -> bool:
+    is_container = hasattr(data, "__getitem__") or isinstance(data, Collection)
+    return is_torch(data, "IterableDataset") or (isinstance(data, Iterable) and not is_container)
+
+
+def _unknown_count(data: Any) -> TypeError:
+    return TypeError(
+        f"the examples in {type(data).__name__} cannot be counted, because it has no length or its items may be "
+        f"batches; {_GIVE_NUMBER}"
+    )
+
+
+def chosen_indices(loader: Any) -> NDArray[np.int64] | None:
+    """Return the different indices that a DataLoader draws from, or None for its whole data set.
+
+    Raises UnknownSelectionError.
+    """
+    sampler = _innermost_sampler(loader)
+    if _draws_like(sampler, "SubsetRandomSampler"):
+        return _distinct(sampler.indices)
+    if _draws_like(sampler, "WeightedRandomSampler"):
+        return np.flatnonzero(sampler.weights.cpu().numpy())
+    if _draws_like(sampler, "SequentialSampler") or _draws_like(sampler, "RandomSampler"):
+        return None if sampler.data_source is loader.dataset else np.arange(len(sampler.data_source))
+    try:
+        if sampler is None or _has_several_ranks():  # A rank sees only its own share of the site's draws.
+            return _distinct(sampler.indices) if hasattr(sampler, "indices") else None
+        with fixed_random_numbers():
+            return _drawn_indices(_copy_of(sampler, loader.dataset), len(loader.dataset))
+    except Exception as error:  # The user's sampler can raise anything, and its keys need not be numbers.
+        raise UnknownSelectionError from error
+
+
+def _innermost_sampler(loader: Any) -> Any:
+    """Return the sampler without the wrappers that form its batches, or divide them among ranks."""
+    sampler = loader
+    while True:
+        of_lightning = getattr(getattr(sampler, "dataset", None), "_sampler", None)
+        wrapped = (getattr(sampler, "batch_sampler", None), getattr(sampler, "sampler", None), of_lightning)
+        inner = next((each for each in wrapped if isinstance(each, Iterable) and each is not sampler), None)
+        if inner is None:
+            return None if sampler is loader else sampler
+        sampler = inner
+
+
+def _draws_like(sampler: Any, kind: str) -> bool:
+    return is_torch(sampler, kind) and type(sampler).__iter__.__module__.startswith(("torch.", "accelerate."))
+
+
+def _has_several_ranks() -> bool:
+    module = sys.modules.get("torch.distributed")
+    return bool(module and module.is_available() and module.is_initialized() and module.get_world_size() > 1)
+
+
+def _copy_of(sampler: Any, dataset: Any) -> Any:
+    """Copy a sampler with its generator and its position, but without the data that it refers to."""
+    shared = [value for value in getattr(sampler, "__dict__", {}).values() if is_torch(value, "Dataset")]
+    return copy.deepcopy(sampler, {id(value): value for value in (dataset, *shared)})
+
+
+def _distinct(indices: Any) -> NDArray[np.int64]:
+    """Return the first occurrence of each index, in their order."""
+    values = np.asarray(indices, np.int64)
+    return values[np.sort(np.unique(values, return_index=True)[1])]
+
+
+def _drawn_indices(sampler: Any, length: int) -> NDArray[np.int64] | None:
+    """Run epochs of a sampler until it is clear which of `length` examples it draws from. None stands for all."""
+    most_draws = max(2 * length, min(_DRAWS_PER_EXAMPLE * length, _MAX_DRAWS))
+    first = _epoch_of(sampler, 0, length)
+    draws = np.bincount(first, minlength=length)
+    if draws.all():
+        return None
+    for epoch in range(1, most_draws // max(1, len(first)) + 2):
+        indices = _epoch_of(sampler, epoch, length)
+        if epoch == 1 and isinstance(sampler, Sized) and np.array_equal(np.unique(indices), np.unique(first)):
+            return np.unique(first)
+        np.add.at(draws, indices, 1)
+        if np.count_nonzero(draws) >= _NEARLY_ALL * length:
+            return None
+    # If some examples were drawn only once, others have probably not been drawn yet.
+    if (draws == 1).any():
+        raise UnknownSelectionError
+    return np.flatnonzero(draws)
+
+
+def _epoch_of(sampler: Any, epoch: int, length: int) -> NDArray[np.int64]:
+    """Return the indices that a sampler or batch sampler draws in an epoch, or the first ones if it may be endless."""
+    # With a single rank, a DistributedSampler of several replicas selects the site's share of common data.
+    if hasattr(sampler, "set_epoch") and getattr(sampler, "num_replicas", 1) == 1:
+        sampler.set_epoch(epoch)
+    indices: list[Any] = []
+    for drawn in islice(sampler, len(sampler)) if isinstance(sampler, Sized) else sampler:
+        is_batch = drawn.ndim > 0 if is_array(drawn) else isinstance(drawn, list | range)
+        indices.extend(map(int, drawn) if is_batch else [int(drawn)])
+        if len(indices) >= _DRAWS_PER_EXAMPLE * length and not isinstance(sampler, Sized):
+            break
+    return np.array(indices, np.int64)
