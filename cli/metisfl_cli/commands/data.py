@@ -103,7 +103,7 @@ def put(
         )
         try:
             listing = list_files(source, target)
-            with _progress() as progress:
+            with copy_progress() as progress:
                 copied = putting.put(cluster, listing, request, progress)
         except SourceError as error:
             raise click.ClickException(str(error)) from error
@@ -132,7 +132,7 @@ def _summary(copied: CopiedFiles) -> str:
 
 
 @contextmanager
-def _progress() -> Iterator[Progress]:
+def copy_progress() -> Iterator[Progress]:
     """Show a bar on a terminal. Elsewhere, print a line for each step, and for each tenth of a step."""
     from rich import progress as bars
     from rich.console import Console

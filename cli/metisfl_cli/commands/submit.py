@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -49,7 +50,7 @@ def submit(
     This command sends the code and the settings files in DIR, with their subfolders. It leaves out data, keys, the
     output of runs and what .gitignore names. Pods install requirements.txt at their start, with the versions that are
     installed here, but keep their image's PyTorch if they can. If the Federation exists, the command changes it and
-    lists the changes.
+    lists the changes. The file in spec.initialModel is copied to a volume, as by `metisfl data put`.
 
     \b
     Examples:
@@ -64,6 +65,7 @@ def submit(
     if watches and (dry_run or prints_dockerfile):
         raise click.UsageError("--watch cannot be combined with --dry-run or --dockerfile, which start nothing")
     from metisfl.spec.reading.documents import yaml_text
+    from metisfl_cli.commands.data import copy_progress
     from metisfl_cli.commands.watch import follow
     from metisfl_driver.submission import SubmissionError
     from metisfl_driver.submission.sending import SubmitArguments, dockerfile, send
@@ -79,12 +81,15 @@ def submit(
         elif dry_run:
             submission = request.submission(project, namespace, cluster=None)
             _print_listing(submission)
+            if project.model_volume:
+                click.echo(f"before you apply these objects, run: {project.model_volume.command}", err=True)
             click.echo("---\n".join(map(yaml_text, [*submission.config_maps, submission.federation])), nl=False)
         else:
             with connected_cluster(kube_context, namespace) as cluster:
                 submission = request.submission(project, cluster.namespace, cluster)
                 _print_listing(submission)
-                applied, changes = send(cluster, submission)
+                with copy_progress() if project.model_volume else nullcontext(lambda *_: None) as progress:
+                    applied, changes = send(cluster, submission, progress)
                 click.echo(f"{applied['metadata']['name']}: submitted to {cluster.location}")
                 for change in changes:
                     click.echo(f"  {change}")

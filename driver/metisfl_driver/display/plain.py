@@ -242,7 +242,7 @@ def _state_line(document: FederationDocument) -> str:
         case FederationState.WAITING_FOR_LEARNERS:
             text = f"waiting for {plural(document.desired_learners, 'learner')}"
         case FederationState.INITIALISING:
-            text = "fetching the initial model from the first learner"
+            text = "fetching the initial model"
         case FederationState.TRAINING:
             text = _TRAINING
         case FederationState.EVALUATING:

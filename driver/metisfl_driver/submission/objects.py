@@ -81,6 +81,8 @@ class Submission:
             yield from _source_lines(self.project, self.source["metadata"]["name"])
         if self.controller_source is not None:
             yield f"the controller gets {', '.join(self.project.controller_files)}, and installs nothing"
+        if volume := self.project.model_volume:
+            yield f"the controller gets {volume.file.name} on the volume {volume.claim.name}"
         if self.pinned is not None:
             yield from _installation_lines(self.pinned, _pods(self.project))
         yield from self._notes_on_copy()
@@ -105,7 +107,8 @@ def _source_lines(project: Project, config_map: str) -> Iterator[str]:
 
     by_reason = defaultdict(list)
     for name, reason in project.selection.left_out.items():
-        by_reason[reason].append(name)
+        if not project.model_volume or project.folder / name != project.model_volume.file:
+            by_reason[reason].append(name)
     if by_reason:
         yield "not sent, unless named with --include:"
     for reason, left_out in by_reason.items():
@@ -158,6 +161,8 @@ def _pods(project: Project) -> Pods:
 def _federation_manifest(project: Project, namespace: str | None) -> dict[str, Any]:
     """Return the project's Federation as a manifest, without the metadata that the API server sets."""
     document = project.federation.model_dump(mode="json", by_alias=True, exclude_unset=True, exclude_none=True)
+    if project.model_volume:
+        project.model_volume.mount_in(document["spec"])
     meta = {key: value for key, value in document["metadata"].items() if key not in _SERVER_FIELDS}
     if namespace:
         meta["namespace"] = namespace

@@ -8,6 +8,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path, PurePosixPath
 
 from metisfl import workspace
@@ -19,6 +20,7 @@ from metisfl.spec.pods import PodOptions
 from metisfl.spec.reading.documents import parse_documents
 from metisfl_driver.submission import SubmissionError
 from metisfl_driver.submission.files import SelectedFiles, select
+from metisfl_driver.submission.model_volume import ModelVolume
 
 
 @dataclass(frozen=True)
@@ -98,6 +100,20 @@ class Project:
         file = self.folder / workspace.REQUIREMENTS
         return file if file.is_file() else None
 
+    @cached_property
+    def model_volume(self) -> ModelVolume | None:
+        """The volume for an initial model that is on this machine, and on no volume of the controller."""
+        spec = self.federation.spec
+        name = spec.initial_model.file
+        if name is None or _is_mounted(name, spec.controller):
+            return None
+        try:
+            return ModelVolume.of(
+                self.folder / name, self.federation.metadata.name, spec.controller.storage.storage_class_name
+            )
+        except OSError:
+            return None  # `read` reports that the controller would lack the file.
+
     def data_outside(self) -> list[str]:
         """Return the values of the parameter `data` that are local paths outside of the project and of all volumes.
 
@@ -168,11 +184,11 @@ class Project:
                     "that is sent; move it there, or put it into spec.controller.image"
                 )
 
-        model_file = spec.initial_model.file
+        model_file = None if self.model_volume else spec.initial_model.file
         if model_file is not None and not (posixpath.isabs(model_file) and _is_mounted(model_file, spec.controller)):
             yield (
-                f"spec.initialModel.file: the controller's pod has no {model_file}; name a file on a volume of "
-                "spec.controller, or use from: Url"
+                f"spec.initialModel.file: the controller's pod has no {model_file}; name a readable file of the "
+                "project or one on a volume of spec.controller, or use from: Url"
             )
 
     def _missing_path_text(self, value: str, group: PodOptions) -> str | None:

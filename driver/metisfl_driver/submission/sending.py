@@ -13,6 +13,7 @@ from metisfl.spec import Federation
 from metisfl_driver.cluster import federations
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
 from metisfl_driver.cluster.install import default_image
+from metisfl_driver.cluster.put.transfer import Progress
 from metisfl_driver.submission import NeedsImageError, SubmissionError, learner_image
 from metisfl_driver.submission.added_learners import check_added_learners
 from metisfl_driver.submission.changes import described
@@ -93,10 +94,10 @@ def dockerfile(project: Project) -> str:
     return project.dockerfile(default_image("learner"), [learner_image.CPU_INDEX] if may_need_cpu_builds else [])
 
 
-def send(cluster: Cluster, submission: Submission) -> tuple[Json, list[str]]:
+def send(cluster: Cluster, submission: Submission, progress: Progress = lambda *_: None) -> tuple[Json, list[str]]:
     """Create the objects, or change them if they exist. Raises ClusterError.
 
-    Returns the Federation, and lines that say how its spec has changed.
+    Returns the Federation, and lines that say how its spec has changed. `progress` follows the initial model's copy.
     """
     _check_key_secret(cluster, submission.project.federation)
     with federations.replacing(cluster, submission.federation["metadata"]["name"]) as earlier:
@@ -104,6 +105,9 @@ def send(cluster: Cluster, submission: Submission) -> tuple[Json, list[str]]:
         edited = federations.apply(cluster, submission.federation, dry_run=True)
         if earlier is not None:
             check_added_learners(cluster, earlier, edited)
+        model_volume = submission.project.model_volume
+        if model_volume and (earlier is None or earlier["spec"].get("initialModel") != edited["spec"]["initialModel"]):
+            model_volume.fill(cluster, progress)
         for config_map in submission.config_maps:
             _apply_config_map(cluster, config_map)
         applied = federations.apply(cluster, submission.federation)
@@ -113,6 +117,8 @@ def send(cluster: Cluster, submission: Submission) -> tuple[Json, list[str]]:
     owner = {"apiVersion": applied["apiVersion"], "kind": applied["kind"], "name": meta["name"], "uid": meta["uid"]}
     for config_map in submission.config_maps:
         _apply_config_map(cluster, {**config_map, "metadata": {**config_map["metadata"], "ownerReferences": [owner]}})
+    if model_volume:
+        model_volume.give_to(cluster, owner)
     return applied, [] if earlier is None else described(earlier, submission.federation, applied)
 
 

@@ -8,7 +8,9 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pytest
+from safetensors.numpy import save_file
 
 import metisfl
 from metisfl.user_code.kept_code import CodeHistory
@@ -99,6 +101,19 @@ def test_pods_keep_the_code_and_the_settings_of_a_script(restricted_lab: Any, tm
     handle = metisfl.submit(project, namespace=restricted_lab.namespace)
     handle.wait(240, output=tmp_path / "out")
     assert kept_script.predict_after_edits(project, tmp_path / "out") == kept_script.ANSWER
+    handle.delete()
+
+
+@pytest.mark.slow
+def test_the_projects_initial_model_reaches_the_controller(restricted_lab: Any, tmp_path: Path) -> None:
+    lab, folder = restricted_lab, tmp_path / "clinic"
+    folder.mkdir()
+    (folder / "federation.yaml").write_text(FEDERATION + "  initialModel: {from: File, file: base.safetensors}")
+    (folder / "learner.py").write_text(Path(__file__).with_name("tiny.py").read_text() + "\nClinic = Tiny\n")
+    save_file({"w": np.array([100], np.float32)}, folder / "base.safetensors")
+    handle = metisfl.submit(folder, namespace=lab.namespace)
+    assert handle.wait(240, output=tmp_path / "out").model["w"].tolist() == [102]
+    assert "starting a pod" not in lab.metisfl("submit", str(folder))
     handle.delete()
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import hashlib
 import io
 import os
 import random
@@ -47,6 +48,18 @@ def test_a_dry_run_prints_the_objects_and_lists_the_files(project: Write) -> Non
     assert "  pkg/a.py\n" in listing
     assert "  table.csv (data" in listing
     assert "pods install pluggy==" in listing
+
+
+def test_an_initial_model_of_the_project_is_mounted_from_a_claim(project: Write) -> None:
+    text = FEDERATION + "  initialModel: {from: File, file: base.safetensors}"
+    folder = project({"federation.yaml": text, "base.safetensors": "weights"})
+    spec = objects(folder)[-1]["spec"]
+    (volume,), (mount,) = spec["controller"]["volumes"], spec["controller"]["volumeMounts"]
+    assert spec["initialModel"]["file"] == f"{mount['mountPath']}/base.safetensors"
+    assert spec["initialModel"]["sha256"] == hashlib.sha256(b"weights").hexdigest()
+    listing = submit(folder, "--dry-run").stderr
+    assert f"base.safetensors --claim {volume['persistentVolumeClaim']['claimName']} --create 1Gi" in listing
+    assert "not sent" not in listing
 
 
 def test_only_other_content_gives_another_config_map(project: Write) -> None:
