@@ -22,6 +22,7 @@ MODULES = (
     "metisfl.extensions",
     "metisfl_learner",
     "metisfl_learner.images",
+    "metisfl_learner.image_sets",
     "metisfl_learner.partitioning",
     "metisfl_learner.pooling",
     "metisfl_learner.script",

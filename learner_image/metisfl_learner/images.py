@@ -60,10 +60,11 @@ def describe_files(files: Sequence[Path]) -> str:
     return f"{plural(len(files), 'file')} ({listed(kinds)})"
 
 
-def images_by_class(folder: Path) -> tuple[dict[str, list[Path]], list[Path]]:
+def images_by_class(folder: Path, *, nested: bool = False) -> tuple[dict[str, list[Path]], list[Path]]:
     """Return the images of each subfolder by its name, and all other files. Subfolders without images are left out.
 
     Raises ValueError if a subfolder has all its images in further folders, which are then more likely the classes.
+    Pass `nested=True` to allow that, as for a folder of each person.
     """
     classes: dict[str, list[Path]] = {}
     skipped = []
@@ -76,12 +77,12 @@ def images_by_class(folder: Path) -> tuple[dict[str, list[Path]], list[Path]]:
             skipped.append(file)
 
     for name, images in classes.items():
-        if all(file.parent.parent != folder for file in images):
+        if not nested and all(file.parent.parent != folder for file in images):
             inner = sorted({file.relative_to(folder).parts[1] for file in images})
             raise DataError(
                 f"{folder / name} cannot be a class, because its images are all in further folders: {listed(inner)}. "
-                f"If those are the classes, name {folder / name} as the data of one site. Otherwise, move the images "
-                "into the folder of their class"
+                f"If those are the classes, name {folder / name} as the data of one site. If they are persons, use "
+                "`metisfl new --person`. Otherwise, move the images into the folder of their class"
             )
     return classes, skipped
 
@@ -94,9 +95,18 @@ def class_folders(context: LearnerContext, folder: Path, classes: Sequence[str])
     Raises ValueError as `images_by_class` does, if there are no images, or if a subfolder with images is not among
     `classes`.
     """
+    # Take each folder's name from the path of an image, because the name of the class has been normalised.
+    labels = labelled_images(context, folder, classes)
+    return {folder / file.relative_to(folder).parts[0]: label for file, label in labels.items()}
+
+
+def labelled_images(
+    context: LearnerContext, folder: Path, classes: Sequence[str], *, nested: bool = False
+) -> dict[Path, int]:
+    """Check a site's folder as `class_folders` does, and return the label of each image."""
     if not folder.exists():
         raise DataError(f"{folder} does not exist; it must be a folder with a subfolder of images for each class")
-    images_of_classes, skipped = images_by_class(folder)
+    images_of_classes, skipped = images_by_class(folder, nested=nested)
     if skipped:
         context.logger.info("%s: skipped %s", folder, describe_files(skipped))
     unreadable_images = [file for file in skipped if file.suffix.lower() in _OTHER_IMAGES and file.parent != folder]
@@ -113,12 +123,8 @@ def class_folders(context: LearnerContext, folder: Path, classes: Sequence[str])
         )
 
     context.row_tally.add_images(folder, sum(map(len, images_of_classes.values())))
-
-    # Take each folder's name from the path of an image, because the name of the class has been normalised.
-    return {
-        folder / images[0].relative_to(folder).parts[0]: classes.index(name)
-        for name, images in images_of_classes.items()
-    }
+    label_of = {name: classes.index(name) for name in images_of_classes}
+    return {file: label_of[name] for name, images in images_of_classes.items() for file in images}
 
 
 def read_image(file: Path) -> Image.Image:
@@ -135,7 +141,7 @@ def read_image(file: Path) -> Image.Image:
             if image.format == "TIFF" and (pages := _count_pages(image)) > 1:
                 raise DataError(f"{file} has {pages} pages; save each as an image, or read them in your own code")
             upright = ImageOps.exif_transpose(image)
-    except OSError as error:
+    except (OSError, SyntaxError, Image.DecompressionBombError) as error:  # A broken PNG raises SyntaxError.
         raise DataError(f"{file} is damaged or cannot be read; replace or remove it: {error}") from None
     if upright.has_transparency_data:
         return _on_background(upright.convert("RGBA"))

@@ -13,6 +13,7 @@ from metisfl.host.extras import how_to_install, lacking
 from metisfl.user_code.entrypoints import KERAS_BACKEND
 from metisfl_cli.parameters import parameters_option
 from metisfl_cli.projects.names import plain_name
+from metisfl_cli.projects.pretrained import DEFAULT_NETWORK
 from metisfl_cli.projects.template import (
     DEFAULT_NAME,
     FRAMEWORKS,
@@ -47,9 +48,30 @@ from metisfl_cli.projects.template import (
     type=click.Choice(list(TASKS)),
     help="Whether the target holds classes or amounts.  [default: classes if it has words, or up to 20 whole numbers]",
 )
+@click.option(
+    "--pretrained",
+    metavar="[NAME]",
+    is_flag=False,
+    flag_value=DEFAULT_NETWORK,
+    help="Fine-tune a pretrained network, as recommended for photographs. NAME is a name on Hugging Face, "
+    f"or a folder.  [default NAME: {DEFAULT_NETWORK}]",
+)
+@click.option(
+    "--person",
+    metavar="PATTERN",
+    help="A regular expression that finds the person in an image's path, such as ill/patient17_2.png. All images of a "
+    "person are then either trained on or held out.",
+)
 @parameters_option
 def new(
-    folder: Path, framework: str, data: Sequence[Path], target: str | None, task: str | None, parameters: dict[str, str]
+    folder: Path,
+    framework: str,
+    data: Sequence[Path],
+    target: str | None,
+    task: str | None,
+    pretrained: str | None,
+    person: str | None,
+    parameters: dict[str, str],
 ) -> None:
     """Create a small project in DIR that you can run without changes, and then adapt.
 
@@ -63,22 +85,24 @@ def new(
     Examples:
       metisfl new my-federation
       metisfl new my-federation --framework sklearn
-      metisfl new flowers --data flower_photos
+      metisfl new flowers --data flower_photos --pretrained
+      metisfl new moles --data moles --person 'patient[0-9]+'
       metisfl new heart --data heart.csv --target disease -p table.missing.chol=0
       metisfl new heart --data north.csv --data south.csv --target disease
     """
-    template = _chosen_template(framework, data, target, task, parameters)
-    texts = template.files(federation_name(folder))
-    for file in texts:
+    template = _chosen_template(framework, data, target, task, parameters, person, pretrained)
+    contents = {file: text.encode() for file, text in template.files(federation_name(folder)).items()}
+    contents |= template.binary_files
+    for file in contents:
         if (folder / file).exists():
             raise click.UsageError(f"{folder} already has a {file}; choose another folder")
     try:
         folder.mkdir(parents=True, exist_ok=True)
-        for file, text in texts.items():
-            (folder / file).write_text(text, encoding="utf-8")
+        for file, content in contents.items():
+            (folder / file).write_bytes(content)
     except OSError as error:
         raise click.ClickException(f"cannot write to {folder}: {error.strerror or error}") from error
-    click.echo(f"wrote {', '.join(texts)} to {folder}; next:")
+    click.echo(f"wrote {', '.join(contents)} to {folder}; next:")
     _print_next_steps(template, framework, folder)
 
 
@@ -95,7 +119,13 @@ def _print_next_steps(template: Template, framework: str, folder: Path) -> None:
 
 
 def _chosen_template(
-    framework: str, data: Sequence[Path], target: str | None, task: str | None, parameters: dict[str, str]
+    framework: str,
+    data: Sequence[Path],
+    target: str | None,
+    task: str | None,
+    parameters: dict[str, str],
+    person: str | None,
+    pretrained: str | None,
 ) -> Template:
     """Return the template for the kind of `data`: tables, folders of images, or none.
 
@@ -110,11 +140,13 @@ def _chosen_template(
     mixes_tables_and_folders = 0 < len(tables) < len(data)
     if mixes_tables_and_folders:
         raise click.UsageError("--data must name only tables, or only folders of images")
+    if (person or pretrained) and (tables or not data):
+        raise click.UsageError("--pretrained and --person need a folder of images in --data. A table has table.person")
     if tables:
         return for_table(tables, target, task, parameters)
     if target or task or parameters:
         raise click.UsageError("--target, --task and -p describe a table; name its file with --data")
-    return for_images(data) if data else for_framework(framework)
+    return for_images(data, person, pretrained) if data else for_framework(framework)
 
 
 def federation_name(folder: Path) -> str:

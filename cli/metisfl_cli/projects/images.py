@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
 import click
@@ -13,6 +14,7 @@ from metisfl.text import listed, plural
 
 _TRAINING_PART = re.compile(r"(?<![a-z])train", re.IGNORECASE)
 _OTHER_PART = re.compile(r"(?<![a-z])(test(ing)?|val(id|idation)?)(set|data)?(?![a-z])", re.IGNORECASE)
+_LARGE_PIXELS = 64
 
 
 def folder_of_classes(folder: Path) -> Path:
@@ -32,11 +34,11 @@ def folder_of_classes(folder: Path) -> Path:
     return folder
 
 
-def classes_in(folders: Sequence[Path]) -> list[str]:
+def classes_in(folders: Sequence[Path], person: str | None) -> list[str]:
     """Return the sorted classes of all sites together, and print what each folder has and what is skipped."""
     classes: set[str] = set()
     for folder in folders:
-        if not (site_classes := _classes_of_site(folder)):
+        if not (site_classes := _classes_of_site(folder, person)):
             raise _no_classes_error(folder)
         classes.update(site_classes)
     if len(classes) < 2:
@@ -44,19 +46,21 @@ def classes_in(folders: Sequence[Path]) -> list[str]:
     return sorted(classes)
 
 
-def _classes_of_site(folder: Path) -> list[str]:
+def _classes_of_site(folder: Path, person: str | None) -> list[str]:
     """Return the classes in one site's folder, and print how many images it has and what is skipped."""
     if lacking("images", "PIL"):  # The command says how to install it, and the learner checks the folder.
         return [child.name for child in _subfolders(folder)]
     from metisfl_learner.images import describe_files, images_by_class
 
     try:
-        images_of_class, skipped = images_by_class(folder)
+        images_of_class, skipped = images_by_class(folder, nested=bool(person))
     except ValueError as error:
         raise click.UsageError(f"{error}. You can repeat --data for each site") from error
     except OSError as error:
         raise click.UsageError(f"{error.filename} cannot be read: {error.strerror}") from error
     click.echo(f"{folder}: {plural(sum(map(len, images_of_class.values())), 'image')}")
+    if person and images_of_class:
+        _show_persons([file for images in images_of_class.values() for file in images], folder, person)
     if skipped:
         reason = "Pillow cannot read them, or they are not in the folder of a class"
         click.echo(f"Note: skipped {describe_files(skipped)}: {reason}", err=True)
@@ -66,6 +70,32 @@ def _classes_of_site(folder: Path) -> list[str]:
     if empty:
         click.echo(f"Note: these folders have no image that Pillow can read: {listed(empty)}", err=True)
     return list(images_of_class)
+
+
+def _show_persons(files: Sequence[Path], folder: Path, pattern: str) -> None:
+    """Print what the pattern finds, because a wrong one can match too."""
+    from metisfl_learner.image_sets.split import persons_of
+
+    try:
+        persons = persons_of(files, folder, pattern)
+    except ValueError as error:
+        raise click.UsageError(str(error)) from error
+    count = len(set(persons.values()))
+    click.echo(f"  of {plural(count, 'person')}, such as '{persons[files[0]]}' in {files[0].relative_to(folder)}")
+    if count == len(files):
+        click.echo("Note: no two images have the same person; check that --person matches only the person", err=True)
+
+
+def has_large_images(folder: Path) -> bool:
+    """Return whether the first readable image has much more detail than the small network sees."""
+    if lacking("images", "PIL"):
+        return False
+    from metisfl_learner.images import read_image
+
+    for file in (file for subfolder in _subfolders(folder) for file in subfolder.rglob("[!.]*")):
+        with suppress(ValueError):
+            return min(read_image(file).size) >= _LARGE_PIXELS
+    return False
 
 
 def _no_classes_error(folder: Path) -> click.UsageError:

@@ -13,8 +13,9 @@ import click
 from metisfl.host.extras import TABLES
 from metisfl.text import listed
 from metisfl_cli.extras import require
-from metisfl_cli.projects.images import classes_in, folder_of_classes
+from metisfl_cli.projects.images import classes_in, folder_of_classes, has_large_images
 from metisfl_cli.projects.names import site_names
+from metisfl_cli.projects.pretrained import WEIGHTS_FILE, fetch_network
 from metisfl_cli.projects.tables import quoted, table_yaml
 
 FRAMEWORKS = ("jax", "keras", "script", "sklearn", "torch", "transformers")
@@ -43,6 +44,8 @@ class Template:
     later_commands: tuple[str, ...] = ("python predict.py trained",)
     """How to use the model after the run."""
 
+    binary_files: Mapping[str, bytes] = field(default_factory=dict)
+
     def files(self, name: str) -> dict[str, str]:
         """Return the text of each file of the project, filled in for a federation of this name."""
         from metisfl.spec.reading.documents import yaml_text
@@ -61,18 +64,29 @@ def for_framework(framework: str) -> Template:
     return Template(folder=framework, extra=extra, modules=(extra,))
 
 
-def for_images(folders: Sequence[Path]) -> Template:
-    """Return the template for images. `folders` has one for each site, or a single one that is divided."""
+def for_images(folders: Sequence[Path], person: str | None, pretrained: str | None) -> Template:
+    """Return the template for images. `folders` has one for each site, or a single one that is divided.
+
+    `person` is the pattern that finds persons in paths, and `pretrained` the name or the folder of a network.
+    """
     class_folders = [folder_of_classes(folder) for folder in folders]
-    classes = classes_in(class_folders)
+    classes = classes_in(class_folders, person)
     click.echo(f"classes: {listed(classes)}")
     class_lines = "".join(f"    {quoted(name)},\n" for name in classes)
     replacements = {
         "CLASSES = []": f"CLASSES = [\n{class_lines}]",
-        **_group_replacements(site_names(folders), class_folders, {}, {}),
+        **_group_replacements(site_names(folders), class_folders, {"person": person} if person else {}, {}),
     }
+    binary_files = {}
+    if pretrained:
+        of_network, binary_files[WEIGHTS_FILE] = fetch_network(pretrained, len(classes))
+        replacements |= of_network
+    elif has_large_images(class_folders[0]):
+        advice = "For photographs, add --pretrained, which is usually much more accurate"
+        click.echo(f"Note: this project trains a small network on images reduced to 32 × 32 pixels. {advice}", err=True)
     return Template(
-        folder="images",
+        folder="pretrained" if pretrained else "images",
+        binary_files=binary_files,
         extra="images",
         modules=("torch", "PIL"),
         replacements=replacements,

@@ -39,6 +39,8 @@ ADDED = {
     "context.masks_metrics": "0.8.0",
     "torch_predictor(preprocess=)": "0.8.0",
     "torch_predictor(postprocess=)": "0.8.0",
+    "metisfl_learner.image_sets": "0.8.0",
+    "images_by_class(nested=)": "0.8.0",
     "context.report": "0.8.0",
     "metisfl_learner.script.report": "0.8.0",
 }

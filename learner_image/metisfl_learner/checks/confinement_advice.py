@@ -15,6 +15,7 @@ _FILES = (
     "readable again after a restart"
 )
 _NETWORK = "This study is confined, and can connect only to its controller"
+_WEIGHTS = "The coordinator can deliver pretrained weights in spec.initialModel"
 _DENIED = re.compile("Permission denied|PermissionError|Read-only file system")
 _UNREACHABLE = re.compile("Network is unreachable|in name resolution|ConnectionRefusedError")
 
@@ -30,7 +31,7 @@ def with_advice(message: str, details: str = "") -> str:
     if _DENIED.search(text):
         names_a_path = os.sep in message
         return f"{message}. {_FILES}" if names_a_path else f"{message}. {_NETWORK}. {_FILES}"
-    return f"{message}. {_NETWORK}" if _UNREACHABLE.search(text) else message
+    return f"{message}. {_NETWORK}. {_WEIGHTS}" if _UNREACHABLE.search(text) else message
 
 
 def about_scripts() -> str:

@@ -14,7 +14,7 @@ from metisfl.differential_privacy.budget import BudgetSpentError
 from metisfl.differential_privacy.shares import metrics_cost
 from metisfl.exits import POLICY_REFUSAL
 from metisfl.metrics.calibration import AT_MOST
-from metisfl.metrics.pooled import CALIBRATION, POOLED_METRICS
+from metisfl.metrics.pooled import CALIBRATION, DICE, POOLED_METRICS, sums_of
 from metisfl.metrics.private import METRICS, NOISY_COUNTS
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
@@ -276,7 +276,7 @@ class PolicyRules:
         for index, metric in reversed(list(enumerate(metrics))):
             if not allows(metric.name):
                 del metrics[index]
-            elif (metric.examples or examples) < self.spec.min_examples:
+            elif _fewest_examples(metric, examples) < self.spec.min_examples:
                 warn("MetricsWithheld", "metrics of fewer examples than the site policy's minExamples are not sent")
                 del metrics[index]
 
@@ -402,3 +402,12 @@ class PolicyRules:
                         f"training and private metrics have ε {offered.epsilon:g} each, which add up to "
                         f"{total_epsilon:.3g} in the data set's record, and may have {required.max_epsilon}",
                     )
+
+
+def _fewest_examples(metric: _Figure, examples: int) -> int:
+    """Return the number of examples behind a metric. The sums of Dice show each class, so its rarest one decides."""
+    examples = metric.examples or examples
+    if isinstance(metric, pb.MetricSums) and metric.name == DICE:
+        cases, _ = sums_of(DICE, metric.values)
+        return int(cases[cases > 0].min(initial=examples))
+    return examples

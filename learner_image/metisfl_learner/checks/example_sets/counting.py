@@ -194,9 +194,10 @@ def _epoch_of(sampler: Any, epoch: int, length: int) -> NDArray[np.int64]:
     if hasattr(sampler, "set_epoch") and getattr(sampler, "num_replicas", 1) == 1:
         sampler.set_epoch(epoch)
     indices: list[Any] = []
-    for drawn in islice(sampler, len(sampler)) if isinstance(sampler, Sized) else sampler:
+    stop = len(sampler) if hasattr(sampler, "__len__") else None
+    for drawn in islice(sampler, stop):
         is_batch = drawn.ndim > 0 if is_array(drawn) else isinstance(drawn, list | range)
         indices.extend(map(int, drawn) if is_batch else [int(drawn)])
-        if len(indices) >= _DRAWS_PER_EXAMPLE * length and not isinstance(sampler, Sized):
+        if stop is None and len(indices) >= max(length, min(_DRAWS_PER_EXAMPLE * length, _MAX_DRAWS)):
             break
     return np.array(indices, np.int64)

@@ -115,6 +115,22 @@ def test_the_classes_are_found_in_the_layouts_of_public_data_sets(folders: str, 
     assert told in new("mine", "--data", "photos").output
 
 
+def test_the_pattern_of_persons_is_tried_and_becomes_a_parameter() -> None:
+    add_images("ill/p1 ill/p2 well/p1")
+    assert "of 2 persons, such as 'p1' in ill/p1/1.pgm" in new("mine", "--data", "photos", "--person", r"p\d").output
+    assert FederationFile.read(Path("mine/federation.yaml")).checked().spec.learner.parameters["person"] == r"p\d"
+    assert "finds no person in ill/p2/1.pgm" in new("other", "--data", "photos", "--person", "p1").output
+    assert "not a regular expression" in new("other", "--data", "photos", "--person", "*").output
+    assert "need a folder of images" in new("other", "--pretrained").output
+
+
+def test_a_pretrained_network_is_recommended_only_for_large_images() -> None:
+    add_images("ant bee")
+    assert "--pretrained" not in new("small", "--data", "photos").output
+    Path("photos/ant/1.pgm").write_bytes(b"P5 99 99 255\n" + bytes(99 * 99))
+    assert "add --pretrained" in new("large", "--data", "photos").output
+
+
 def test_each_folder_becomes_a_site_and_skipped_files_are_counted(folder: Path) -> None:
     add_images("North/cat North/dog South/cat South/ant")
     Path("photos/South/fox").mkdir()
@@ -145,7 +161,7 @@ def test_no_held_out_image_was_trained_on_as_a_copy_or_before_others_were_added(
 
     def record(*_: object, **given: Any) -> None:
         for side, shades in seen.items():
-            shades.update(given[side][0][:, 0, 0, 0].tolist())
+            shades.update(image[0, 0, 0].item() for image, _ in given[side])
 
     monkeypatch.setattr("metisfl_learner.adapters.torch.TorchLearner.__init__", record)
     add_twice(range(90))

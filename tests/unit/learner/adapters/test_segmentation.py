@@ -11,10 +11,13 @@ from torch.nn.functional import one_hot
 from torch.utils.data import DataLoader
 
 from metisfl.metrics.pooled import total_of, values_of
+from metisfl.sites.policy import PolicySpec
 from metisfl_learner.adapters.logits import add_outputs
 from metisfl_learner.adapters.torch import TorchLearner
 from metisfl_learner.pooling import PooledMetrics
+from metisfl_learner.privacy.rules import PolicyRules
 from metisfl_learner.script.ranks import site_evaluation
+from metisfl_learner.user_code import checks
 
 RANDOM = torch.Generator().manual_seed(0)
 SCORES = [torch.randn(4, size, 5, 3, generator=RANDOM) for size in (4, 6, 5, 4)]
@@ -65,6 +68,13 @@ def test_overlapping_channels_are_decided_one_by_one(evaluate, channels, activat
     masks = [torch.stack([labels > 0, labels > 1])[:channels] for labels in MAPS]
     sums = evaluate([activation(each[:channels]) for each in SCORES], masks, pooled_metrics=["dice"]).sums
     assert values_of(sums)["dice"] == dice_of(masks, [each[:channels] > 0 for each in SCORES])
+
+
+@pytest.mark.parametrize(("minimum", "sent"), [(2, ["dice"]), (3, [])])
+def test_a_policy_counts_the_cases_of_the_rarest_class(evaluate, minimum, sent):
+    message = checks.evaluation(evaluate(SCORES, MAPS, pooled_metrics=["dice"]), "task", 0)
+    PolicyRules(PolicySpec.model_validate({"minExamples": minimum})).drop_metrics(message, lambda *_: None)
+    assert [sums.name for sums in message.sums] == sent
 
 
 def test_small_logits_are_not_taken_for_probabilities(evaluate):

@@ -1,0 +1,26 @@
+# Learners fine-tune a pretrained network on folders of images: metisfl run .
+apiVersion: metisfl.dev/v1alpha1
+kind: Federation
+metadata:
+  name: my-federation
+spec:
+  learner:
+    entrypoint: learner:MyLearner
+    parameters: PARAMETERS
+  # The learners get the pretrained weights from this file, through the controller. Without it, they have random ones.
+  initialModel: {from: File, file: pretrained.safetensors}
+  training:
+    epochs: 1
+    batchSize: 16
+    learningRate: "0.001"
+  # Later rounds can overfit, so the result is the version with the lowest held-out loss. predict.py uses it, and so
+  # does `metisfl model export . trained --version result`.
+  evaluation:
+    best: {metric: loss, goal: Minimise}
+  termination:
+    # The run ends when three rounds in a row have not lowered the held-out loss by more than minDelta.
+    plateau: {metric: loss, goal: Minimise, rounds: 3, minDelta: "0.005"}
+    maxRounds: 30
+  # In a cluster, the controller stops an hour after the end. Commands that need it start it again.
+  ttlSecondsAfterFinished: 3600
+  learnerGroups: GROUPS

@@ -1,0 +1,72 @@
+"""Fine-tunes a pretrained network. The parameter `data` names a folder that has one subfolder for each class."""
+
+import numpy as np
+import torch
+from network import MEAN, STD, Network
+
+from metisfl_learner.adapters.torch import TorchLearner, torch_predictor
+from metisfl_learner.image_sets import split_images
+from metisfl_learner.images import image_reader, read_image
+
+SIZE = 224
+
+# All sites number the classes in this order. A site need not have images of each class. pretrained.safetensors has an
+# output for each, so run `metisfl new` again if their number changes.
+CLASSES = []
+
+# The parameters whose names begin like this are trained. The others are frozen, and are sent to each site only once.
+# For images that are unlike photographs, train more layers. FINE_TUNED = [""] trains all.
+HEAD = []
+FINE_TUNED = []
+
+
+def build_model(classes):
+    model = Network(classes)
+    for name, parameter in model.network.named_parameters():
+        parameter.requires_grad = name.startswith((*HEAD, *FINE_TUNED))
+    return model
+
+
+def build_optimizer(model, learning_rate):
+    """The pretrained layers take smaller steps than the new head, so that they keep what they have learned."""
+    head = []
+    pretrained = []
+    for name, parameter in model.network.named_parameters():
+        if name.startswith(tuple(HEAD)):
+            head.append(parameter)
+        elif parameter.requires_grad:
+            pretrained.append(parameter)
+    return torch.optim.Adam([{"params": head}, {"params": pretrained, "lr": learning_rate / 20}], learning_rate)
+
+
+def load_image(file):
+    """Returns float32 of shape (3, SIZE, SIZE).
+
+    The result is cached, so pass random changes to split_images as `augment`.
+    """
+    pixels = np.array(read_image(file).resize((SIZE, SIZE))) / 255
+    return torch.from_numpy((pixels - MEAN) / STD).permute(2, 0, 1).float()
+
+
+class MyLearner(TorchLearner):
+    def __init__(self, context):
+        # About a fifth of the images is held out. Learners that are given the same folder divide it.
+        train, test = split_images(
+            context, context.parameters["data"], CLASSES, load_image, person=context.parameters.get("person")
+        )
+        model = build_model(len(CLASSES))
+        self.input_names = {"classes": CLASSES}  # The model's file stores them for predictions.
+        super().__init__(
+            context,
+            model,
+            train=train,
+            test=test,
+            optimizer=lambda _, learning_rate: build_optimizer(model, learning_rate),
+            send="trainable",
+            pooled_metrics=["confusion_matrix"] if len(CLASSES) <= 128 else [],
+        )
+
+    @classmethod
+    def create_predictor(cls, trained):
+        """`metisfl predict` and `metisfl evaluate` call this. It must work without the training data."""
+        return torch_predictor(build_model(len(CLASSES)), trained, read=image_reader(load_image))

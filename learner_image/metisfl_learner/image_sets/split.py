@@ -1,0 +1,147 @@
+"""Divides a folder of images into a learner's training set and held-out set."""
+
+from __future__ import annotations
+
+import os
+import re
+import time
+import unicodedata
+from collections.abc import Callable, Collection, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+from xxhash import xxh3_64_intdigest
+
+from metisfl.text import plural
+from metisfl_learner.exits import ConfidentialError, DataError
+from metisfl_learner.image_sets.files import CACHE_BYTES, ImageFiles
+from metisfl_learner.image_sets.index import Entry, ImageIndex
+from metisfl_learner.images import labelled_images
+from metisfl_learner.learner import LearnerContext, PartitionPlace
+
+_PARTS = 5
+"""One of this many parts is held out."""
+_PROGRESS_SECONDS = 2
+
+
+class ImageError(ConfidentialError, DataError):
+    """An error that names one of the site's files. Such a name can identify a person."""
+
+
+def split_images(
+    context: LearnerContext,
+    folder: str | Path,
+    classes: Sequence[str],
+    load: Callable[[Path], Any],
+    *,
+    person: str | None = None,
+    augment: Callable[[Any], Any] | None = None,
+) -> tuple[ImageFiles, ImageFiles]:
+    """Return this learner's training images and held-out images, from a folder with a subfolder for each class.
+
+    A file's content decides whether it is in the held-out fifth, and which of the learners that share the folder trains
+    on it. Copies thus stay together, and no image changes sides when others are added. An evaluator with a folder of
+    its own holds out all images.
+
+    - `load`, `augment`: as for `ImageFiles`. Held-out images are not augmented. The learner parameter `cacheMiB` limits
+      the caches of both sets together, and is 256 by default.
+    - `person`: a regular expression that finds the person in a file's path below `folder`, such as "ill/p17_2.png". Its
+      groups, or else its whole match, then decide instead of the content. Upper and lower case are the same person.
+
+    Each new or changed file is loaded once. Those that cannot be read are left out with the warning `RowsDropped`.
+    Raises ValueError if that concerns most files, if `person` does not match a file, if there are no images for this
+    learner, and as `class_folders` does.
+    """
+    folder = Path(folder)
+    labels = labelled_images(context, folder, classes, nested=bool(person))
+    index = ImageIndex(context.state_dir)
+    persons = persons_of(labels, folder, person) if person else {}
+    if persons:
+        keys = {file: xxh3_64_intdigest(os.fsencode(name)) for file, name in persons.items()}
+    else:
+        keys = {file: entry.crc32 for file, entry in _readable(context, "read", labels, index.entry).items()}
+
+    train, test = _divide(keys, context.partition_of(folder))
+    if context.evaluator:
+        train = []
+        test = test if context.is_trained_on(folder) else list(keys)
+    entries = _readable(context, "checked", train + test, lambda file: index.decoded(file, load))
+    train, test = ([file for file in files if file in entries] for files in (train, test))
+
+    units = "persons" if persons else "images"
+    if not (test if context.evaluator else train):
+        raise DataError(f"{folder} has too few {units} for each learner to get some; add more, or use fewer learners")
+    if not test:
+        context.warn("SplitOneSided", f"this learner has so few {units} that none is held out, so it has no metrics")
+    if persons:
+        context.set_persons([persons[file] for file in train], [persons[file] for file in test])
+
+    cache_bytes = context.integer("cacheMiB", CACHE_BYTES // 2**20) * 2**20
+
+    def data_set(files: list[Path], augment: Callable[[Any], Any] | None) -> ImageFiles:
+        share = cache_bytes * len(files) // len(entries)
+        images = ImageFiles(files, [labels[file] for file in files], load, augment=augment, cache_bytes=share)
+        images.content_hashes = np.array([entries[file].content_hash for file in files], np.uint64)
+        return images
+
+    return data_set(train, augment), data_set(test, None)
+
+
+def persons_of(files: Collection[Path], folder: Path, pattern: str) -> dict[Path, str]:
+    """Return the person that `pattern` finds in the path of each file below `folder`. Raises ValueError."""
+    try:
+        expression = re.compile(pattern)
+    except re.error as error:
+        raise ValueError(f"the pattern of persons, '{pattern}', is not a regular expression: {error}") from None
+    persons = {}
+    for file in files:
+        path = unicodedata.normalize("NFC", file.relative_to(folder).as_posix())
+        match = expression.search(path)
+        name = match and "/".join(filter(None, match.groups() or [match[0]]))
+        if not name:
+            advice = "change the pattern, or rename the file"
+            raise ImageError(
+                f"the pattern '{pattern}' finds no person in {path} of {folder}; {advice}",
+                shared=f"the pattern finds no person in a file that the learner's log names; {advice}",
+            )
+        persons[file] = name.strip().casefold()
+    return persons
+
+
+def _divide(keys: Mapping[Path, int], place: PartitionPlace) -> tuple[list[Path], list[Path]]:
+    """Return the training files and the held-out files of one partition. Files with the same key stay together."""
+    train = [file for file, key in keys.items() if key % _PARTS and key // _PARTS % place.count == place.index]
+    # The partitions take the held-out keys in turn, so that each gets some even if there are few.
+    held_out = list(dict.fromkeys(key for key in keys.values() if key % _PARTS == 0))
+    own = set(held_out[place.index :: place.count])
+    return train, [file for file, key in keys.items() if key in own]
+
+
+def _readable(
+    context: LearnerContext, done: str, files: Collection[Path], read: Callable[[Path], Entry]
+) -> dict[Path, Entry]:
+    """Return the entry of each file that can be read, and report the others. `done` names the step in the log."""
+    entries = {}
+    problems = []
+    logged_at = time.monotonic()
+    for number, file in enumerate(files, start=1):
+        try:
+            entries[file] = read(file)
+        except (OSError, ValueError) as error:
+            problems.append(str(error) if str(file) in str(error) else f"{file}: {error}")
+        if time.monotonic() > logged_at + _PROGRESS_SECONDS:
+            logged_at = time.monotonic()
+            context.logger.info("%s %d of %d images", done, number, len(files))
+
+    if len(problems) > len(entries):
+        raise ImageError(
+            f"{len(problems)} of {plural(len(files), 'image')} cannot be read. For example, {problems[0]}",
+            shared="most images cannot be read; the learner's log says why",
+        )
+    for problem in problems:
+        context.logger.warning("%s", problem)
+    if problems:
+        message = "images that cannot be read are not used; the learner's log names them"
+        context.warn("RowsDropped", message, private=f"{len(problems)} of {len(files)}")
+    return entries
