@@ -42,6 +42,7 @@ nav:
   - Learners:
       - Writing a learner: learners/writing.md
       - PyTorch: learners/pytorch.md
+      - Images and scans: learners/images.md
       - Keras, JAX, scikit-learn and Flower: learners/frameworks.md
       - Training scripts: learners/scripts.md
       - GPUs: learners/gpus.md

@@ -40,10 +40,12 @@ def install(tmp_path_factory):
     }
 
     @lru_cache(maxsize=1)
-    def create(extras, url=wheel):
+    def create(extras, url=wheel, requirements=None):
         constraints = "constraints-flower.txt" if "flower" in extras else "constraints.txt"
         python("-m", "uv", "venv", "--quiet", "--clear", "--python", sys.executable, venv)
         options = ["--quiet", "--python", venv, "-c", constraints, "-c", cpu_build]
+        if requirements:
+            options += ["-r", requirements]
         python("-m", "uv", "pip", "install", *options, f"metisfl-operator[{extras}] @ {url}")
         return variables
 

@@ -3,6 +3,7 @@
 import re
 import shutil
 import subprocess
+import zlib
 from pathlib import Path
 
 import pytest
@@ -57,7 +58,23 @@ def test_the_guide_for_users_of_flower_shows_the_commands_of_the_example():
 )
 def test_an_example_runs_with_its_extras(extras, commands, name, install, tmp_path):
     shutil.copytree(ROOT / "examples" / name, tmp_path / "examples" / name)
-    assert re.search(r"^complete ", shell(shortened(commands), tmp_path, install(extras)), re.MULTILINE)
+    variables = install(extras, requirements=next((ROOT / "examples" / name).glob("requirements.txt"), None))
+    assert re.search(r"^complete ", shell(shortened(commands), tmp_path, variables), re.MULTILINE)
+
+
+def test_the_reported_dice_is_monais_for_the_predicted_masks(install, tmp_path):
+    example = ROOT / "examples" / "segmentation"
+    shutil.copytree(example, tmp_path, dirs_exist_ok=True)
+    variables = install("local,torch", requirements=example / "requirements.txt")
+    script = "python generate.py; metisfl run . --output trained --set termination.maxRounds=6"
+    reported = float(re.findall(r"^  dice +([\d.]+)", shell(script, tmp_path, variables), re.MULTILINE)[0])
+    for file in (tmp_path / "data/train/images").iterdir():
+        if zlib.crc32(file.name.encode()) % 5:
+            file.unlink()
+    shell("python predict.py trained data/train/images masks", tmp_path, variables)
+    oracle = f"python '{Path(__file__).with_name('segmentation_oracle.py')}' masks data/train/labels"
+    assert reported == pytest.approx(float(shell(oracle, tmp_path, variables)), abs=1e-4)
+    assert reported > 0.7
 
 
 @pytest.mark.parametrize("source", [(), (f"git+{ROOT.as_uri()}",)], ids=["wheel", "git"])
