@@ -1,6 +1,8 @@
 """Images that are read from disk: their cache, their split, and the check before the first round."""
 
+import runpy
 from dataclasses import replace
+from importlib.resources import files as package_files
 from pathlib import Path
 
 import numpy as np
@@ -65,6 +67,12 @@ def test_no_person_changes_sides_or_training_learners_when_images_are_added(make
                     assert places.setdefault(file.name.split("_")[0], place) == place
         assert sorted(used) == sorted(folder.glob("*/*"))
     assert set(places.values()) == {0, 1, "held out"}
+
+
+def test_sites_of_earlier_releases_have_the_same_split(make_context, folder):
+    earlier = runpy.run_path(str(package_files("metisfl_cli") / "templates/images/earlier_sites.py"))["split_images"]
+    arguments = (make_context(1, 2), folder, CLASSES, load)
+    torch.testing.assert_close([list(images) for images in split_images(*arguments)], earlier(*arguments))
 
 
 def test_a_restart_reads_only_the_files_that_have_changed(make_context, folder, tmp_path, monkeypatch):

@@ -4,9 +4,13 @@ import numpy as np
 import torch
 from torch import nn
 
-from metisfl_learner.adapters.torch import TorchLearner, torch_predictor
-from metisfl_learner.image_sets import split_images
-from metisfl_learner.images import image_reader, read_image
+from metisfl_learner.adapters.torch import TorchLearner
+from metisfl_learner.images import read_image
+
+try:
+    from metisfl_learner.image_sets import split_images
+except ImportError:
+    from earlier_sites import split_images
 
 SIZE = 32
 
@@ -50,4 +54,8 @@ class MyLearner(TorchLearner):
     @classmethod
     def create_predictor(cls, trained):
         """`metisfl predict` and `metisfl evaluate` call this. It must work without the training data."""
+        # Imported here, because sites of release 0.6.0 lack these. They never call this method.
+        from metisfl_learner.adapters.torch import torch_predictor
+        from metisfl_learner.images import image_reader
+
         return torch_predictor(build_model(len(CLASSES)), trained, read=image_reader(load_image))
