@@ -101,8 +101,9 @@ class Learner:
     rows_of_persons: bool = False
     """Whether its release answers the question `RowsOfPersons`, about how many rows the persons in its table have."""
     pooled_curves: bool = False
-    model_reports: bool = False
     """Whether it can test proportional hazards along the survival curve of all sites."""
+    model_reports: bool = False
+    model_cells: bool = False
     wants_model: bool = False
     """Whether it has asked for the published model."""
     model_sent: bool = False

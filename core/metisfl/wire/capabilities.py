@@ -153,6 +153,12 @@ MODEL_REPORTS = ProtocolCapability(
     since="0.7.0",
     meaning="know this option of analyses",
 )
+MODEL_CELLS = ProtocolCapability(
+    pb.CAPABILITY_MODEL_CELLS,
+    name="ModelCells",
+    since="0.8.0",
+    meaning="count outcomes in the cells of a model's terms, and in the deciles of its risks",
+)
 ANALYSED_ROWS = ProtocolCapability(
     pb.CAPABILITY_ANALYSED_ROWS,
     name="AnalysedRows",
@@ -254,6 +260,7 @@ KNOWN = (
     FURTHER_MODELS,
     POOLED_CURVES,
     MODEL_REPORTS,
+    MODEL_CELLS,
     ANALYSED_ROWS,
     EXPRESSIONS,
     DATE_PARTS,

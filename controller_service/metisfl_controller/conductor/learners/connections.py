@@ -14,6 +14,7 @@ from metisfl.time_limits import LONG_WORK_SECONDS
 from metisfl.wire.capabilities import (
     ATTACHMENTS,
     COLUMN_SUMS,
+    MODEL_CELLS,
     MODEL_REPORTS,
     PARTIAL_MODELS,
     POOLED_CURVES,
@@ -542,6 +543,7 @@ def _note_capabilities(learner: Learner, request: pb.JoinRequest) -> None:
     # An aggregator does not announce the releases of its learners.
     learner.pooled_curves = POOLED_CURVES.number in request.capabilities and request.framework != AGGREGATOR
     learner.model_reports = MODEL_REPORTS.number in request.capabilities and request.framework != AGGREGATOR
+    learner.model_cells = MODEL_CELLS.number in request.capabilities and request.framework != AGGREGATOR
     learner.stable_split = STABLE_SPLIT.number in request.capabilities
 
 

@@ -73,6 +73,10 @@ class _CapabilityEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Capability
     """`subgroups`, `performance` and `validation` in JoinResponse.analyses, the sites' keys in the questions of
     `heterogeneity` (metisfl.disclosure.sites), and the census of objecting sites (metisfl_analyses.sums).
     """
+    CAPABILITY_MODEL_CELLS: _Capability.ValueType  # 171
+    """The counts of a regression's outcomes in the cells of its terms, and in the deciles of its risks
+    (metisfl_analyses.regression.cells and deciles).
+    """
     CAPABILITY_ANALYSED_ROWS: _Capability.ValueType  # 57
     """`analysedRows` in JoinResponse.table."""
     CAPABILITY_EXPRESSIONS: _Capability.ValueType  # 68
@@ -143,6 +147,10 @@ CAPABILITY_POOLED_CURVES: Capability.ValueType  # 169
 CAPABILITY_MODEL_REPORTS: Capability.ValueType  # 170
 """`subgroups`, `performance` and `validation` in JoinResponse.analyses, the sites' keys in the questions of
 `heterogeneity` (metisfl.disclosure.sites), and the census of objecting sites (metisfl_analyses.sums).
+"""
+CAPABILITY_MODEL_CELLS: Capability.ValueType  # 171
+"""The counts of a regression's outcomes in the cells of its terms, and in the deciles of its risks
+(metisfl_analyses.regression.cells and deciles).
 """
 CAPABILITY_ANALYSED_ROWS: Capability.ValueType  # 57
 """`analysedRows` in JoinResponse.table."""
@@ -1593,7 +1601,7 @@ class HeldMetrics(_message.Message):
 
     @_builtins.property
     def first_sites(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The learners in the federation's first total, if this learner has been told."""
+        """The aliases of the learners in the federation's first total, if this learner has been told."""
 
     def __init__(
         self,
