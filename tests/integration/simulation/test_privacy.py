@@ -11,6 +11,9 @@ import pytest
 from safetensors.numpy import load_file
 
 from metisfl.differential_privacy.accountant import divergences, epsilon_of
+from metisfl_driver.local.folder.checks import resumable_run
+from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
+from metisfl_driver.local.results.record import read_record
 from tests.integration.simulation.commands import Project
 
 DELTA = 1e-5
@@ -56,6 +59,10 @@ def test_the_controllers_budget_lasts_across_a_resume(tmp_path: Path, options: t
     project.simulate("out", "--set", "termination.maxRounds=2", *options)
     result = project.simulate("out", "--resume", *options)
     assert (result["reason"], result["rounds"]) == ("PrivacyBudgetSpent", 5)
+    folder = RunFolder(tmp_path / "out")
+    federation = read_record(folder.summary).federation
+    with pytest.raises(RunFolderError, match="has spent its privacy budget"):
+        resumable_run(folder, federation, federation)
 
 
 def test_clients_add_noise_and_pay_also_for_trainings_that_are_late(tmp_path: Path) -> None:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from metisfl.api import FederationState
 from metisfl.federation.fixed_fields import FixedFieldsError, check_resumed
 from metisfl.spec import Federation
-from metisfl_driver.local.folder import stored_fields
+from metisfl_driver.local.folder import budget, stored_fields
 from metisfl_driver.local.folder.ending import RunEnding
 from metisfl_driver.local.folder.marker import RunIdentity
 from metisfl_driver.local.folder.run_folder import CHOOSE_ANOTHER, RunFolder, RunFolderError
@@ -49,6 +50,13 @@ def _check_more_to_do(folder: RunFolder, federation: Federation) -> None:
         ending = RunEnding.read(folder.summary)
     except (OSError, ValueError, KeyError) as error:
         raise RunFolderError(f"{prefix}, and {folder.summary.name} does not say how; {CHOOSE_ANOTHER}") from error
+    privacy = ending.document.privacy
+    needs_rounds = ending.document.state is FederationState.COMPLETE and federation.spec.parent is None
+    if needs_rounds and privacy and budget.is_spent(folder.history, privacy, federation.spec.termination.max_rounds):
+        raise RunFolderError(
+            f"{prefix} and has spent its privacy budget ({privacy}), so it cannot train another round; the budget is "
+            "fixed, and a new run on the same rows would add to the ε that they have spent"
+        )
     if needed_edit := ending.obstacle(federation):
         raise RunFolderError(
             f"{prefix} ({ending.document.message}), so there is nothing to resume; to continue it, {needed_edit}"
