@@ -43,6 +43,9 @@ class RunGroup(BaseModel):
     metrics: dict[str, Spread]
     """The metrics of the runs' results, by the names of their rows in `RunComparison.results`."""
 
+    errors: dict[str, float] = {}
+    """For private metrics: the standard error that the noise gives to their mean, by the same names."""
+
 
 class RunComparison(BaseModel):
     """The groups of runs that are compared. Each list has an entry for each group."""

@@ -42,6 +42,10 @@ function showComparison({ runs, groups, settings, results, curves }) {
     const text = "Runs that differ only in their seeds are shown as their mean. ± and the bands are one standard deviation.";
     find("#results").append(element("p", { class: "soft" }, text));
   }
+  if (groups.some((group) => Object.keys(group.errors ?? {}).length)) {
+    const text = "Noise ± is the standard error that differential privacy adds to a metric. The points of its curve have noise too.";
+    find("#results").append(element("p", { class: "soft" }, text));
+  }
   for (const [metric, each] of Object.entries(curves)) {
     const cards = element("div", { class: "cards three" }, ...AXES.map((axis) => cardOf(metric, runs, each, axis)));
     find("main").append(element("section", {}, element("h2", {}, metric), cards));

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from datetime import timedelta
@@ -52,8 +53,8 @@ def compare(names: Sequence[str], records: Sequence[RunRecord]) -> RunComparison
     return RunComparison(
         runs=[first.name + (f" +{len(others)}" if others else "") for first, *others in groups],
         groups=[
-            RunGroup(runs=[run.name for run in group], metrics=_metrics([run.record for run in group]))
-            for group in groups
+            RunGroup(runs=[run.name for run in group], metrics=_metrics(its_records), errors=_errors(its_records))
+            for group, its_records in zip(groups, records_by_group, strict=True)
         ],
         settings=_differing_settings(groups),
         results=counts | totals | metrics,
@@ -72,6 +73,8 @@ def comparison_lines(comparison: RunComparison, width: int) -> list[str]:
         lines.insert(0, "all fields of spec are the same")
     if any(len(group.runs) > 1 for group in comparison.groups):
         lines += ["", "± is the standard deviation of runs that differ only in their seeds"]
+    if any(group.errors for group in comparison.groups):
+        lines += ["", "noise ± is the standard error that differential privacy adds to a metric"]
     return lines
 
 
@@ -159,6 +162,8 @@ def _totals(records: Sequence[RunRecord]) -> dict[str, str]:
     # The document only counts since the last start of the controller.
     traffic = [sum(entry.bytes_sent + entry.bytes_received for entry in record.rounds) for record in records]
     totals["traffic in rounds"] = _spread_text(traffic, lambda count: size(round(count)))
+    if privacy := _distinct(str(document.privacy) for document in documents if document.privacy):
+        totals["privacy"] = privacy
     warnings = {warning.reason for record in records for warning in record.warnings}
     totals["warnings"] = ", ".join(sorted(warnings)) or "none"
     if len(records) == 1 and first.document.best:
@@ -184,12 +189,24 @@ def _metrics(records: Sequence[RunRecord]) -> dict[str, Spread]:
     return {name: Spread.of([metric.value for metric in metrics if metric]) for name, metrics in by_name.items()}
 
 
+def _errors(records: Sequence[RunRecord]) -> dict[str, float]:
+    """Return the standard error that noise gives to the mean of each private metric."""
+    errors = {}
+    for name, metrics in _by_name(list(map(_result_metrics, records)), missing=None).items():
+        of_runs = [metric.error or 0 for metric in metrics if metric]
+        if any(of_runs):
+            errors[name] = math.hypot(*of_runs) / len(of_runs)
+    return errors
+
+
 def _metric_cells(records: Sequence[RunRecord]) -> dict[str, str]:
     """Return the cells with a group's metrics, by row."""
+    noise = {name: f" (noise ± {error:.2g})" for name, error in _errors(records).items()}
     if len(records) == 1:
         last_model = records[0].document.global_model
         return {
             name: number(metric.value)
+            + noise.get(name, "")
             + ("" if last_model is None or metric.version == last_model.version else f" (version {metric.version})")
             for name, metric in _result_metrics(records[0]).items()
         }
@@ -199,6 +216,7 @@ def _metric_cells(records: Sequence[RunRecord]) -> dict[str, str]:
         cells[name] = number(spread.mean)
         if spread.deviation is not None:
             cells[name] += f" ± {spread.deviation:.2g}"
+        cells[name] += noise.get(name, "")
         if len(spread.values) < len(records):
             cells[name] += f" ({len(spread.values)} of {len(records)} runs)"
     return cells

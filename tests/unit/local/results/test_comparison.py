@@ -122,3 +122,15 @@ def test_two_runs_stay_side_by_side_if_their_cells_can_be_wrapped(tmp_path, comp
     lines = compare(*runs).output.partition("curves:")[0].splitlines()
     assert lines[0].split() == ["one", "two"]
     assert max(map(len, lines)) <= 100
+
+
+@pytest.mark.parametrize(("runs", "cell"), [(1, "0.1 (noise ± 0.02)"), (4, "0.25 ± 0.13 (noise ± 0.01)")])
+def test_private_metrics_have_their_errors_and_their_epsilon(tmp_path, compare, runs, cell):
+    def add_noise(summary):
+        summary["document"]["privacy"] = {"unit": "Example", "epsilon": 3, "budget": 3, "delta": 1e-5}
+        for holder in (summary["document"], *summary["models"], *summary["rounds"]):
+            for metric in holder["metrics"]:
+                metric["error"] = 0.02
+
+    output = compare(*(seeded_run(tmp_path / str(seed), seed + 1, edit=add_noise) for seed in range(runs))).output
+    assert all(text in output for text in (cell, "ε 3 of 3 for each example", "noise ± is the standard error"))
