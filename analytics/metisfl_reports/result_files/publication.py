@@ -35,4 +35,8 @@ def _statistics_tables(statistics: StatisticsDocument) -> dict[str, Rows]:
         columns.append(fields | {f"quantile{percent}": column.quantiles.get(percent) for percent in percents})
         categories += [{"column": column.name, **count.model_dump(by_alias=True)} for count in column.categories]
         bins += [{"column": column.name, **bin_.model_dump(by_alias=True)} for bin_ in column.histogram]
+    if statistics.count_error is not None:  # A CSV file has no caption, and a noisy number looks exact.
+        noise = statistics.model_dump(by_alias=True, include={"count_error", "epsilon", "delta"})
+        for row in (*columns, *categories):
+            row.update(noisy=True, **noise)
     return {"statistics.csv": columns, "statistics_categories.csv": categories, "statistics_histograms.csv": bins}

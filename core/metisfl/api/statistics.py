@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from typing import Annotated
+
 from pydantic import Field
 
 from metisfl.api.documents import _Document
 from metisfl.api.flow import Exclusion
-from metisfl.api.kinds import Coarse, Count, Estimate, Setting
+from metisfl.api.kinds import Coarse, Count, Estimate, QuantityKind, Setting
 
 
 class Bin(_Document):
@@ -35,7 +37,7 @@ class ColumnStatistics(_Document):
         "aggregation, 0 if they are fewer than minContributors"
     )
     count: Count | None = Field(default=None, description="Values that are not missing")
-    missing: Count | None = None
+    missing: Count | None = Field(default=None, description="Private statistics: 0 if the noise hides the count")
     mean: Estimate | None = None
     deviation: Estimate | None = Field(default=None, description="Standard deviation, with the count as divisor")
     mean_error: Estimate | None = Field(
@@ -72,6 +74,17 @@ class StatisticsDocument(_Document):
     unit: str = Field(
         default="Example", description="Person: all counts are of persons, whose rows share a weight of 1"
     )
+    epsilon: Annotated[float, QuantityKind.SETTING] | None = Field(
+        default=None, description="Private statistics: with delta, the study's budget, which they share with training"
+    )
+    delta: Annotated[float, QuantityKind.SETTING] | None = None
+
+    @property
+    def guarantee(self) -> str:
+        """What protects private statistics, in words. Up to release 0.7.0, they lack their budget."""
+        if self.epsilon is None:
+            return "differential privacy"
+        return f"differential privacy (ε {self.epsilon:g} and δ {self.delta:g} for the whole study)"
 
     def to_json(self) -> str:
         return self.model_dump_json(by_alias=True, exclude_defaults=True)

@@ -50,17 +50,26 @@ def _private_lines(document: StatisticsDocument, count_error: float) -> Iterator
     """Yield the lines for statistics with differential privacy, whose counts have the error `count_error`."""
     units = plural(document.rows, "person" if document.unit == "Person" else "training row")
     yield f"{units} of {plural(document.learners, 'learner')}, with noise: each count below is ± {count_error:.0f}"
-    rows = [_private_number_row(column) for column in document.columns if column.mean is not None]
+    rows = [_private_number_row(column, document) for column in document.columns if column.mean is not None]
     if rows:
         yield ""
         yield from _aligned([["column", "missing", "mean", "deviation"], *rows])
     yield from _category_lines(document)
+    yield ""
+    yield f"the noise gives {document.guarantee}"
+    if not all(column.missing for column in document.columns):
+        yield "a number of missing values is unknown if it is too small to tell from the noise"
 
 
-def _private_number_row(column: ColumnStatistics) -> list[str]:
+def _private_number_row(column: ColumnStatistics, document: StatisticsDocument) -> list[str]:
     error = float(f"{column.mean_error:.2g}")  # Two digits, which are then printed without an exponent.
     deviation = "too few rows" if column.too_few_rows else number(column.deviation or 0, 3)
-    return [printable(column.name), str(column.missing), f"{_number(column.mean)} ± {error:g}", deviation]
+    return [
+        printable(column.name),
+        _missing_count_text(column, document),
+        f"{_number(column.mean)} ± {error:g}",
+        deviation,
+    ]
 
 
 def _category_lines(document: StatisticsDocument) -> Iterator[str]:
@@ -92,6 +101,8 @@ def _number(value: float | None) -> str:
 
 
 def _missing_count_text(column: ColumnStatistics, document: StatisticsDocument) -> str:
+    if document.count_error is not None:
+        return str(column.missing or "unknown")
     return f"<{document.min_count}" if column.missing is None else str(column.missing)
 
 

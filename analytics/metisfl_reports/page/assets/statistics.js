@@ -15,9 +15,10 @@ export class StatisticsSection {
   update({ statistics, meanText = number }) {
     show(find("#statistics"), Boolean(statistics));
     if (!statistics) return;
-    const { rows, learners, minCount, columns, countError, unit } = statistics;
+    const { rows, learners, minCount, columns, countError, unit, epsilon, delta } = statistics;
     const counts = countError ? `With noise: each count below is ± ${Math.round(countError)}.` : `Counts below ${minCount} are merged with others.`;
     const notes = [counts, ...excludedTexts(statistics)];
+    if (epsilon) notes.push(`The noise gives differential privacy, with ε ${epsilon} and δ ${delta} for the whole study.`);
     if (columns.some(({ quantiles = {} }) => Object.keys(quantiles).length)) {
       notes.push("Medians and quartiles are read from a histogram, so their last digit can differ.");
     }
@@ -34,17 +35,22 @@ function columnCard(column, statistics, meanText) {
     element("h3", {}, name), drawing, element("figcaption", {}, describeColumn(column, statistics, meanText)));
 }
 
-function describeColumn({ learners, missing, mean, meanError, deviation, tooFewRows, rounded, quantiles = {} }, { minCount, learners: all }, meanText) {
+function describeColumn({ learners, missing, mean, meanError, deviation, tooFewRows, rounded, quantiles = {} }, { minCount, countError, learners: all }, meanText) {
   if (!learners) return "Too few learners have enough values.";
   return [
     meanError && `mean ${meanText(mean)}, with an error of ${number(meanError, 2)}`,
-    meanError && (tooFewRows ? "too few rows for a deviation" : `deviation ${number(deviation, 3)}`),
+    meanError && (tooFewRows ? "too few rows for a deviation" : `deviation about ${number(deviation, 3)}`),
     !meanError && mean !== undefined && `mean ${meanText(mean)} ± ${number(deviation, 3)}${rounded ? " (rounded)" : ""}`,
     quantiles[50] !== undefined && `median ${number(quantiles[50], 3)}`,
     quantiles[25] !== undefined && quantiles[75] !== undefined && `quartiles ${number(quantiles[25], 3)} and ${number(quantiles[75], 3)}`,
-    missing === undefined ? `fewer than ${minCount} missing` : `${missing || "none"} missing`,
+    describeMissing(missing, minCount, countError),
     learners < all && `only ${learners} of the learners`,
   ].filter(Boolean).join(" · ");
+}
+
+function describeMissing(missing, minCount, countError) {
+  if (countError) return missing ? `about ${missing} missing` : "the noise hides whether values are missing";
+  return missing === undefined ? `fewer than ${minCount} missing` : `${missing || "none"} missing`;
 }
 
 /** The area of a bar is its count. The open bars at the ends are drawn with the mean width of the others. */

@@ -44,8 +44,9 @@ export function showSummary(state) {
   setText(find("#status"), absent.replace(CONDITION, "") || run?.ending || (federation ? statusText(state) : ""));
   // The publication of a federation with a model has only the statistics.
   const hasModel = Boolean(federation?.globalModel);
-  show(find("#audience"), !hasModel && (Boolean(state.statistics) || Object.keys(state.analysisViews ?? {}).length > 0));
-  show(find("#statistics-audience"), hasModel);
+  const hasExactStatistics = Boolean(state.statistics) && !state.statistics.countError;
+  show(find("#audience"), !hasModel && (hasExactStatistics || Object.keys(state.analysisViews ?? {}).length > 0));
+  show(find("#statistics-audience"), hasModel && hasExactStatistics);
   show(find("#progress"), Boolean(federation));
   if (!federation) return;
   const { name, committedRounds, maxRounds } = federation;

@@ -50,7 +50,7 @@ class PrivateStatistics:
                 "the noise is larger than the spread of these columns, so their scale is only an upper bound: "
                 f"{listed(noisy_columns)}; narrower bounds, fewer columns or more rows help",
             )
-        return document
+        return document.model_copy(update={"epsilon": float(privacy.epsilon), "delta": float(privacy.delta)})
 
     def _training_plan(self) -> TrainingPlan:
         training = self.spec.training

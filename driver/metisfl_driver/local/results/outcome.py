@@ -224,6 +224,9 @@ def _file_lines(outcome: Outcome, folder: RunFolder) -> list[str]:
 
 def _publication_line(outcome: Outcome, folder: RunFolder) -> str:
     """Say where the rounded results are. For a model, these are only the statistics of the table."""
+    if outcome.privacy and "statistics" in outcome.privacy.covers:
+        noisy = f"the table's statistics have noise, within the study's ε of {outcome.privacy.budget:g}"
+        return f"{noisy}; a copy to pass on is in {shown_path(folder.publication)}"
     exact = "the report's exact statistics of the table" if outcome.model_version is not None else "these results"
     return f"{exact} are for the study's team; rounded ones are in {shown_path(folder.publication)}"
 
