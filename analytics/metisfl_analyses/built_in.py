@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 from metisfl import text
 from metisfl.api.analyses import AnalysisResult, ColumnLabel, Problem, ProblemReason
 from metisfl.disclosure import sites
-from metisfl.disclosure.counts import is_small, rounded_count
+from metisfl.disclosure.counts import approximate_total, is_small
 from metisfl.extensions.analysis import Analysis, AnalysisError, Arrays, Question, Rows
 from metisfl.spec.analyses import Errors
 from metisfl.spec.table import ColumnSpec
@@ -35,6 +35,9 @@ MIN_SITES = "min_sites"
 The number is 1 without masks. The key is only present if all sites send what `metisfl.disclosure` needs. Without it,
 sites answer as in release 0.3.0.
 """
+
+COUNTS_CELLS = "counts_cells"
+"""The key that marks the questions of a regression if all sites have the capability ModelCells."""
 
 LARGEST_VALUE = 1e20
 """The largest magnitude of a value, so that sums of squares fit into an answer."""
@@ -69,8 +72,11 @@ class RowReader(Analysis):
     def used(self, rows: Rows) -> NDArray[np.bool_]:
         """Return a mask of the rows that have a value in every required column."""
         if "used" not in rows.cache:
-            rows.cache["used"] = rows.complete(*self.required, *self.also_required)
+            rows.cache["used"] = self._usable(rows)
         return np.asarray(rows.cache["used"])
+
+    def _usable(self, rows: Rows) -> NDArray[np.bool_]:
+        return rows.complete(*self.required, *self.also_required)
 
     def values(self, rows: Rows, name: str) -> Floats:
         """Return a column's values in the used rows.
@@ -124,7 +130,7 @@ class RowReader(Analysis):
 
     def left_out(self, rows: Rows) -> int:
         """Return the number of the site's rows that are not used because they lack a value."""
-        return int((~self.used(rows)).sum()) + rows.incomplete
+        return int((~rows.complete(*self.required, *self.also_required)).sum()) + rows.incomplete
 
     def event_values(self, name: str | None) -> dict[str, str]:
         """Return the result fields that name the event and the reference value of the binary column `name`.
@@ -223,7 +229,7 @@ class BuiltIn(RowReader):
         has_other_rows = sizes[~small].any()
         if not has_other_rows or (of_few_sites & ~small).any():
             return None
-        return rounded_count(int(sizes.sum()))
+        return approximate_total(int(sizes[~small].sum()), int(small.sum()), self.table.min_count)
 
     def of_few_sites(self, question: Question, totals: Arrays, name: str) -> NDArray[np.bool_]:
         """Return a mask of the sums to which too few sites have contributed, and which must therefore be withheld.

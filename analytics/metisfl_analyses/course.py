@@ -16,7 +16,7 @@ from metisfl.spec.table import TableSpec
 from metisfl.user_code.entrypoints import CodeError, explain
 from metisfl.wire.sums import Summands
 from metisfl_analyses.building import build_analysis, document_of
-from metisfl_analyses.built_in import MIN_SITES, BuiltIn, without
+from metisfl_analyses.built_in import COUNTS_CELLS, MIN_SITES, BuiltIn, without
 from metisfl_analyses.differences import small_differences
 from metisfl_analyses.regression.pooled_curve import CURVE, CoxWithPooledCurve, covering_curves
 from metisfl_analyses.regression.site_estimates import with_site_names
@@ -57,12 +57,13 @@ class Course:
         results: Mapping[str, AnalysisResult] | None = None,
         *,
         pools_curves: bool = True,
+        counts_cells: bool = True,
         learners: Sequence[str] = (),
     ) -> Step:
         """Return the first step, given the `results` of the earlier analyses.
 
-        `pools_curves` says whether all sites have the capability PooledCurves. `learners` names the sites if all
-        have the capability ModelReports.
+        `pools_curves` and `counts_cells` say whether all sites have the capabilities PooledCurves and ModelCells.
+        `learners` names the sites if all have the capability ModelReports.
         """
         analysis = self._analysis
         with _as_analysis_error("first()"):
@@ -71,6 +72,8 @@ class Course:
             raise AnalysisError(f"first() must return a Question, and returned {type(question).__name__}")
         if isinstance(self._analysis, BuiltIn) and self._min_sites is not None:
             question = question.replace(**{MIN_SITES: self._min_sites})
+            if counts_cells and analysis.spec.is_regression:
+                question = question.replace(**{COUNTS_CELLS: 1})
         if not pools_curves and isinstance(analysis, CoxWithPooledCurve):
             question = without(question, CURVE)
         if learners and analysis.spec.heterogeneity:

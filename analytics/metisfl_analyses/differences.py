@@ -136,12 +136,12 @@ def _revealed_outcomes(
     A table rounds them if a few outcomes are missing. The rows are taken to be the same if all shared counts agree.
     """
     for name, table in tables.items():
-        cells = {place: cell for place, cell in _table_cells(table) if cell.count is not None}
+        cells = {place: cell for place, cell in _table_cells(table) if cell.count is not None or cell.count_most}
         revealing = {}
         for other, model in models.items():
             for counts in _outcome_counts(model):
                 shared = [(cells[place], count) for place, count in counts.items() if place in cells]
-                agree = all(cell.count == (rounded_count(count) if cell.rounded else count) for cell, count in shared)
+                agree = all(_allows(cell, count) for cell, count in shared)
                 if agree and any(cell.rounded for cell, _ in shared):
                     revealing[other] = model.outcome
         if revealing:
@@ -196,6 +196,13 @@ def _have_other_rows(differences: list[int], min_count: int) -> bool:
 
 def _criteria(result: RegressionResult | TableResult) -> set[str]:
     return {criterion for exclusion in result.excluded for criterion in exclusion.criteria}
+
+
+def _allows(cell: Cell, count: int) -> bool:
+    """Return whether a cell that is not hidden can have this count."""
+    if cell.count_least is not None and cell.count_most is not None:
+        return cell.count_least <= count <= cell.count_most
+    return cell.count == (rounded_count(count) if cell.rounded else count)
 
 
 def _is_withheld(cell: Cell) -> bool:

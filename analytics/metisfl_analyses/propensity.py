@@ -31,7 +31,7 @@ from metisfl.disclosure import sites
 from metisfl.extensions.analysis import AnalysisError, Arrays, Question, Result, Rows, refuse_small
 from metisfl.spec.analyses import AnalysisSpec, AnalysisType, Estimand, Sites
 from metisfl.spec.table import ColumnSpec, ColumnType
-from metisfl_analyses.built_in import MIN_SITES, BuiltIn, Counts, Floats, listed, named, none_for_nan
+from metisfl_analyses.built_in import COUNTS_CELLS, MIN_SITES, BuiltIn, Counts, Floats, listed, named, none_for_nan
 from metisfl_analyses.descriptive.weighted_table import WeightedTable
 from metisfl_analyses.regression.analysis import Regression
 from metisfl_analyses.regression.design import Design
@@ -227,7 +227,9 @@ class Weighted(BuiltIn):
         differences = [(line.standardised_difference, line.weighted_difference) for line in lines]
         is_confounded = question["confounded"] or ("site_excess" in totals and outcomes_differ(totals, 1))
         return self._inner.first().replace(
-            **{name: question[name] for name in ("propensity", MIN_SITES, sites.KEYS) if name in question},
+            **{
+                name: question[name] for name in ("propensity", MIN_SITES, COUNTS_CELLS, sites.KEYS) if name in question
+            },
             balance=np.array(differences, np.float64),
             arms=np.array([(group.rows, group.weight, group.effective_rows) for group in table.groups], np.float64),
             weight_flags=np.append(totals["weight_flags"], is_confounded) > 0,

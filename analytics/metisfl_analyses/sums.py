@@ -21,7 +21,7 @@ from numpy.typing import ArrayLike, NDArray
 from pydantic import BaseModel, ConfigDict, Field, TypeAdapter
 
 from metisfl.api.flow import Exclusion
-from metisfl.disclosure.sites import KEYS, OWN_PREFIX, PREFIX, own_slot
+from metisfl.disclosure.sites import KEYS, OWN_ESTIMATES, OWN_PREFIX, PREFIX, own_slot
 from metisfl.extensions.analysis import AnalysisError, Arrays, Question
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.derived import recipe_of
@@ -154,7 +154,7 @@ class CensusOf:
             flags.append(len(values) > 0)
             flags.extend(index == only_value for index in range(_width(column)))
 
-        flags += [masked and not np.array_equal(rows_by_where[one], rows_by_where[other]) for one, other in self._pairs]
+        flags += [not np.array_equal(rows_by_where[one], rows_by_where[other]) for one, other in self._pairs]
         return _summands(Sizes(rows, rows + 1), (), np.array([*flags, *excluded], np.int64))
 
     def only_presence(self, answer: Summands) -> Summands:
@@ -257,27 +257,50 @@ class CensusOf:
         constant = [name for name in entry.reads(self._table) if flags[entry.where, name].only_value.any()]
         if self._selects_sites(total, entry, contributors - sites):
             contributors = sites
+        elif entry.where is not None and self._divides_sites(total, entry.where, contributors):
+            contributors = self._selected_sites(total, entry.where)
         return Coverage(contributors, sites, lacking, constant if entry.entrypoint else [])
 
     def _selects_sites(self, total: Summands, entry: AnalysisSpec, unused: int) -> bool:
         """Return whether the analysis's `where` leaves out the `unused` sites on purpose, as `centre != 'a'` does.
 
         It must read only categories, because a limit on a number may exclude a site that uses another unit. It must
-        also keep all rows of the other sites, which only a census with masks tells.
+        also keep all rows of the other sites.
         """
         if entry.where is None:
             return False
         categories = {column.name for column in self._table.columns if column.values}
         read = {name for criterion in self._criteria[entry.where] for name in criterion.columns}
-        differing = dict(zip(map(frozenset, self._pairs), total.counts[self._pairs_at : self._flow_at], strict=True))
         flags = self._flags(total)
         with_values = max((flags[entry.where, name].has_values for name in entry.reads(self._table)), default=0)
         return (
             read <= categories
-            and differing.get(frozenset((None, entry.where))) == unused
+            and self._differing_sites(total, None, entry.where) == unused
             and with_values == self.has_rows(total, entry)
             and not any(exclusion.undecided for exclusion in self.excluded(total, entry))
         )
+
+    def _divides_sites(self, total: Summands, where: str, contributors: int) -> bool:
+        """Return whether `where` and those of other analyses each select their own sites, and together all of them.
+
+        This is how a study is split into development and validation sites.
+        """
+        parts = {where: self._selected_sites(total, where)}
+        for other in filter(None, self.wheres):
+            sites = self._selected_sites(total, other)
+            # Two criteria have no site in common if their rows differ at as many sites as both have together.
+            if all(self._differing_sites(total, part, other) == count + sites for part, count in parts.items()):
+                parts[other] = sites
+        return parts[where] > 0 and sum(parts.values()) == contributors
+
+    def _selected_sites(self, total: Summands, where: str) -> int:
+        """Return the number of sites that have values in the rows which `where` selects."""
+        return max((flags.has_values for (its, _), flags in self._flags(total).items() if its == where), default=0)
+
+    def _differing_sites(self, total: Summands, one: str | None, other: str) -> int | None:
+        """Return the number of sites at which two of `wheres` select different rows, or None if they are no pair."""
+        counts = total.counts[self._pairs_at : self._flow_at].tolist()
+        return dict(zip(map(frozenset, self._pairs), counts, strict=True)).get(frozenset((one, other)))
 
     def _flags(self, total: Summands) -> dict[tuple[str | None, str], _Flags]:
         """Return the flags of each column in a total, by the `where` of the rows and the column's name."""
@@ -398,6 +421,12 @@ class Step(_Model):
         keys = self.question[KEYS]
         released = {name: own_slot(arrays[name], keys, consenting_learner) for name in names}
         return self.answer({**arrays, **released}, Sizes.of(answer))
+
+    def own_estimates(self, answer: Summands) -> int:
+        """Return the number of terms for which an answer has the site's own estimate."""
+        if OWN_ESTIMATES not in self.parts:
+            return 0
+        return len(set(np.atleast_1d(self.totals(answer)[OWN_ESTIMATES]).nonzero()[-1]))
 
     def totals(self, total: Summands) -> Arrays:
         """Decode a total. Floats are rounded once, so the order of the sites does not matter. Raises SumError."""

@@ -55,6 +55,9 @@ def _action_and_details(entry: Entry) -> tuple[str, list[str]]:
         case "analysis":
             step = _fields(entry, "name", "step") or ["census"]
             return "asked to analyse", [*step, *_fields(entry, "examples")]
+        case "estimates":
+            terms = plural(entry["terms"], "term")
+            return "sent own estimates", [f"analysis {entry['name']}", terms, "to be shown with this site's name"]
         case "similarRows":
             return "compared rows", [f"{entry['outcome']}: {entry['message']}"]
         case "ready":

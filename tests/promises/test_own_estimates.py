@@ -1,6 +1,6 @@
 """A site's own estimates leave it only with its consent, whatever a controller asks."""
 
-from unittest.mock import Mock
+from unittest.mock import Mock, call
 
 import numpy as np
 import pytest
@@ -29,14 +29,18 @@ def request_for_estimates():
 @pytest.mark.parametrize("learners", [["site-0", "site-1", "site-2"], ["site-1"], ["other"]])
 def test_the_gate_empties_all_but_the_slot_of_a_consenting_site(request_for_estimates, site, learners):
     frame = patients()
-    question = request_for_estimates.replace(**{KEYS: list(map(key_of, learners))})
+    question = request_for_estimates.replace(
+        **{KEYS: list(map(key_of, learners))}, requested_estimates=np.ones((len(learners), 2))
+    )
     analysis = analysis_of(frame, **MODEL)
     sums = analysis.contribute(rows_of(frame, analysis.columns), question)
     step = Step.of("it", 9, question, sums)
-    sent = step.totals(gate_of(site).release_answer(step.to_json(), step.answer(sums, Sizes(900, 900))))
+    gate = gate_of(site)
+    sent = step.totals(gate.release_answer(step.to_json(), step.answer(sums, Sizes(900, 900))))
     own_parts = [part for name, part in sent.items() if name.startswith(OWN_PREFIX)]
     expected = [site == "consents" and learner == "site-1" for learner in learners]
     assert [[bool(slot.any()) for slot in part] for part in own_parts] == [expected] * 3
+    assert gate.ledger.write.mock_calls == [call("estimates", name="it", terms=2)] * any(expected)
 
 
 @pytest.mark.parametrize("site", POLICIES)

@@ -57,10 +57,10 @@ def is_count(shown, true, is_rounded):
 
 def check_cell(cell, values, kind):
     if kind == "Number":
-        assert is_count(cell.count, len(values), cell.rounded)
+        check(cell, "count", len(values), decimals=0)
         check(cell, "deviation", values.std(), digits=3)
         return check(cell, "mean", values.mean(), digits=3)
-    assert is_count(cell.count, values.sum(), cell.rounded)
+    check(cell, "count", values.sum(), decimals=0)
     assert cell.count is None or not 0 < values.sum() < 11
     return check(cell, "percent", 100 * values.mean(), decimals=1)
 
@@ -258,4 +258,5 @@ def test_a_model_is_listed_if_an_interval_reveals_the_hidden_events_of_a_subgrou
     others = (women.rows, women.reference_events, women.reference_rows - women.reference_events)
     assert (women.events, round(1 / (women.standard_error**2 - sum(1 / count for count in others)))) == (None, 4)
     (listed,) = publication.similar_rows
-    assert listed.startswith("Small counts of events are hidden beside a ratio in sexes,")
+    assert listed.startswith("Estimates of sexes rest on a count below 11")
+    assert ("arm=drug in sex=f" in listed, "in sex=m" in listed) == (True, False)

@@ -9,7 +9,7 @@ from metisfl.extensions.analysis import Question, Rows
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.table import TableSpec
 from metisfl_analyses.building import build_analysis
-from metisfl_analyses.built_in import MIN_SITES
+from metisfl_analyses.built_in import COUNTS_CELLS, MIN_SITES
 from metisfl_analyses.regression.site_estimates import with_site_names
 
 
@@ -44,7 +44,7 @@ def analysis_of(frame, min_count=11, masked=True, propensity=None, curves=None, 
 def run(frame, min_count=11, masked=True, restarts=False, log=None, min_sites=1, consenting=(), earlier=False, **entry):
     """The column `site` divides the rows. `restarts`: all objects and caches are new in each step. `log`: a list that
     gets each question with its totals. `min_sites`: as in `Course`. `consenting`: indices of sites. `earlier`: the
-    sites lack the capability ModelReports."""
+    sites lack the capabilities ModelReports and ModelCells."""
     analysis = analysis_of(frame, min_count, masked, **entry)
     parts = [part for _, part in frame.groupby("site")] if "site" in frame else [frame]
     sites = [rows_of(part, analysis.columns) for part in parts]
@@ -57,6 +57,8 @@ def run(frame, min_count=11, masked=True, restarts=False, log=None, min_sites=1,
     if curves := entry.get("curves"):
         question = analysis.first_after({"curves": run(frame, min_count, masked, min_sites=min_sites, **curves)})
     question = question.replace(**{} if min_sites is None else {MIN_SITES: min_sites})
+    if min_sites is not None and not earlier:
+        question = question.replace(**{COUNTS_CELLS: 1})
     learners = [f"site-{index}" for index in range(len(sites))]
     if entry.get("heterogeneity") and not earlier:
         question = question.replace(**{KEYS: list(map(key_of, learners))})
@@ -76,7 +78,7 @@ def run(frame, min_count=11, masked=True, restarts=False, log=None, min_sites=1,
         if log is not None:
             log.append((question, totals))
         question = analysis.step(question, totals)
-    return with_site_names(question, learners) if entry.get("heterogeneity") else question
+    return with_site_names(question, {name: name for name in learners}) if entry.get("heterogeneity") else question
 
 
 def _total(parts):

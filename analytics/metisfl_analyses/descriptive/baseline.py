@@ -58,7 +58,7 @@ class Table(BuiltIn):
         question_or_result = self.exact_step(question, totals)
         if isinstance(question_or_result, Question):
             return question_or_result
-        return self._results.with_rounded_counts(question_or_result, self._surveyed(question, totals), totals)
+        return self._results.with_count_ranges(question_or_result, self._surveyed(question, totals), totals)
 
     def exact_step(self, question: Question, totals: Arrays) -> Question | TableResult:
         """Take a step like `step`, but return a result that has only exact counts."""

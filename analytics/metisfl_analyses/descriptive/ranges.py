@@ -1,19 +1,18 @@
-"""Ranges for the statistics of a baseline table that a rounded cell leaves open. Pure.
+"""Ranges for the counts and statistics that a baseline table withholds. Pure.
 
-A statistic of rounded numbers would have wrong digits, and the true one would undo the rounding. Each range contains
-the true value, and follows from the cells as they are shown, so it tells a reader nothing new.
+Each range contains the true value, and is computed from the cells as they are shown, so it tells a reader nothing new.
+A rounded count would: if 39 rows are divided into a hidden cell and one of about 40, the hidden cell has one row.
 """
 
 from __future__ import annotations
 
 import math
-from itertools import combinations
+from itertools import combinations, groupby
 from typing import NamedTuple
 
 import numpy as np
 
-from metisfl.api.analyses import Cell, Characteristic, Group
-from metisfl.disclosure.counts import ROUNDING
+from metisfl.api.analyses import Cell, Characteristic, Group, TableResult
 from metisfl_analyses.built_in import Floats, outwards, round_step, rounded
 
 
@@ -24,7 +23,74 @@ class _Moments(NamedTuple):
     deviation: Floats
 
 
-def with_ranges(line: Characteristic, groups: list[Group], min_count: int) -> Characteristic:
+class _Bounded(NamedTuple):
+    """A cell, and the least and the most that its count can be."""
+
+    cell: Cell
+    least: int
+    most: int
+
+
+def with_ranges(table: TableResult) -> TableResult:
+    """Return the table with ranges for its large withheld counts, their totals, and the statistics of both.
+
+    Such a cell comes with a `count_least`, or with a rounded count if release 0.7.0 or earlier has stored it.
+    """
+    lines = []
+    for _, of_column in groupby(table.characteristics, lambda line: line.column):
+        column = list(of_column)
+        by_group = [
+            _bounded([line.cells[index] for line in column], group.rows or 0, table.min_count)
+            for index, group in enumerate(table.groups)
+        ]
+        for line, bounded in zip(column, zip(*by_group, strict=True), strict=True):
+            cells, least, most = zip(*bounded, strict=True)
+            total = line.total
+            if total is not None and table.rows and any(cell.count is None for cell in cells):
+                has_range = sum(least) > 0 and sum(most) >= table.min_count
+                total = _with_count_range(total, sum(least), sum(most)) if has_range else _without_count(total)
+            with_counts = line.model_copy(update={"cells": list(cells), "total": total})
+            lines.append(_with_statistics(with_counts, table.groups, table.min_count))
+    return table.model_copy(update={"characteristics": lines})
+
+
+def _bounded(cells: list[Cell], rows: int, min_count: int) -> list[_Bounded]:
+    """Return the cells of one column in a group of `rows`, with the bounds that follow from its exact counts."""
+    bounded = [_Bounded(cell, cell.count or 0, cell.count or 0) for cell in cells]
+    withheld = [index for index, cell in enumerate(cells) if cell.count is None or cell.rounded]
+    rest = rows - sum(cell.count or 0 for cell in cells if not cell.rounded)
+    large = [index for index in withheld if cells[index].count_least or cells[index].count]
+    small_cells = len(withheld) - len(large)
+    slack = rest - small_cells - len(large) * min_count
+
+    # A range says which cell is the large one. That would reveal 1 and 11 in a group of 12. And if a group of 20 could
+    # have a range, its absence would reveal 10 and 10.
+    could_all_be_at_limit = rest == rows == len(withheld) * (min_count - 1)
+    has_ranges = bool(large) and slack > 0 and not could_all_be_at_limit
+    for index in withheld:
+        cell = cells[index]
+        if not has_ranges:
+            if index in large:  # A mean also says that a cell is large.
+                cell = _without_count(cell) if slack > 0 else Cell()
+            bounded[index] = _Bounded(cell, 0, rest)
+        elif index in large:
+            least = max(rest - small_cells * (min_count - 1), min_count) if len(large) == 1 else min_count
+            bounded[index] = _Bounded(_with_count_range(cell, least, min_count + slack), least, min_count + slack)
+        else:
+            bounded[index] = _Bounded(cell, 1, min(1 + slack, min_count - 1))
+    return bounded
+
+
+def _without_count(cell: Cell) -> Cell:
+    fields = dict.fromkeys(("count", "count_least", "count_most", "percent", "percent_least", "percent_most"))
+    return cell.model_copy(update={**fields, "rounded": cell.mean is not None})
+
+
+def _with_count_range(cell: Cell, least: int, most: int) -> Cell:
+    return cell.model_copy(update={"count": None, "count_least": least, "count_most": most, "rounded": True})
+
+
+def _with_statistics(line: Characteristic, groups: list[Group], min_count: int) -> Characteristic:
     """Return the line with ranges for the percentages, moments and difference that depend on a rounded cell.
 
     A group's rounded mean and deviation remain beside their ranges. All other values that get a range become None.
@@ -39,7 +105,12 @@ def with_ranges(line: Characteristic, groups: list[Group], min_count: int) -> Ch
     if not any(cell.rounded for cell in cells):
         return line.model_copy(update={"total": total})
 
-    cells_with_values = [(cell, group.rows) for cell, group in zip(cells, groups, strict=True) if cell.count != 0]
+    # A count of 0 has no mean, but it is a share like any other.
+    cells_with_values = [
+        (cell, group.rows)
+        for cell, group in zip(cells, groups, strict=True)
+        if (cell.count if line.kind == "Number" else group.rows) != 0
+    ]
     moments_or_none = [_moments(line, cell, rows) for cell, rows in cells_with_values]
     moments = [cell_moments for cell_moments in moments_or_none if cell_moments]
     all_are_known = len(moments) == len(cells_with_values)
@@ -78,10 +149,10 @@ def _moments(line: Characteristic, cell: Cell, rows: int | None) -> _Moments | N
     if not rows:
         return None
     if line.kind != "Number":
-        if cell.count is None:
+        counts = [cell.count_least, cell.count_most] if cell.count is None else [cell.count, cell.count]
+        if None in counts:
             return None
-        error = ROUNDING // 2 if cell.rounded else 0
-        shares = (_around(cell.count, error) / rows).clip(0, 1)
+        shares = np.array(counts, np.float64) / rows
         # The deviation is smallest at an end of the range, and largest at the share nearest to one half.
         candidates = np.append(shares, np.clip(0.5, *shares))
         deviations = np.sqrt(candidates * (1 - candidates))

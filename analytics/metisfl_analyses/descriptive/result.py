@@ -1,8 +1,8 @@
 """Builds the team's baseline table, and hides the cells that would show a few persons or sites.
 
-A row with a hidden cell has no standardised difference, and its total is rounded or hidden. If a numeric column has a
-small number of missing values, its count, mean and deviation are rounded. If a whole group is hidden, the number of
-rows is rounded (`roundedRows`), and the totals are omitted, because even rounded totals could reveal that group.
+A row with a hidden cell has no standardised difference, and its total is a range or hidden. If a numeric column has a
+small number of missing values, its mean and deviation are rounded. If a whole group is hidden, the number of rows is
+approximate (`roundedRows`), and the totals are omitted.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping
 import numpy as np
 
 from metisfl.api.analyses import Cell, Characteristic, Group, Problem, ProblemReason, TableResult
-from metisfl.disclosure.counts import hidden_parts, rounded_count
+from metisfl.disclosure.counts import hidden_parts
 from metisfl.extensions.analysis import Arrays, Question
 from metisfl.spec.table import ColumnSpec
 from metisfl_analyses.built_in import (
@@ -73,47 +73,27 @@ class DescriptiveResultBuilder(DisclosureRules):
             characteristics=lines,
         )
 
-    def with_rounded_counts(self, result: TableResult, question: Question, totals: Arrays) -> TableResult:
-        """Return the table with rounded counts in place of the large ones that were hidden only to protect a small one.
+    def with_count_ranges(self, result: TableResult, question: Question, totals: Arrays) -> TableResult:
+        """Return the table with ranges in place of the large counts that were hidden only to protect a small one.
 
-        The statistics that depend on a rounded count become ranges.
+        `with_ranges` is only told which cells these are. A group that hides the count of a few sites gets no range.
         """
         counts = self.sums.counts_by_column(totals)
         few = self.sums.by_column(question["few"])
         lines = []
         for line in result.characteristics:
             column = self.analysis.declared[line.column]
-            with_counts = self._rounded_line(line, result, parts_of(column, counts[column.name]), few[column.name])
-            lines.append(with_ranges(with_counts, result.groups, self.min_count))
-        return result.model_copy(update={"characteristics": lines})
-
-    def _rounded_line(self, line: Characteristic, result: TableResult, parts: Counts, few: Mask) -> Characteristic:
-        """Return the line with rounded counts in its hidden cells, except in groups that hide a few sites.
-
-        `parts` has the column's counts for each group, with the missing values last. `few` marks those of few sites.
-        """
-        values = self.analysis.declared[line.column].values or []
-        # `part` is the index of this line's count among the counts of its column.
-        part = {"Number": 0, "Missing": -1}[line.kind] if line.value is None else values.index(line.value)
-        few = np.pad(few, ((0, 0), (0, 1)))  # It has no entry for the missing values.
-        protects_sites = np.asarray((few & ~self.analysis.small(parts)).any(axis=1))
-
-        cells = list(line.cells)
-        for group in np.flatnonzero(~protects_sites):
-            cells[group] = self._rounded_cell(cells[group], int(parts[group, part]), result.groups[group].rows)
-        line = line.model_copy(update={"cells": cells})
-        if line.total is None:
-            return line
-        total = line.total
-        if not protects_sites.any() and parts[~few[:, part], part].any():
-            total = self._rounded_cell(total, int(parts[:, part].sum()), result.rows)
-        return line.model_copy(update={"total": total})
-
-    def _rounded_cell(self, cell: Cell, count: int, rows: int | None) -> Cell:
-        """Return a hidden cell with its rounded count, unless that count is small or `rows` is hidden or 0."""
-        if cell.count is not None or not rows or self.analysis.small(count):
-            return cell
-        return cell.model_copy(update={"count": rounded_count(count), "rounded": True})
+            parts = parts_of(column, counts[column.name])  # The missing values come last.
+            part = {"Number": 0, "Missing": -1}.get(line.kind)
+            if part is None:
+                part = (column.values or []).index(line.value or "")
+            protects_sites = (few[column.name] & ~self.analysis.small(parts[:, :-1])).any(axis=1)
+            cells = list(line.cells)
+            for group in np.flatnonzero((parts[:, part] >= self.min_count) & ~protects_sites):
+                if cells[group].count is None and result.groups[group].rows:
+                    cells[group] = cells[group].model_copy(update={"count_least": self.min_count})
+            lines.append(line.model_copy(update={"cells": cells}))
+        return with_ranges(result.model_copy(update={"characteristics": lines}))
 
     def _with_statistics(self, line: Characteristic, groups: list[Group], question: Question) -> Characteristic:
         """Return the line with its total, its standardised difference, and its quartiles."""
@@ -186,8 +166,8 @@ class DescriptiveResultBuilder(DisclosureRules):
         if is_left_out:
             return [Cell()] * len(counts)
         size = int(counts.sum())
-        # Other columns, such as the parts of the same date, can show the same number of missing values.
-        hidden = hidden_parts(counts, self.min_count, np.append(few, False), last_choice=len(counts) - 1)
+        # Other columns, such as the parts of the same date, can show the same number of missing values, so it is last.
+        hidden = hidden_parts(counts, self.min_count, np.append(few, False))
         cells = []
         for count, is_hidden in zip(counts, hidden, strict=True):
             if is_hidden:

@@ -93,11 +93,11 @@ def _baseline_footnotes(result: TableResult, rows: Sequence[TextRow]) -> Iterato
     if HIDDEN in words:
         yield Note(text=f"{HIDDEN} is unknown, or would reveal a count below {result.min_count}")
     if "≈" in texts:
-        yield Note(text="≈ is rounded, so that no small count follows from it")
-    cells = [cell for line in result.characteristics for cell in line.cells]
+        yield Note(text="≈ is rounded, because the exact value could reveal a small count")
+    cells = [cell for line in result.characteristics for cell in (*line.cells, line.total) if cell]
     if any(cell.percent_most or cell.mean_most is not None for cell in cells):
         yield Note(
-            text="a range in place of a mean, percentage or SMD contains the true value, "
+            text="a range in place of a count, mean, percentage or SMD contains the true value, "
             "which could reveal a small count"
         )
     if any(line.has_median for line in result.characteristics):
@@ -172,6 +172,9 @@ def _mean_cell(result: TableResult, cell: Cell) -> str:
 
 def _count_cell(result: TableResult, cell: Cell) -> str:
     """Format a count, followed by its percentage or the range of that if either is known."""
+    if cell.count_least is not None:
+        percent = range_text(cell.percent_least, cell.percent_most, 1)
+        return f"{range_text(cell.count_least, cell.count_most)} ({percent})"
     if cell.count is None:
         return HIDDEN
     count = digits_of(result).marked(str(cell.count), cell.rounded)

@@ -33,6 +33,7 @@ from metisfl_analyses.built_in import (
     without,
 )
 from metisfl_analyses.regression import design_review, newton
+from metisfl_analyses.regression.cells import SmallCells, count_cells
 from metisfl_analyses.regression.coding import ABSENT, COMMON, RARE, Coding
 from metisfl_analyses.regression.description import Description
 from metisfl_analyses.regression.model import RegressionModel
@@ -65,8 +66,15 @@ class RegressionAdmission(DisclosureRules):
         if not self.analysis.masked and min_count > 1:
             self._check_alone(rows, min_count)
 
-    def allows_own_estimates(self, rows: Rows) -> bool:
-        """Return whether the rules on persons allow a model of a site's rows alone. Consent cannot waive them."""
+    def allows_own_estimates(self, rows: Rows, coding: Coding) -> NDArray[np.bool_]:
+        """Return a mask of the terms, without the intercept, whose estimates from a site's rows alone may leave it.
+
+        The rules on persons must allow that model, and the term must rest on no small cell. Consent waives neither.
+        """
+        small = SmallCells(self.model, count_cells(self.model, rows), self.min_count).of_terms(coding)
+        return ~small & self._allows_own_model(rows)
+
+    def _allows_own_model(self, rows: Rows) -> bool:
         if self.min_count == 1:
             return True
         try:
@@ -134,6 +142,14 @@ class RegressionAdmission(DisclosureRules):
         has_no_estimate = coding.hidden | coding.dropped
         shows_an_effect = not has_no_estimate[self.model.has_intercept :].all()
         tolerated = coding.rare_columns if shows_an_effect else []
+        if coding.withheld:
+            if not self._has_other_subgroups(totals, coding):
+                message = (
+                    f"each subgroup has a group with fewer than {min_count} {self._units}, in all or with one of the "
+                    "outcomes, so no model was fitted; merge subgroups"
+                )
+                return Problem(reason=ProblemReason.SMALL_GROUP, message=message, terms=list(coding.withheld))
+            tolerated = [*coding.rare_columns, *coding.withheld, *self.model.design.interactions]
         names = [name for name in self._names_with_rare_values(totals, min_count) if name not in tolerated]
         if names:
             message = (
@@ -151,12 +167,17 @@ class RegressionAdmission(DisclosureRules):
             return Problem(reason=ProblemReason.TOO_FEW_EVENTS, message=message, terms=[name])
         return None
 
-    def coding(self, question: Question, totals: Arrays) -> Coding:
+    def _has_other_subgroups(self, totals: Arrays, coding: Coding) -> bool:
+        """Return whether any rows are in a subgroup that is not withheld."""
+        rows = {column.name: counts for column, counts in self.description.counts_of_levels(totals)}
+        return all(rows[name][~withheld].any() for name, withheld in coding.withheld.items())
+
+    def coding(self, question: Question, totals: Arrays, withheld: Mapping[str, NDArray[np.bool_]]) -> Coding:
         """Return the coding of the model's columns, which marks their values as common, absent or rare.
 
         A rare value can stay in the model, with its coefficient hidden, if all sites can take part in the design review
         and its column is in no interaction or spline. Any other rare value is reported by `obstacle`, and prevents the
-        fit.
+        fit, unless it is among the `withheld` subgroups.
         """
         design = self.model.design
         compound_columns = {name for term in design.terms if term.entry for name in design.columns_of(term)}
@@ -164,6 +185,8 @@ class RegressionAdmission(DisclosureRules):
         for column, rows in self.description.counts_of_levels(totals):
             persons = totals.get(f"cells of {column.name}", rows)
             value_states = np.select([rows == 0, self.analysis.small(persons)], [ABSENT, RARE], COMMON)
+            if column.name in withheld:
+                value_states[value_states == RARE] = COMMON
             if column.name not in design.columns or COMMON not in value_states:
                 continue
 
@@ -181,7 +204,7 @@ class RegressionAdmission(DisclosureRules):
 
             if needs_coding:
                 states[column.name] = value_states
-        return Coding(design, states, has_intercept=self.model.has_intercept)
+        return Coding(design, states, has_intercept=self.model.has_intercept, withheld=withheld)
 
     def _is_nearly_one_code(self, rows_by_code: Counts, totals: Arrays) -> bool:
         """Return whether a numeric column has only CODES, and all but a few of its rows have the same one."""
@@ -330,6 +353,8 @@ class RegressionAdmission(DisclosureRules):
         """Return the problem if the model has a coefficient for each cell, and so shows a small count of events."""
         counts = totals["cell_counts"]
         if counts.sum() < totals["rows"]:  # A site has more cells than the model has terms.
+            return None
+        if coding.withheld and len(self.analysis.variables) == 2:  # The other subgroups have no small cell.
             return None
         rank = newton.estimable(symmetric(totals["gram"])[: self._width, : self._width]).sum()
         has_more_cells_than_terms = np.count_nonzero(counts.any(axis=0)) > rank

@@ -3,7 +3,7 @@
 The first query asks for counts and moments. They decide whether the model may be fitted, and give each term a
 centre and a scale. Then `design_review` looks for a few rows or sites that a fit would show. Every further
 query asks for the likelihood, the score and the information at the question's coefficients. A `final` query at
-the estimate adds what robust errors and diagnostics need, and the queries of `heterogeneity` follow it.
+the estimate adds what robust errors and diagnostics need, and those of `deciles` and `heterogeneity` follow it.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from itertools import compress
 
 import numpy as np
-from numpy.typing import ArrayLike
+from numpy.typing import ArrayLike, NDArray
 
 from metisfl.api.analyses import Problem, RegressionResult
 from metisfl.disclosure import sites
@@ -20,10 +20,12 @@ from metisfl.extensions.analysis import Arrays, Question, Rows
 from metisfl.spec.analyses import AnalysisSpec, AnalysisType
 from metisfl.spec.table import TableSpec
 from metisfl_analyses.built_in import (
+    COUNTS_CELLS,
     BuiltIn,
 )
-from metisfl_analyses.regression import diagnostics, heterogeneity
+from metisfl_analyses.regression import deciles, diagnostics, heterogeneity
 from metisfl_analyses.regression.admit import PiecewiseAdmission, RegressionAdmission
+from metisfl_analyses.regression.cells import SmallCells, count_cells
 from metisfl_analyses.regression.cox import Cox
 from metisfl_analyses.regression.description import Description
 from metisfl_analyses.regression.fit import Fitter
@@ -31,6 +33,7 @@ from metisfl_analyses.regression.glm import Glm
 from metisfl_analyses.regression.model import RegressionModel
 from metisfl_analyses.regression.piecewise import PiecewiseCox
 from metisfl_analyses.regression.result import RegressionResultBuilder
+from metisfl_analyses.regression.small_subgroups import SmallSubgroups
 from metisfl_analyses.regression.stages import (
     Describing,
     Fitting,
@@ -52,10 +55,16 @@ class Regression(BuiltIn):
         self._description = Description(self.model)
         self._fitter = Fitter(self.model)
         self._results = RegressionResultBuilder(self, self.model)
+        has_only_subgroups = spec.subgroups is not None and len(self.model.design.interactions) == 1
+        self._subgroups = SmallSubgroups(self, self.model) if has_only_subgroups else None
 
     @property
     def required(self) -> list[str]:
         return self.columns
+
+    def _usable(self, rows: Rows) -> NDArray[np.bool_]:
+        complete = super()._usable(rows)
+        return complete & self._subgroups.kept(rows) if self._subgroups else complete
 
     def check(self, rows: Rows, min_count: int) -> None:
         super().check(rows, min_count)
@@ -65,17 +74,18 @@ class Regression(BuiltIn):
         return self.model.stage(question)
 
     def contribute(self, rows: Rows, question: Question) -> Mapping[str, ArrayLike]:
+        sums = self._subgroups.contribute(rows, question) if self._subgroups else {}
         match self.stage(question):
             case Describing():
-                description_sums = self._description.counts(rows) | self._description.describe(rows)
-                return description_sums | self._admission.survey(rows, question)
+                sums |= self._description.counts(rows) | self._description.describe(rows)
+                sums |= self._admission.survey(rows, question)
             case ReviewingDesign() as stage:
-                return self._description.counts(rows) | self._admission.review_sums(rows, stage)
+                sums |= self._description.counts(rows) | self._admission.review_sums(rows, stage)
             case Fitting() as stage:
-                sums = self._fitter.contribute(rows, stage) | self._results.contribute(rows, stage)
+                sums |= self._fitter.contribute(rows, stage) | self._results.contribute(rows, stage)
                 if self.spec.heterogeneity and stage.compares_sites:
                     sums |= self._heterogeneity_sums(rows, stage)
-                return sums
+        return sums
 
     def step(self, question: Question, totals: Arrays) -> Question | RegressionResult:
         match self.stage(question):
@@ -91,7 +101,8 @@ class Regression(BuiltIn):
 
     def _admit(self, question: Question, totals: Arrays) -> Question | RegressionResult:
         """Return the first question of the review or the fit, or an empty result if no model may be fitted."""
-        coding = self._admission.coding(question, totals)
+        withheld = self._subgroups.withheld(totals) if self._subgroups else {}
+        coding = self._admission.coding(question, totals, withheld)
         if problem := self._admission.obstacle(question, totals, coding):
             return self._results.result(totals, [problem])
         if problem := self._admission.outcomes_of_few_sites(question, totals):
@@ -105,12 +116,16 @@ class Regression(BuiltIn):
         question_or_fit = self._fitter.advance(stage, totals)
         if isinstance(question_or_fit, Question):
             return question_or_fit
+        if (question := deciles.next_question(stage.question, totals)) is not None:
+            return question
         result = self._results.of_fit(stage, totals, question_or_fit)
         if self.spec.heterogeneity and result.terms:
             question_or_result = heterogeneity.advance(stage.question, totals, result)
             if isinstance(question_or_result, Question):
                 return question_or_result
             result = question_or_result
+        if self._subgroups:
+            result = self._subgroups.explained(result, stage.coding, totals)
 
         # A term is needless if it was reused for a former reference value that has no rows.
         is_needless = stage.coding.replaced & stage.coding.dropped
@@ -121,9 +136,12 @@ class Regression(BuiltIn):
         if "own_fit" not in rows.cache:
             own = self._fitter.alone(rows, stage.coding)
             can_be_asked = sites.KEYS in stage.question and bool(np.isfinite(own.values).any())
-            rows.cache["own_fit"] = own, can_be_asked and self._admission.allows_own_estimates(rows)
+            rows.cache["own_fit"] = own, can_be_asked and self._admission.allows_own_estimates(rows, stage.coding)
         own, may_be_shown = rows.cache["own_fit"]
         sums = heterogeneity.contribute(own, stage.question, may_be_shown=may_be_shown)
+        if COUNTS_CELLS in stage.question:
+            small = SmallCells(self.model, count_cells(self.model, rows), self.table.min_count).of_terms(stage.coding)
+            sums["estimates_of_small_cells"] = small & np.asarray(sums["estimates"])
         sums["sites_with_rows"] = self.used(rows).any()
         has_estimates = bool(np.any(sums["estimates"]))
         sums["small_sites"] = has_estimates and diagnostics.is_too_small_for_sandwich(self.model, rows)

@@ -7,7 +7,8 @@ rare value stays in the fit, so the other estimates are those of the pooled rows
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from itertools import compress, product
 from typing import Any
 
 import numpy as np
@@ -24,6 +25,9 @@ COMMON, ABSENT, RARE = range(3)
 STATES = "states of "
 """Precedes a column's name in a question. The array has the state of each value, or of each of CODES."""
 
+_WITHHELD = "withheld of "
+"""Precedes the name of the column of `subgroups` in a question. The array marks the subgroups that are withheld."""
+
 
 class Coding:
     """The terms of a model, given which values are absent or rare.
@@ -31,11 +35,19 @@ class Coding:
     Masks have an entry for each of `terms`. `states` lacks the columns that are coded as they are declared.
     """
 
-    def __init__(self, design: Design, states: Mapping[str, NDArray[Any]], *, has_intercept: bool) -> None:
+    def __init__(
+        self,
+        design: Design,
+        states: Mapping[str, NDArray[Any]],
+        *,
+        has_intercept: bool,
+        withheld: Mapping[str, NDArray[np.bool_]] | None = None,
+    ) -> None:
         """Derive the terms and their masks from `states`, which marks each value of a column as common, absent or
-        rare.
+        rare. `withheld` marks the subgroups whose coefficients are hidden, under the name of their column.
         """
         self.states = states
+        self.withheld = withheld or {}
         self._design = design
         self._has_intercept = has_intercept
         self.terms = list(design.terms)
@@ -51,7 +63,7 @@ class Coding:
         self.replaced = np.zeros_like(self.dropped)
         """The terms of the values that have become references."""
         self.hidden = np.zeros_like(self.dropped)
-        """The terms whose coefficients rest on a rare value."""
+        """The terms whose coefficients rest on a rare value or a withheld subgroup."""
         self.change = np.eye(len(self.terms))
         """The matrix that turns the coefficients of the declared design into those of `terms`."""
         for name in states:
@@ -59,31 +71,53 @@ class Coding:
                 self._code_numeric(name)
             else:
                 self._code_category(design.columns[name])
+        self.rare = self.hidden.copy()
+        """The terms whose coefficients rest on a rare value."""
+        for combination in self._withheld_combinations():
+            self.hidden |= combination[int(not has_intercept) :] != 0
 
     @classmethod
     def of(cls, question: Question, design: Design, *, has_intercept: bool) -> Coding:
         """Read the coding from a question. Raises AnalysisError."""
         states = {}
+        withheld = {}
         for name, column in design.columns.items():
             if STATES + name in question:
                 states[name] = question.checked(STATES + name, (len(column.values or CODES),), COMMON, RARE)
-        return cls(design, states, has_intercept=has_intercept)
+            if _WITHHELD + name in question:
+                withheld[name] = question.checked(_WITHHELD + name, (len(column.values or ()),), 0, 1) != 0
+        return cls(design, states, has_intercept=has_intercept, withheld=withheld)
 
     @property
     def arrays(self) -> dict[str, NDArray[Any]]:
         """The arrays that store this coding in a question."""
-        return {STATES + name: states for name, states in self.states.items()}
+        withheld = {_WITHHELD + name: mask for name, mask in self.withheld.items()}
+        return {STATES + name: states for name, states in self.states.items()} | withheld
 
     @property
     def rare_columns(self) -> list[str]:
         return [name for name, states in self.states.items() if RARE in states]
 
+    @property
+    def of_withheld(self) -> NDArray[np.bool_]:
+        """The terms that are hidden for a withheld subgroup, or not fitted because the sites have left it out."""
+        mask = self.hidden & ~self.rare
+        for name, withheld in self.withheld.items():
+            places = self._places(name)
+            mask[list(places)] |= withheld[list(places.values())]
+        return mask
+
     def reference(self, column: str) -> int:
         """The index of the column's first common value."""
         return int(np.argmax(self.states[column] == COMMON)) if column in self.states else 0
 
+    def compared(self, parts: Mapping[str, int]) -> dict[str, list[int]]:
+        """Return the two values of each column that a term compares. `parts` is the term's entry of `Design.parts`."""
+        references = {name: self.reference(name) for name in parts}
+        return {name: [references[name], 0 if value == references[name] else value] for name, value in parts.items()}
+
     def rare_combinations(self, centre: Floats, scale: Floats) -> Floats:
-        """Return a linear combination for each rare value that is 0 in all rows without that value.
+        """Return the linear combinations that are 0 outside of a rare value or a withheld subgroup.
 
         Each line of the result has the coefficients of a constant and of the scaled terms.
         """
@@ -102,7 +136,29 @@ class Coding:
                 # The indicator of the first value is the constant minus those of the other values.
                 indicators = np.vstack([constant - terms[list(places)].sum(axis=0), terms[list(places)]])
                 combinations.extend(indicators[self.states[name] == RARE])
+        slopes = slice(self._has_intercept, None)
+        for unscaled in self._withheld_combinations():
+            combinations.append(np.append(unscaled[0] + unscaled[1:] @ centre[slopes], unscaled[1:] * scale[slopes]))
         return np.array(combinations).reshape(-1, len(lines))
+
+    def _withheld_combinations(self) -> Iterator[Floats]:
+        """Yield the indicator of each withheld subgroup, and its product with each term that it interacts with.
+
+        Each has the coefficients of a constant and of the unscaled terms.
+        """
+        all_parts = [{}, *self._design.parts]
+        is_fitted = np.append(True, ~self.dropped[self._has_intercept :])
+        for name, withheld in self.withheld.items():
+            levels = np.array([parts.get(name, 0) for parts in all_parts])
+            others = [frozenset(item for item in parts.items() if item[0] != name) for parts in all_parts]
+            for level, factor in product(np.flatnonzero(withheld), dict.fromkeys(compress(others, levels))):
+                has_factor = is_fitted & [other == factor for other in others]
+                if level == self.reference(name):  # It has what remains if the other subgroups are subtracted.
+                    combination = has_factor * np.where(levels, -1.0, 1.0)
+                else:
+                    combination = 1.0 * (has_factor & (levels == level) & (levels > 0))
+                if combination.any():
+                    yield combination
 
     def _places(self, column: str) -> dict[int, int]:
         """Map the index of each term in which a column occurs to the index of the column's value in that term."""

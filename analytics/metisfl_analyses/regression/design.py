@@ -33,10 +33,12 @@ class Design:
         self.plain = [declared[factors[0].column] for factors in self._entries.values() if is_plain(factors)]
         """The columns that are terms by themselves, without a spline or an interaction."""
 
-        self.interactions: dict[str, list[ColumnSpec]] = {}
-        for entry, factors in self._entries.items():
-            if len(factors) > 1:
-                self.interactions[entry] = [declared[factor.column] for factor in factors]
+        self.entries = {
+            entry: [declared[factor.column] for factor in factors] for entry, factors in self._entries.items()
+        }
+        """The columns of each entry of `terms`."""
+
+        self.interactions = {entry: columns for entry, columns in self.entries.items() if len(columns) > 1}
 
     def columns_of(self, term: Term) -> list[str]:
         """Return the names of the table's columns that a term uses."""

@@ -43,8 +43,8 @@ The sums give six equations, from which the estimates and the standard errors of
 """
 
 
-def contribute(own: OwnFit, question: Question, *, may_be_shown: bool) -> dict[str, ArrayLike]:
-    """Return a site's sums. `may_be_shown` says whether its own estimates would reveal nothing about a few persons."""
+def contribute(own: OwnFit, question: Question, *, may_be_shown: NDArray[np.bool_] | bool) -> dict[str, ArrayLike]:
+    """Return a site's sums. `may_be_shown` marks its own estimates that reveal nothing about a few persons."""
     shape = own.values.shape[1:]
     estimates, errors = own.values / question.checked("error_units", shape, 1e-100)
     has_estimate = (errors > 1e-12) & (errors < 1e12) & (np.abs(estimates) < 1e15)
@@ -99,7 +99,7 @@ def advance(question: Question, totals: Arrays, result: RegressionResult) -> Que
     q = np.maximum(wbb - wb**2 / w, 0)
     tau_squared = np.maximum(q - (site_counts - 1), 0) / np.maximum(w - ww / w, 1e-50) * compared
     if compared.any() and question["heterogeneity"] == _MOMENTS:
-        shown = site_estimates.request(totals, compared, _least(question))
+        shown = site_estimates.request(question, totals, compared, _least(question))
         return question.replace(heterogeneity=_RANDOM, tau_squared=tau_squared, **shown)
 
     residual_freedom = int(question["residual_freedom"]) if "residual_freedom" in question else None
@@ -132,6 +132,10 @@ def advance(question: Question, totals: Arrays, result: RegressionResult) -> Que
         site_effects = site_estimates.effects(question, totals, terms, has_ratio=bool(result.ratio_name))
         problems += _small_site_problems(question, totals, result)
         problems += site_estimates.problems(totals, heterogeneity, site_effects, _least(question))
+    if result.small_cells is not None:
+        can_be_solved = compared & (site_counts < LEAST_SITES) & (totals["estimates_of_small_cells"] > 0)
+        names = [f"the heterogeneity of {terms[index].name}" for index in np.flatnonzero(can_be_solved)]
+        result = result.model_copy(update={"small_cells": [*result.small_cells, *names]})
     return result.model_copy(
         update={"heterogeneity": heterogeneity, "site_effects": site_effects, "problems": problems}
     )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from functools import cached_property, partial
+from itertools import compress
 from typing import Any
 
 import numpy as np
@@ -15,6 +16,7 @@ from metisfl.extensions.analysis import Arrays, Question, Rows
 from metisfl.spec.analyses import Errors
 from metisfl.spec.table import ColumnSpec
 from metisfl_analyses.built_in import (
+    COUNTS_CELLS,
     MIN_SITES,
     BuiltIn,
     DisclosureRules,
@@ -24,6 +26,7 @@ from metisfl_analyses.built_in import (
     presence,
 )
 from metisfl_analyses.regression import diagnostics, newton, performance, subgroups
+from metisfl_analyses.regression.cells import SmallCells, count_cells
 from metisfl_analyses.regression.coding import Coding
 from metisfl_analyses.regression.cox import Hazards
 from metisfl_analyses.regression.description import Description
@@ -48,11 +51,13 @@ class RegressionResultBuilder(DisclosureRules):
     def contribute(self, rows: Rows, stage: Fitting) -> dict[str, ArrayLike]:
         """Return the counts of a site that decide which numbers the result may show."""
         sums = self._counts_by_value(rows, stage)
+        if COUNTS_CELLS in stage.question:
+            sums |= count_cells(self.model, rows)
         if isinstance(self.model, Hazards) and self.model.has_diagnostics(stage):
             sums |= self._review_of_events(rows, stage.scaling)
         if self.spec.performance and stage.is_final:
             log_odds = stage.beta @ self.model.scaled_design(rows, stage.scaling)
-            sums |= performance.contribute(self.analysis, self.model.outcome(rows), log_odds)
+            sums |= performance.contribute(self.analysis, self.model.outcome(rows), log_odds, stage.question)
         return sums
 
     def of_fit(self, stage: Fitting, totals: Arrays, fit: newton.Fit | None) -> RegressionResult:
@@ -86,6 +91,13 @@ class RegressionResultBuilder(DisclosureRules):
         if self.spec.subgroups is not None:
             cells = self._shown_counts(stage, totals)[0].get(self.spec.subgroups.by)
             fields |= subgroups.fields(self.model, stage, estimates, self.spec.subgroups, cells)
+        if COUNTS_CELLS in stage.question:
+            small = SmallCells(self.model, totals, self.min_count)
+            of_small_cells = compress(terms[self.model.has_intercept :], small.of_terms(stage.coding))
+            fields["small_cells"] = [
+                *(term.name for term in of_small_cells if term.estimate is not None),
+                *subgroups.of_small_cells(self.model, stage.coding, fields.get("subgroups", []), small),
+            ]
         if self.spec.performance:
             fields["performance"], performance_problems = performance.shown(
                 totals, self.min_count, on_training_rows=True
@@ -146,7 +158,7 @@ class RegressionResultBuilder(DisclosureRules):
             terms[index] = terms[index].model_copy(update=fields)
         terms, count_problems = self._with_counts(terms, stage, totals)
         # Even if the column's counts are withheld, this zero must explain why the term has no estimate.
-        for index in np.flatnonzero(coding.dropped):
+        for index in np.flatnonzero(coding.dropped & ~coding.of_withheld):
             terms[index] = terms[index].model_copy(update={"rows": 0})
         return terms, [
             *self._rare_value_problems(coding),
@@ -157,7 +169,7 @@ class RegressionResultBuilder(DisclosureRules):
 
     def _rare_value_problems(self, coding: Coding) -> list[Problem]:
         """Return the problem that names the terms whose estimates are hidden because of a rare value, if any."""
-        names = [coding.terms[index].name for index in np.flatnonzero(coding.hidden)]
+        names = [coding.terms[index].name for index in np.flatnonzero(coding.rare)]
         if not names:
             return []
         message = (
@@ -231,6 +243,7 @@ class RegressionResultBuilder(DisclosureRules):
         withheld |= {
             column.name for column in self._counted_columns if column.values and column.name in coding.rare_columns
         }
+        withheld |= coding.withheld.keys()
 
         cells = totals["by_value"]
         at_few_sites = np.broadcast_to(at_few_sites, cells.shape)

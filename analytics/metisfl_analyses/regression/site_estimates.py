@@ -7,20 +7,19 @@ not be solved from them and the sums of all. The site's gate empties every part 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Mapping
 
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
 from metisfl.api.analyses import Heterogeneity, Problem, ProblemReason, RegressionResult, SiteEffect, Term
-from metisfl.disclosure.sites import KEYS, OWN_PREFIX, key_of
+from metisfl.disclosure.sites import KEYS, OWN_ESTIMATES, OWN_PREFIX, key_of
 from metisfl.extensions.analysis import Arrays, Question
-from metisfl_analyses.built_in import Floats, listed
+from metisfl_analyses.built_in import COUNTS_CELLS, Floats, listed
 from metisfl_analyses.regression.intervals import effect_fields
 
 _CONSENTS = f"{OWN_PREFIX}consents"
 _OFFERED = f"{OWN_PREFIX}offered"
-_VALUES = f"{OWN_PREFIX}estimates"
 _REQUESTED = "requested_estimates"
 
 _MOST_ESTIMATES = 10_000
@@ -32,30 +31,46 @@ def contribute(values: Floats, offered: NDArray[np.bool_], question: Question) -
     slots = np.size(question.get(KEYS, ()))
     if not 0 < slots * len(offered) <= _MOST_ESTIMATES:
         return {}
-    parts: dict[str, ArrayLike] = {_CONSENTS: True, _OFFERED: offered}
+    parts: dict[str, ArrayLike] = {_CONSENTS: np.ones(slots, np.bool_), _OFFERED: np.array([offered] * slots)}
     if _REQUESTED in question:
-        is_requested = question.checked(_REQUESTED, offered.shape, 0, 1) != 0
-        parts[_VALUES] = np.where(offered & is_requested, values, 0.0)
-    return {name: np.array([part] * slots) for name, part in parts.items()}
+        is_sent = offered & _requested(question, len(offered))
+        parts[OWN_ESTIMATES] = np.where(is_sent[:, None], values, 0.0)
+    return parts
 
 
-def request(totals: Arrays, compared: NDArray[np.bool_], least: int) -> dict[str, ArrayLike]:
-    """Return the array that asks for the offered estimates of each term that no other site has, or at least `least`."""
+def request(question: Question, totals: Arrays, compared: NDArray[np.bool_], least: int) -> dict[str, ArrayLike]:
+    """Return the array that asks for offered estimates, so that either none or `least` of a term's remain unknown.
+
+    If too few sites withhold theirs, the last of the other sites are not asked either.
+    """
     if _OFFERED not in totals:
         return {}
-    offers = totals[_OFFERED].sum(axis=0)
-    withheld = totals["estimates"] - offers
-    requested = compared & (offers > 0) & ((withheld == 0) | (withheld >= least))
+    offered = totals[_OFFERED] > 0
+    offers = offered.sum(axis=0)
+    most = np.where(offers == totals["estimates"], offers, totals["estimates"] - least)
+    if COUNTS_CELLS in question:
+        requested = compared & offered & (offered.cumsum(axis=0) <= most)
+    else:  # Sites of release 0.7.0 can only be asked all together.
+        requested = compared & (offers > 0) & (offers <= most)
     return {_REQUESTED: requested} if requested.any() else {}
+
+
+def _requested(question: Question, terms: int) -> NDArray[np.bool_]:
+    """Return a mask of shape (sites, terms) for the estimates that a question asks for."""
+    shape = (question[KEYS].size, terms)
+    requested = question.checked(_REQUESTED, shape if COUNTS_CELLS in question else (terms,), 0, 1)
+    return np.broadcast_to(requested != 0, shape)
 
 
 def effects(question: Question, totals: Arrays, terms: list[Term], *, has_ratio: bool) -> list[SiteEffect]:
     """Return the estimates that the sites have sent. Each names its site by its key; see `with_site_names`."""
+    if _REQUESTED not in question:
+        return []
     site_effects = []
-    for index in np.flatnonzero(question.get(_REQUESTED, ())):
+    for index, is_sent in enumerate((totals[_OFFERED] * _requested(question, len(terms))).T):
         unit = float(question["error_units"][index])
-        for slot in np.flatnonzero(totals[_OFFERED][:, index]):
-            estimate, error = totals[_VALUES][slot, :, index].tolist()
+        for slot in np.flatnonzero(is_sent):
+            estimate, error = totals[OWN_ESTIMATES][slot, :, index].tolist()
             weight = 1 / (error**2 + question["tau_squared"][index])
             site_effects.append(
                 SiteEffect(
@@ -75,13 +90,14 @@ def problems(totals: Arrays, compared: list[Heterogeneity], shown: list[SiteEffe
     if names and np.any(totals.get(_CONSENTS, False)):
         message = (
             f"no site's own estimate of {listed(names)} is shown: a site needs showOwnSums, and enough rows and events "
-            f"of its own for minCount; if fewer than {least} sites lack this, the others' estimates would reveal theirs"
+            f"for minCount in each compared group; if one site lacks this, at least {least} must withhold their "
+            "estimates, because its estimate could otherwise be solved from the others"
         )
         yield Problem(reason=ProblemReason.FEW_SITES, message=message, terms=names)
 
 
-def with_site_names(result: RegressionResult, learners: Iterable[str]) -> RegressionResult:
-    """Return the result with the name of each site in place of its key."""
-    names = {str(key_of(learner)): learner for learner in learners}
+def with_site_names(result: RegressionResult, sites: Mapping[str, str]) -> RegressionResult:
+    """Return the result with the name of each site in place of its key. `sites` has the names by learner."""
+    names = {str(key_of(learner)): name for learner, name in sites.items()}
     named = [effect.model_copy(update={"site": names[effect.site]}) for effect in result.site_effects]
     return result.model_copy(update={"site_effects": named})

@@ -1,13 +1,13 @@
 """The effect of a term within each subgroup, from the model that has their interaction. Pure.
 
-The rules for interactions apply. That model is also a model of one category whose values are the interaction's cells,
-so the rows and events of the subgroups are counted and withheld as those of such a category (`value_counts`).
+That model is also a model of one category whose values are the interaction's cells, so the rows and events of the
+subgroups are counted and withheld as those of such a category (`value_counts`).
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import numpy as np
@@ -18,6 +18,7 @@ from metisfl.spec.table import ColumnSpec
 from metisfl_analyses.built_in import Floats, level_count
 from metisfl_analyses.distributions import wald_p
 from metisfl_analyses.regression import newton
+from metisfl_analyses.regression.cells import SmallCells
 from metisfl_analyses.regression.coding import ABSENT, Coding
 from metisfl_analyses.regression.design import Design
 from metisfl_analyses.regression.intervals import effect_fields
@@ -57,18 +58,27 @@ def fields(
         index: parts for index, parts in enumerate(model.design.parts, model.has_intercept) if not coding.dropped[index]
     }
     subgroups = dict(enumerate(model.design.columns[spec.by].values or ()))
+    withheld = coding.withheld.get(spec.by, np.zeros(len(subgroups), np.bool_))
     if spec.by in coding.states:
-        subgroups = {level: name for level, name in subgroups.items() if coding.states[spec.by][level] != ABSENT}
+        has_rows = withheld | (coding.states[spec.by] != ABSENT)
+        subgroups = {level: name for level, name in subgroups.items() if has_rows[level]}
 
     effects = []
+    differences: list[Floats] = []
     for index, parts in fitted.items():
         if parts.keys() != {spec.of}:
             continue
         term = coding.terms[index]
+        contrasts = []
         for level, name in subgroups.items():
+            effect = SubgroupEffect(term=term.name, by=spec.by, subgroup=name, reference=term.reference)
+            if withheld[level]:
+                effects.append(effect.model_copy(update={"withheld": True}))
+                continue
             # The effect is the term's coefficient plus that of its interaction, which the reference subgroup lacks.
             contrast = np.zeros(len(coding.terms))
             contrast[[other for other in fitted if fitted[other] in (parts, parts | {spec.by: level})]] = 1
+            contrasts.append(contrast)
             values: dict[str, Any] = {}
             if _is_estimable(contrast, model, stage, estimates):
                 error = math.sqrt(max(float(contrast @ estimates.covariance @ contrast), 0))
@@ -77,12 +87,23 @@ def fields(
                 )
             if cells is not None:
                 values |= _count_fields(cells, model.design.columns[spec.of], term, level, coding)
-            effects.append(
-                SubgroupEffect(term=term.name, by=spec.by, subgroup=name, reference=term.reference, **values)
-            )
+            effects.append(effect.model_copy(update=values))
+        differences += [contrast - contrasts[0] for contrast in contrasts[1:]]
 
-    interactions = [index for index, parts in fitted.items() if parts.keys() == {spec.of, spec.by}]
-    return {"subgroups": effects, "interaction": _joint_test(interactions, estimates)}
+    can_test = differences and all(_is_estimable(difference, model, stage, estimates) for difference in differences)
+    return {"subgroups": effects, "interaction": _joint_test(np.array(differences), estimates) if can_test else None}
+
+
+def of_small_cells(
+    model: RegressionModel, coding: Coding, effects: list[SubgroupEffect], small: SmallCells
+) -> Iterator[str]:
+    """Yield a name for each of the subgroups' estimates that rests on a small cell."""
+    names = [term.name for term in coding.terms[model.has_intercept :]]
+    for effect in effects:
+        compared = coding.compared(model.design.parts[names.index(effect.term)])
+        compared[effect.by] = [(model.design.columns[effect.by].values or []).index(effect.subgroup)]
+        if effect.estimate is not None and small.among(compared, coding):
+            yield f"{effect.term} in {effect.by}={effect.subgroup}"
 
 
 def _count_fields(cells: ColumnCounts, of: ColumnSpec, term: Term, level: int, coding: Coding) -> dict[str, int | None]:
@@ -101,18 +122,24 @@ def _is_estimable(contrast: Floats, model: RegressionModel, stage: Fitting, esti
     relations = newton.relations(estimates.fit, estimates.information)[~stage.coding.dropped]
     scaled = contrast @ model.units(stage)
     is_ambiguous = np.abs(relations @ scaled) > newton.NEGLIGIBLE * np.abs(scaled).max()
-    return not (is_ambiguous.any() or contrast[estimates.fit.unbounded].any())
+
+    # If the reference subgroup has no events, the other effects are finite sums of infinite coefficients. The huge
+    # variances of these then cancel.
+    covariance = estimates.fit.covariance
+    infinite = model.units(stage)[estimates.fit.unbounded & (contrast != 0)]
+    is_infinite = any(
+        scaled @ covariance @ scaled > newton.NEGLIGIBLE * (line @ covariance @ line) for line in infinite
+    )
+    return not (is_ambiguous.any() or is_infinite)
 
 
-def _joint_test(tested: list[int], estimates: Estimates) -> InteractionTest | None:
-    """Return the test of whether the coefficients with these indices are all 0, or None if one has no estimate."""
-    fit = estimates.fit
-    if not tested or not (fit.kept & ~fit.unbounded)[tested].all():
-        return None
-    precision = newton.inverse(estimates.covariance[np.ix_(tested, tested)], np.ones(len(tested), np.bool_))
+def _joint_test(tested: Floats, estimates: Estimates) -> InteractionTest | None:
+    """Return the test of whether some sums of coefficients are all 0. `tested` has the shape (sums, terms)."""
+    precision = newton.inverse(tested @ estimates.covariance @ tested.T, np.ones(len(tested), np.bool_))
     if precision is None:
         return None
-    statistic = float(estimates.beta[tested] @ precision @ estimates.beta[tested])
+    sums = tested @ estimates.beta
+    statistic = float(sums @ precision @ sums)
     p = wald_p(statistic, len(tested), estimates.freedom)
     return InteractionTest(
         chi_square=statistic, degrees_of_freedom=len(tested), p=p, residual_freedom=estimates.freedom

@@ -17,8 +17,8 @@ from metisfl.api.analyses import AnalysisResult, Interval, RegressionResult
 from metisfl.extensions.analysis import AnalysisError, Arrays, Question, Rows
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.table import TableSpec
-from metisfl_analyses.built_in import MIN_SITES, Floats, listed, triangle
-from metisfl_analyses.regression import newton, performance
+from metisfl_analyses.built_in import COUNTS_CELLS, MIN_SITES, Floats, listed, triangle
+from metisfl_analyses.regression import deciles, newton, performance
 from metisfl_analyses.regression.analysis import Regression
 from metisfl_analyses.regression.intervals import interval_fields
 from metisfl_analyses.regression.stages import Fitting
@@ -60,7 +60,7 @@ class Validation(Regression):
         outcome = self.model.outcome(rows)
         log_odds = self._log_odds(rows, question)
         sums = _calibration_derivatives(outcome, log_odds, question.checked("beta", (_PARAMETERS,), -1e20, 1e20))
-        return self._description.counts(rows) | performance.contribute(self, outcome, log_odds) | sums
+        return self._description.counts(rows) | performance.contribute(self, outcome, log_odds, question) | sums
 
     def step(self, question: Question, totals: Arrays) -> Question | RegressionResult:
         if _CALIBRATING in question:
@@ -68,7 +68,7 @@ class Validation(Regression):
         else:
             progress = super().step(question, totals)
             if isinstance(progress, Question) and isinstance(self.stage(progress), Fitting):
-                kept = {name: array for name, array in question.items() if name in (_COEFFICIENTS, MIN_SITES)}
+                kept = {name: question[name] for name in (_COEFFICIENTS, MIN_SITES, COUNTS_CELLS) if name in question}
                 return Question(**kept, **newton.start(np.zeros(_PARAMETERS)), **{_CALIBRATING: 1})
         if isinstance(progress, Question):
             return progress
@@ -76,12 +76,15 @@ class Validation(Regression):
         return progress.model_copy(update={"method": f"Validation of {source}"})
 
     def _calibrate(self, question: Question, totals: Arrays) -> Question | RegressionResult:
-        """Return the next question of the fit of the calibration, or the result."""
+        """Return the next question, or the result. The search for the deciles shares its queries with the fit."""
+        search = deciles.next_question(question, totals)
+        fit = newton.advance(search or question, totals, np.eye(_PARAMETERS), np.zeros(_PARAMETERS, np.bool_))
+        if isinstance(fit, Question):
+            return fit
+        if search is not None:
+            return search
         measures, problems = performance.shown(totals, self.table.min_count, on_training_rows=False)
         if measures is not None:
-            fit = newton.advance(question, totals, np.eye(_PARAMETERS), np.zeros(_PARAMETERS, np.bool_))
-            if isinstance(fit, Question):
-                return fit
             fields = {"calibration_intercept": _interval(fit, _INTERCEPT), "calibration_slope": _interval(fit, _SLOPE)}
             measures = measures.model_copy(update=fields)
         return self._results.result(totals, problems, performance=measures)

@@ -25,7 +25,7 @@ from metisfl.api.views import (
     TextRow,
 )
 from metisfl.text import plural
-from metisfl_analyses.digits import HIDDEN, digits_of, fixed
+from metisfl_analyses.digits import HIDDEN, Digits, digits_of, fixed
 from metisfl_analyses.presenting import (
     Rows,
     column_title,
@@ -38,6 +38,7 @@ from metisfl_analyses.presenting import (
     weighting_suffix,
     with_counts,
 )
+from metisfl_analyses.regression import deciles
 
 # The positions of the counts in the row of a regression's term.
 _ROWS_CELL = -2
@@ -49,6 +50,14 @@ _TIME_SCALES = {
     "PooledCurve": "time is transformed by a rounded Kaplan-Meier curve of all sites, so p is close to R's cox.zph",
     "SiteCurves": "time is transformed by each site's own Kaplan-Meier curve, so p differs from R's cox.zph",
     "Pieces": "time is the rank of the baseline's piece, so p differs from R's cox.zph",
+}
+
+_BINNINGS = {
+    "Deciles": "the bins are the deciles of the predicted risks",
+    "Histogram": "the bins and their predicted risks only approximate the deciles, and there is no Brier score, "
+    "because the study has an aggregator or a site of release 0.7.0",
+    None: "release 0.7.0 made these bins 0.1 wide, and without masks, a bin can lack the rows of some sites; run the "
+    "study again to get deciles",
 }
 
 
@@ -94,13 +103,14 @@ def files(result: RegressionResult) -> Iterator[tuple[str, Rows]]:
             "expectedEvents": Interval(estimate=performance.expected_events),
             "calibrationIntercept": performance.calibration_intercept,
             "calibrationSlope": performance.calibration_slope,
+            "brierScore": None if performance.brier_score is None else Interval(estimate=performance.brier_score),
         }
         rows = {"onTrainingRows": performance.on_training_rows}
         yield (
             "performance",
             [{"measure": name, **fields_of(value), **rows} for name, value in measures.items() if value],
         )
-        yield "calibration", list(map(fields_of, performance.calibration))
+        yield "calibration", [fields_of(each) | {"binning": performance.binning} for each in performance.calibration]
 
 
 def _term_blocks(result: RegressionResult) -> Iterator[Block]:
@@ -278,14 +288,16 @@ def _subgroup_blocks(result: RegressionResult) -> Iterator[Block]:
         previous_term = effect.term
         label = f"{by}: {value_label(result, effect.by, effect.subgroup)}"
         counts = _subgroup_counts(result, effect)
-        rows.append(_forest_row(result, effect, label, "not estimable", indented=True, counts=counts))
+        otherwise = "withheld" if effect.withheld else "not estimable"
+        rows.append(_forest_row(result, effect, label, otherwise, indented=True, counts=counts))
 
     verdict = "no test of interaction, because an effect has no estimate"
     if (test := result.interaction) is not None:
         statistic = f"chi-square = {digits.statistic(test.chi_square)}, df = {test.degrees_of_freedom}"
         if test.residual_freedom is not None:
             statistic = f"F test, df = {test.degrees_of_freedom} and {test.residual_freedom}"
-        verdict = f"test of interaction: {statistic}, {digits.p_clause(test.p)}"
+        scope = " without the withheld subgroups" if any(effect.withheld for effect in result.subgroups) else ""
+        verdict = f"test of interaction{scope}: {statistic}, {digits.p_clause(test.p)}"
     titles = ["subgroups", f"{_effect_name(result)} (95 % CI)"]
     counts_title = ""
     if any(row.counts for row in rows):
@@ -321,6 +333,8 @@ def _performance_blocks(result: RegressionResult, performance: Performance) -> I
     rows = [
         [name, digits.interval(value.estimate, value.lower, value.upper)] for name, value in measures.items() if value
     ]
+    if performance.brier_score is not None:
+        rows.append(["Brier score", digits.coefficient(performance.brier_score)])
     if performance.on_training_rows:
         note = "these figures are from the rows to which the model was fitted, so they are optimistic"
     else:
@@ -331,16 +345,20 @@ def _performance_blocks(result: RegressionResult, performance: Performance) -> I
 
     bins = performance.calibration
     bin_rows = [
-        [digits.estimate(each.risk), str(each.rows), str(each.events), fixed(each.events / each.rows, 2)]
+        [digits.estimate(each.risk), str(each.rows), str(each.events), Digits().estimate(each.events / each.rows)]
         for each in bins
     ]
     tables = table(["predicted risk", "rows", "events", "observed risk"], bin_rows, replaces_figure=True)
     yield from tables
-    caption = f"Calibration. Each point is a bin of risks, with its 95 % interval. {note.capitalize()}."
-    if result.min_count > 1:
-        merging = "bins with few events or non-events are merged, which can hide poor calibration"
-        yield Note(text=merging, replaces_figure=True)
-        caption += f" {merging.capitalize()}."
+    remarks = [_BINNINGS[performance.binning]]
+    if len(bins) < deciles.BINS:
+        remarks.append(
+            "bins with equal risks, few events or few non-events are merged, which can hide poor calibration"
+        )
+    yield from (Note(text=remark, replaces_figure=True) for remark in remarks)
+    caption = (
+        f"Calibration. Each point is a bin of risks, with its 95 % interval; {'; '.join(remarks)}. {note.capitalize()}."
+    )
     points = [CalibrationPoint(examples=each.rows, events=each.events, risk=each.risk) for each in bins]
     yield CalibrationPlot(part="calibration", bins=points, caption=caption, table=tables[0] if tables else None)
 

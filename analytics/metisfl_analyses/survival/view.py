@@ -222,7 +222,7 @@ def _survival_at_chosen_times(result: SurvivalResult, titles: Sequence[str]) -> 
     if any(text.startswith("between") for text in value_cells):
         yield Note(text="a range contains the true estimate, and is not a confidence interval")
     if any(text.startswith("≈") for text in value_cells):
-        yield Note(text="≈ is a count that is rounded to 5, so that no small count follows from it")
+        yield Note(text="≈ is a count that is rounded to 5, because the exact one could reveal a small count")
     yield Note(text="the report and the CSV files have the curves", replaces_figure=True)
 
 

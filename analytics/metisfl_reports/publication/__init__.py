@@ -1,30 +1,27 @@
 """Makes the results for publication from those for the team (docs/privacy/disclosure.md). Pure.
 
-Each published number is the true value at ordinary precision, or a range that contains it, or absent.
+Each published number is the true value at ordinary precision, or a range that contains it, or absent. Private
+statistics have noise instead, and say so.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from itertools import combinations
+from collections.abc import Sequence
 
 from metisfl.api.analyses import (
     AnalysesDocument,
     AnalysisResult,
     CustomResult,
     ProblemReason,
-    RegressionResult,
-    SubgroupEffect,
-    Term,
     TreesResult,
 )
 from metisfl.api.documents import _Document
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.api.views import ResultView
 from metisfl.disclosure.counts import ROUNDING
-from metisfl_analyses.differences import small_differences
 from metisfl_reports.publication.corrections import corrected
 from metisfl_reports.publication.fields import with_rounded_numbers
+from metisfl_reports.publication.review import REVIEW, checks, findings
 from metisfl_reports.publication.views import views_of
 
 _WITHHOLDING = (
@@ -42,7 +39,9 @@ class Publication(_Document):
     analyses: AnalysesDocument
     statistics: StatisticsDocument | None = None
     similar_rows: list[str] = []
-    """The analyses whose difference could reveal a person. A reviewer reads this first."""
+    """The reviewer's list: the results that could reveal a person, alone or together."""
+    checks: list[str] = []
+    review: str = REVIEW
     notes: list[str] = []
     analysis_views: dict[str, ResultView] = {}
 
@@ -64,6 +63,12 @@ def publication_of(
         statistics = with_rounded_numbers(statistics)
 
     notes = _rounding_notes(min_count)
+    if statistics and statistics.count_error is not None:
+        statistics = _without_guessed_counts(statistics)
+        notes.append(
+            f"The statistics have random noise for {statistics.guarantee}. Each count of a column has a standard "
+            f"error of {statistics.count_error:.0f}. Only the numbers of rows and learners have no noise."
+        )
     names = [name for name, result in built_in_results.items() if result.for_publication]
     if names:
         notes = [f"Copied from another publication: {', '.join(names)}. Publish the run itself for corrected numbers."]
@@ -77,22 +82,11 @@ def publication_of(
     if names:
         notes.append(f"Some numbers are withheld, and the result's warnings say which: {', '.join(names)}.")
 
-    rows = {
-        name: result.rows for name, result in built_in_results.items() if result.rows and not result.for_publication
-    }
-    similar_rows = list(_similar_rows_notes(rows, min_count))
-    for difference in small_differences(team_results):
-        similar_rows.append(f"Compare {difference.analysis} with {', '.join(difference.others)}: {difference.message}.")
-    names = [name for name, result in built_in_results.items() if _has_ratio_of_hidden_events(result)]
-    if names:
-        similar_rows.append(
-            f"Small counts of events are hidden beside a ratio in {', '.join(names)}, but a reader can often compute "
-            "them from its confidence interval. To avoid this, merge the values that have a few events with others."
-        )
     return Publication(
         analyses=public,
         statistics=statistics,
-        similar_rows=similar_rows,
+        similar_rows=list(findings(built_in_results, min_count)),
+        checks=list(checks(built_in_results, min_count)),
         notes=notes,
         analysis_views=views_of(public.root),
     )
@@ -102,18 +96,11 @@ def _withholds_numbers(result: AnalysisResult) -> bool:
     return any(problem.reason in _WITHHOLDING for problem in result.problems)
 
 
-def _has_ratio_of_hidden_events(result: AnalysisResult) -> bool:
-    """Return whether a model compares two groups, and hides the events of one because of a small count.
-
-    The variance of a log ratio is about the sum of the reciprocals of the counts, so the smallest count dominates it.
-    """
-    if not isinstance(result, RegressionResult) or result.events is None:
-        return False
-    effects: list[Term | SubgroupEffect] = [*result.terms, *(result.subgroups or ())]
-    return any(
-        effect.counts_rounded and effect.ratio and effect.reference and None in (effect.events, effect.reference_events)
-        for effect in effects
-    )
+def _without_guessed_counts(private: StatisticsDocument) -> StatisticsDocument:
+    """Remove the counts of missing values that are only 0 because the noise hides them."""
+    unknown = {"count": None, "missing": None}
+    columns = [column if column.missing else column.model_copy(update=unknown) for column in private.columns]
+    return private.model_copy(update={"columns": columns})
 
 
 def _published(result: AnalysisResult) -> AnalysisResult:
@@ -134,23 +121,7 @@ def _rounding_notes(min_count: int) -> list[str]:
         return ["Nothing is rounded, and small counts are shown, because the study has minCount: 1."]
     return [
         f"Counts are those of the team's results, which withhold those of fewer than {min_count} rows. A count with ≈ "
-        f"is rounded to a multiple of {ROUNDING}, so that no small count follows from it.",
+        f"is approximate, and a multiple of {ROUNDING}.",
         "Estimates, means and percentages are true values at ordinary precision. A range contains the true value. "
         "Only the figures of survival curves are drawn from rounded counts.",
     ]
-
-
-def _similar_rows_notes(rows: Mapping[str, int], min_count: int) -> Iterator[str]:
-    """Yield a warning for each two numbers of rows that differ by less than `min_count`. `rows` is by analysis."""
-    names_by_count: dict[int, list[str]] = {}
-    for name, count in rows.items():
-        names_by_count.setdefault(count, []).append(name)
-    for one, other in combinations(names_by_count, 2):
-        if abs(one - other) < min_count:
-            one_side = ", ".join(names_by_count[one])
-            other_side = ", ".join(names_by_count[other])
-            yield (
-                f"Nearly the same number of rows: {one_side} on one side, and {other_side} "
-                "on the other. If they differ by one known patient, they can reveal that patient's outcome. To avoid "
-                "this, set table.analysedRows to Complete, or publish only one side."
-            )

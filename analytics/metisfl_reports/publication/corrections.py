@@ -1,4 +1,4 @@
-"""Corrects the results that release 0.5.0 stored. Those of later releases stay as they are."""
+"""Corrects the results that earlier releases have stored. Those of this release stay as they are."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from metisfl.api.analyses import (
     SurvivalResult,
     TableResult,
 )
+from metisfl.disclosure.counts import approximate_total
 from metisfl_analyses.descriptive.ranges import with_ranges
 from metisfl_analyses.survival.rounded import with_survival_ranges
 
@@ -23,8 +24,11 @@ def corrected(result: AnalysisResult) -> AnalysisResult:
     """Replace statistics from rounded numbers with ranges, and remove the false warning of a model of death rates."""
     match result:
         case TableResult() if not result.for_publication:
-            lines = [with_ranges(line, result.groups, result.min_count) for line in result.characteristics]
-            return result.model_copy(update={"characteristics": lines})
+            if result.rounded_rows is not None:
+                sizes = [group.rows for group in result.groups]
+                rows = approximate_total(sum(filter(None, sizes)), sizes.count(None), result.min_count)
+                return with_ranges(result.model_copy(update={"rounded_rows": rows}))
+            return with_ranges(result)
         case SurvivalResult():
             return result.model_copy(update={"curves": list(map(with_survival_ranges, result.curves))})
         case RegressionResult() if result.event_value is not None:

@@ -118,7 +118,7 @@ def _publish(found: _Results, folder: Path, *, as_json: bool) -> None:
 
     _write_and_report(write, folder)
     _show(publication.analyses, as_json=as_json)
-    for note in (*publication.similar_rows, *publication.notes):
+    for note in (*publication.similar_rows, *publication.checks, *publication.notes, publication.review):
         click.echo(printable(note), err=True)
 
 

@@ -39,8 +39,8 @@ class ProblemReason(StrEnum):
     SITES_LEFT_OUT = "SitesLeftOut"
     """Some sites have no row that the analysis can use, for example because they never measure one of its columns. The
     message names the columns that a site lacks. It also names the site, except with masks or after a restart of the
-    controller. With masks, it is not reported if another analysis has all rows, and a `where` on categorical columns
-    only leaves out whole sites."""
+    controller. It is not reported if the `where` of the analyses divide the sites among them, or if another analysis
+    has all rows, and a `where` on categorical columns only leaves out whole sites."""
     TOO_FEW_ROWS = "TooFewRows"
     """There is no model, because there are fewer than minCount rows, or fewer than three rows for each term. Trees need
     twice minCount rows, and also have this problem if they find no split."""
@@ -53,7 +53,7 @@ class ProblemReason(StrEnum):
     SMALL_GROUP = "SmallGroup"
     """A value of a categorical column occurs in fewer than minCount rows. A table hides cells, and KaplanMeier
     withholds the curve and the tests. A regression hides the value's coefficient, or the whole model if the column is
-    part of an interaction."""
+    part of an interaction. With `subgroups`, it only withholds the small subgroups and the totals."""
     FEW_ROWS_DOMINATE = "FewRowsDominate"
     """Fewer than minCount rows account for nearly all of the variance of a numeric column, or of a linear combination
     of a model's columns. The mean or the model would reveal their values, and is withheld."""
@@ -294,10 +294,11 @@ class SubgroupEffect(Effect):
     reference_rows: Count | None = Field(default=None, description="As rows, for the reference")
     reference_events: Count | None = None
     counts_rounded: bool | None = Field(default=None, description="Rows and events are rounded to multiples of 5")
+    withheld: bool | None = Field(default=None, description="The subgroup is too small to have an estimate or counts")
 
 
 class InteractionTest(_Document):
-    """Wald's test of whether all subgroups have the same effects."""
+    """Wald's test of whether all subgroups that are not withheld have the same effects."""
 
     chi_square: Estimate
     degrees_of_freedom: Setting
@@ -309,7 +310,7 @@ class InteractionTest(_Document):
 
 
 class RiskBin(_Document):
-    """The rows whose predicted risks are in one or several neighbouring tenths."""
+    """The rows whose predicted risks are in one or several neighbouring deciles."""
 
     rows: Count
     events: Count
@@ -327,6 +328,12 @@ class Performance(_Document):
         default=None, description="Of a validation, with the slope fixed at 1"
     )
     calibration_slope: Interval | None = None
+    brier_score: Estimate | None = Field(default=None, description="The mean of (outcome - predicted risk)²")
+    binning: Literal["Deciles", "Histogram"] | None = Field(
+        default=None,
+        description="Histogram: the deciles and their mean risks are approximate. Null in results of release 0.7.0, "
+        "whose bins are 0.1 wide",
+    )
 
 
 TimeScale: TypeAlias = Literal["PooledCurve", "SiteCurves", "Pieces"]
@@ -369,6 +376,9 @@ class RegressionResult(_ResultOfEvents):
         default=None, description="Of subgroups; null if a term lacks its estimate"
     )
     performance: Performance | None = None
+    small_cells: list[str] | None = Field(
+        default=None, description="The shown estimates that rest on a count below minCount; null if not checked"
+    )
     log_likelihood: TeamValue | None = None
     deviance: TeamValue | None = None
     iterations: Setting = 0
@@ -396,7 +406,7 @@ class Cell(_Document):
     percent: Percent | None = Field(default=None, description="Categories: of the group's rows")
     mean: Estimate | None = None
     deviation: Estimate | None = Field(default=None, description="Standard deviation, with n - 1 as divisor")
-    rounded: bool = Field(default=False, description="The count, or the mean and deviation, are rounded")
+    rounded: bool = Field(default=False, description="The count is a range, and a mean and deviation are rounded")
     median: Coarse | None = None
     lower_quartile: Coarse | None = None
     upper_quartile: Coarse | None = None
@@ -407,6 +417,8 @@ class Cell(_Document):
     mean_most: Coarse | None = None
     deviation_least: Coarse | None = None
     deviation_most: Coarse | None = None
+    count_least: Count | None = Field(default=None, description="With countMost, the range of a withheld count")
+    count_most: Count | None = None
 
 
 class Characteristic(_Document):

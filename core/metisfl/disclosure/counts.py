@@ -27,24 +27,27 @@ def is_small(counts: ArrayLike, min_count: int) -> NDArray[np.bool_]:
     return np.asarray(np.greater(counts, 0) & np.less(counts, min_count))
 
 
-def hidden_parts(
-    counts: NDArray[np.int64], min_count: int, of_few_sites: ArrayLike = False, *, last_choice: int | None = None
-) -> NDArray[np.bool_]:
+def hidden_parts(counts: NDArray[np.int64], min_count: int, of_few_sites: ArrayLike = False) -> NDArray[np.bool_]:
     """Return a mask of the counts to hide when their total is known.
 
-    These are the small counts and those marked by `of_few_sites`. The next larger counts are hidden too, until
-    subtracting from the total no longer reveals the hidden ones. `last_choice` is the position of a count that a reader
-    may know from elsewhere, so that hiding it protects the least.
+    These are the small counts, those marked by `of_few_sites`, and the first other count that is not 0. It is chosen
+    by its position, because being the smallest or the largest would bound it. Further counts follow while the hidden
+    ones are nearly at their lower bounds, so that their sum would reveal them.
     """
     small = is_small(counts, min_count)
     hidden = small | np.asarray(of_few_sites)
     if hidden.any():
-        for index in sorted(range(len(counts)), key=lambda index: (index == last_choice, counts[index])):
-            if counts[index] and not hidden[index]:
-                hidden[index] = True
-                if counts[hidden].sum() > small.sum() + min_count:  # Otherwise, each is at its lower bound.
-                    break
+        above_lower_bound = counts - np.where(small, 1, min_count)
+        for index in np.flatnonzero((counts > 0) & ~hidden):
+            hidden[index] = True
+            if above_lower_bound[hidden].sum() > 1:
+                break
     return np.asarray(hidden)
+
+
+def approximate_total(known: int, small_parts: int, min_count: int) -> int:
+    """Estimate the sum of a known count and of some small ones. Rounding their true sum could reveal these."""
+    return rounded_count(known + small_parts * min_count / 2)
 
 
 def spaced(running: NDArray[np.int64], candidates: Iterable[int], min_count: int) -> list[int]:

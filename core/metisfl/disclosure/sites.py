@@ -21,6 +21,9 @@ _Floats: TypeAlias = NDArray[np.float64]
 PREFIX = "sites:"
 OWN_PREFIX = "own:"
 
+OWN_ESTIMATES = f"{OWN_PREFIX}estimates"
+"""The part with the estimates and standard errors that a result shows by site. Its shape is (sites, 2, terms)."""
+
 KEYS = "site_keys"
 """The array of a question that has `key_of` each site. It is only sent if all have the capability ModelReports."""
 

@@ -30,6 +30,12 @@ def histograms_of(targets: NDArray[np.int64], logits: NDArray[np.float64]) -> ND
     return np.bincount(targets * BINS + bins, minlength=2 * BINS).astype(np.float64)
 
 
+def bin_centres() -> NDArray[np.float64]:
+    """Return the logit in the middle of each bin."""
+    scaled_logits = (np.arange(BINS) + 0.5) / (BINS / 2) - 1
+    return np.asarray(2 * np.sinh(np.sinh(scaled_logits * _compressed(_LARGEST_LOGIT))))
+
+
 def area(histograms: NDArray[np.float64]) -> float:
     """Return the mean AUC over the columns that have both negative and positive examples, or NaN if none has.
 

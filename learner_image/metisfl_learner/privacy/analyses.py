@@ -171,7 +171,10 @@ class AnalysesGate:
             return Census.abstention(answer) if consents and asked.objecting else answer
         if consents:
             answer = asked.with_sites(answer, consenting)
-        return asked.with_own_slot(answer, self.learner_id if consents else None)
+        answer = asked.with_own_slot(answer, self.learner_id if consents else None)
+        if terms := asked.own_estimates(answer):
+            self.ledger.write("estimates", name=asked.analysis, terms=terms)
+        return answer
 
     def _compare_rows(self, analysis: str | None) -> None:
         """Compare an analysis's rows with earlier ones. An aggregator repeats its learners' notices instead."""

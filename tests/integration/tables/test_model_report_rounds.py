@@ -8,6 +8,9 @@ import pytest
 from sklearn.metrics import roc_auc_score
 
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.sites.ledger import read_ledger
+from metisfl_cli.ledger_text import ledger_lines
+from metisfl_controller.rounds.values.names import site_names
 from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.rules import PolicyError
@@ -21,7 +24,7 @@ ROWS = ROWS[["site", "centre", "age", "arm", "stage", "ill", "pressure"]]
 TABLE = table_of(ROWS).model_dump(mode="json", by_alias=True, exclude_unset=True, exclude_none=True)
 LINEAR = {"type": "Glm", "family": "Gaussian", "outcome": "pressure", "terms": ["age"]}
 LOGISTIC = {"type": "Glm", "family": "Binomial", "outcome": "ill", "terms": ["age", "arm"]}
-EARLIER = set(pb.Capability.values()) - {pb.CAPABILITY_MODEL_REPORTS}
+EARLIER = set(pb.Capability.values()) - {pb.CAPABILITY_MODEL_REPORTS, pb.CAPABILITY_MODEL_CELLS}
 
 
 async def results_of(folder, analyses, consenting, **options_of_last):
@@ -56,6 +59,24 @@ async def test_consenting_sites_are_shown_left_out_and_used_to_validate(tmp_path
     expected = roc_auc_score(first.ill, age * first.age + arm * first.arm.cat.codes)
     assert [(results[name]["sites"], results[name]["problems"]) for name in ("without", "check")] == [(3, []), (1, [])]
     assert results["check"]["performance"]["auc"]["estimate"] == pytest.approx(expected, abs=2e-3)
+    lines = ledger_lines(read_ledger(next((tmp_path / "gate-0").rglob("ledger.jsonl"))))
+    assert (
+        sum("sent own estimates analysis all, 1 term, to be shown with this site's name" in line for line in lines) == 1
+    )
+
+
+@pytest.mark.parametrize(("validated", "is_split"), [("centre == 'c' and age > 50", True), ("centre == 'b'", False)])
+async def test_a_split_into_development_and_validation_sites_leaves_no_site_out(tmp_path, validated, is_split):
+    fit = LOGISTIC | {"name": "fit", "where": "centre != 'c' and age > 50"}
+    check = LOGISTIC | {"name": "check", "where": validated, "validation": {"from": "fit"}}
+    async with federation_of(tmp_path, 3, study(fit, check, table=TABLE)) as (start, api):
+        await asyncio.gather(*(start(number, ROWS[ROWS.site == number]) for number in range(3)))
+        results = await get(api, "analyses")
+    assert ["SitesLeftOut" not in str(result["problems"]) for result in results.values()] == [is_split] * 2
+
+
+def test_the_only_learner_of_a_group_has_the_name_of_the_group():
+    assert list(site_names(["north-0", "south-0", "south-1"]).values()) == ["north", "south-0", "south-1"]
 
 
 @pytest.mark.parametrize(

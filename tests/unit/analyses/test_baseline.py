@@ -51,9 +51,8 @@ def test_no_small_count_follows_from_the_size_of_a_group(seed):
     result = run(pd.DataFrame({"kind": kind}), type="Table")
     cells = [line.cells[0] for line in result.characteristics]
     for count, cell in zip(counts, cells, strict=False):
-        assert (cell.count is None) == (0 < count < 11)
-        assert not cell.rounded or cell.count == 5 * round(count / 5)
-    shown = [None if cell.rounded else cell.count for cell in cells]
+        assert not cell.rounded or 11 <= cell.count_least <= count <= cell.count_most
+    shown = [cell.count for cell in cells]
     hidden = [count for count, cell in zip(counts, shown, strict=False) if cell is None]
     assert all(cell in (None, count) for count, cell in zip(counts, shown, strict=False))
     assert not any(0 < count < 11 for count in shown if count is not None)
@@ -79,7 +78,7 @@ def test_a_mean_that_is_a_small_count_is_hidden(values):
 def test_a_mean_does_not_show_how_few_values_are_missing():
     age = patients(200).age.round().where(np.arange(200) > 2)
     number, missing = (line.cells[0] for line in run(pd.DataFrame({"age": age}), type="Table").characteristics)
-    assert (number.count, missing.count, number.rounded) == (195, None, True)
+    assert (number.count_least, number.count_most, missing.count, number.rounded) == (190, 199, None, True)
     assert (number.mean, number.deviation) == pytest.approx((age.mean(), age.std()), abs=0.25)
     # With each count that is possible, some sum of whole years has this rounded mean.
     assert all(abs(round(number.mean * count) / count - number.mean) < 0.1 for count in range(190, 200))

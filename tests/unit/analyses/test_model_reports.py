@@ -9,7 +9,7 @@ import statsmodels.formula.api as smf
 import yaml
 from lifelines import CoxPHFitter
 from scipy import stats
-from sklearn.metrics import roc_auc_score
+from sklearn.metrics import brier_score_loss, roc_auc_score
 
 from metisfl.api.analyses import AnalysesDocument
 from metisfl.extensions.analysis import AnalysisError
@@ -179,6 +179,40 @@ def test_a_subgroup_without_a_comparison_does_not_take_the_effect_of_another(sta
     assert (result.interaction is None) == (lacks == "controls")
 
 
+def sums_of(bins):
+    return np.array([(each.rows, each.events, each.rows * each.risk) for each in bins])
+
+
+def by_decile(risks, outcome):
+    rows = pd.DataFrame({"rows": 1, "events": outcome, "risk": risks})
+    return rows.groupby(pd.qcut(rows.risk, 10, duplicates="drop"), observed=True).sum().to_numpy()
+
+
+@pytest.mark.parametrize(("rows", "points"), [(2_503, 4), (20_000, 10)])
+@pytest.mark.parametrize("decimals", [1, 6], ids=["equal risks", "different risks"])
+def test_the_calibration_of_a_rare_outcome_has_the_same_deciles_with_and_without_masks(rows, points, decimals):
+    random = np.random.default_rng(1)
+    frame = pd.DataFrame({"site": np.arange(rows) % 3, "x": random.normal(size=rows).round(decimals)})
+    frame["ill"] = 1.0 * (random.logistic(size=rows) < 0.1 * frame.x - 3.4)
+    entry = LOGISTIC | {"terms": ["x"], "validation": {"coefficients": {"Intercept": "-3.5", "x": "0.4"}}}
+    found = run(frame, restarts=True, **entry).performance
+    assert found == run(frame, masked=False, **entry).performance
+    expected = by_decile(stats.logistic.cdf(0.4 * frame.x - 3.5), frame.ill).cumsum(axis=0)
+    running = sums_of(found.calibration).cumsum(axis=0)
+    np.testing.assert_allclose(running, expected[np.isin(expected[:, 0], running[:, 0])])
+    assert (len(running) >= points, running[-1, 0]) == (True, rows)
+    assert min(each.events for each in found.calibration) >= 11
+
+
+def test_earlier_sites_give_approximate_deciles_and_the_result_says_so():
+    entry = LOGISTIC | {"performance": True}
+    masked, unmasked = (run(patients(), masked=masked, earlier=True, **entry) for masked in (True, False))
+    exact = [each.risk for each in run(patients(), **entry).performance.calibration]
+    assert masked.performance.calibration == unmasked.performance.calibration
+    assert [each.risk for each in masked.performance.calibration] == pytest.approx(exact, abs=0.005)
+    assert "only approximate the deciles, and there is no Brier score" in text_of(masked)
+
+
 def delong_error(outcome, scores):
     wins = (np.sign(np.subtract.outer(scores[outcome == 1], scores[outcome == 0])) + 1) / 2
     return np.sqrt(sum(wins.mean(axis).var(ddof=1) / wins.shape[1 - axis] for axis in (0, 1)))
@@ -194,12 +228,8 @@ def test_a_logistic_model_reports_its_auc_and_calibration(masked):
     assert (auc.upper - auc.estimate) / 1.959964 == pytest.approx(delong_error(frame.ill.to_numpy(), risks), rel=2e-3)
     assert (sum(each.rows for each in bins), sum(each.events for each in bins)) == (900, frame.ill.sum())
     assert min(min(each.events, each.rows - each.events) for each in bins) >= 11
-    if masked:
-        (middle,) = (each for each in bins if 0.5 < each.risk <= 0.6)
-        chosen = (risks > 0.5) & (risks <= 0.6)
-        assert (middle.rows, middle.events, middle.risk) == pytest.approx(
-            (chosen.sum(), frame.ill[chosen].sum(), risks[chosen].mean())
-        )
+    np.testing.assert_allclose(sums_of(bins), by_decile(risks, frame.ill), rtol=1e-6)
+    assert result.performance.brier_score == pytest.approx(brier_score_loss(frame.ill, risks))
     assert "to which the model was fitted, so they are optimistic" in text_of(result)
     public = publication_of(AnalysesDocument({"it": result})).analyses.root["it"]
     assert is_rounding(public.performance.auc.lower, auc.lower, digits=3)

@@ -14,6 +14,7 @@ from metisfl.api.statistics import StatisticsDocument
 from metisfl.spec.table import TableSpec
 from metisfl_analyses.digits import Digits, EarlierPublishedDigits, PublishedDigits
 from metisfl_driver.display.analyses import analyses_lines
+from metisfl_driver.display.statistics import statistics_lines
 from metisfl_driver.local.results.report import render
 from metisfl_reports.publication import digits, publication_of
 from metisfl_reports.publication.fields import kind_of, with_rounded_numbers
@@ -219,6 +220,7 @@ def test_what_release_0_5_0_computed_from_rounded_counts_becomes_a_range():
         {
             "table": {
                 "type": "Table",
+                "rows": 200,
                 "minCount": 11,
                 "groups": [{"name": "a", "rows": 100}, {"name": "b", "rows": 100}],
                 "characteristics": [
@@ -228,7 +230,9 @@ def test_what_release_0_5_0_computed_from_rounded_counts_becomes_a_range():
                         "cells": [{"count": 50, "percent": 50, "rounded": True}, {"count": 31, "percent": 31}],
                         "total": {"count": 80, "percent": 40, "rounded": True},
                         "standardisedDifference": 0.394,
-                    }
+                    },
+                    {"column": "smokes", "kind": "Value", "cells": [{"count": 46}, {"count": 69}], "total": {}},
+                    {"column": "smokes", "kind": "Missing", "cells": [{}, {"count": 0}], "total": {}},
                 ],
             },
             "curves": {
@@ -242,13 +246,13 @@ def test_what_release_0_5_0_computed_from_rounded_counts_becomes_a_range():
         }
     )
     text = " ".join(" ".join(analyses_lines(published(**stored.root))).split())
-    assert "≈50 (48.0 to 52.0) 31 (31.0) ≈80 (39.0 to 41.0) 0.35 to 0.44" in text
+    assert "44 to 53 (44.0 to 53.0) 31 (31.0) 75 to 84 (37.5 to 42.0) 0.26 to 0.46" in text
     assert "a 30 between 0.97 and 1.00" in text
     for_team = " ".join(" ".join(analyses_lines(stored.root)).split())
-    assert "≈50 (48.0 to 52.0) 31 (31.0) ≈80 (39.0 to 41.0) 0.35 to 0.44" in for_team
+    assert "44 to 53 (44.0 to 53.0) 31 (31.0) 75 to 84 (37.5 to 42.0) 0.26 to 0.46" in for_team
     page = render(record().model_copy(update={"analyses": stored}))
     assert '"survivalLeast":0.975' in page
-    assert '"percentLeast":48' in page
+    assert '"percentLeast":44' in page
 
 
 @pytest.mark.parametrize(("outcome", "is_kept"), [("died", False), ("falls", True)])
@@ -288,3 +292,30 @@ def test_a_mean_that_the_statistics_have_blurred_is_not_published():
     team = statistics(NUMBER, *np.array_split(values, 3))
     (column,) = publication_of(None, team).statistics.columns
     assert (team.columns[0].rounded, column.mean, column.deviation) == (True, None, None)
+
+
+def test_the_publication_names_its_checks_and_asks_for_a_review():
+    frame = patients()
+    frame.loc[:2, "stage"] = np.nan
+    publication = publication_of(
+        AnalysesDocument({each["type"].lower(): run(frame, **each) for each in (TABLE, CURVES, COX)})
+    )
+    page = publication_files(publication)["index.html"]
+    assert (len(publication.checks), "A person must review" in page, "no small count" in page) == (4, True, False)
+
+
+def test_private_statistics_are_published_as_noisy_with_their_budget():
+    column = {"name": "ill", "learners": 1, "count": 90, "missing": 0, "categories": [{"values": ["no"], "count": 7}]}
+    private = StatisticsDocument(
+        learners=1, rows=90, min_count=0, columns=[column], count_error=9, epsilon=3, delta=1e-6
+    )
+    publication = publication_of(None, private)
+    (note,) = publication.notes
+    assert "random noise for differential privacy (ε 3 and δ 1e-06" in note
+    assert (publication.checks, publication.statistics.columns[0].missing) == ([], None)
+    files = publication_files(publication)
+    assert "true value" not in files["index.html"]
+    for name in ("statistics.csv", "statistics_categories.csv"):
+        (row,) = csv.DictReader(files[name].splitlines())
+        assert (row["noisy"], float(row["countError"]), float(row["epsilon"])) == ("True", 9, 3)
+    assert "ill (missing: unknown)" in statistics_lines(private)

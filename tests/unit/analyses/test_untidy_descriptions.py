@@ -107,11 +107,12 @@ def test_tables_agree_with_numpy(seed):
 def check_cell(cell, values, kind):
     """Returns whether nothing is withheld or rounded."""
     if kind != "Number":
-        count = 5 * round(values.sum() / 5) if cell.rounded else values.sum()
+        count = values.sum()
+        assert not cell.rounded or cell.count_least <= count <= cell.count_most
         assert cell.count in (None, count)
         assert cell.percent == (None if cell.rounded or cell.count is None else pytest.approx(100 * values.mean()))
         return cell.count is not None
-    assert cell.count in (None, 5 * round(len(values) / 5) if cell.rounded else len(values))
+    assert cell.count in (None, len(values))
     if cell.mean is not None:
         margin = 10 * values.std() / len(values) if cell.rounded else 0
         assert (cell.mean, cell.deviation) == pytest.approx((values.mean(), values.std()), rel=1e-9, abs=margin)

@@ -38,7 +38,7 @@ def test_the_tables_are_printed_as_a_paper_has_them(run):
         "change, mean (SD) -2.50 (0.012) -2.50 (0.012) -2.50 (0.012) 0.00",
         "change, median (Q1 to Q3) -3 (-4.5 to -) -3 (-4.5 to -) -3 (-4.5 to -)",
         "pulse, mean (SD) ≈140.6 (25) - - -",
-        "missing 30 (33.3) - - -",
+        "missing 30 (33.3) - 30 to 120 (16.6 to 66.7) -",
         "odds: Logistic regression; outcome ill; 180 rows, 66 events",
         f"{MARKUP} 0.6931 0.2 2.00 (1.35 to 2.96) <0.001",
         "stage?[2J?=I reference 90",

@@ -2,9 +2,10 @@
 
 import { find, show, svgElement } from "./elements.js";
 import { decimals } from "./format.js";
-import { bottomAxis, plotFigure, plotLine, plotSeries, plotText, shareAxis } from "./plot.js";
+import { bottomAxis, plotFigure, plotLine, plotSeries, plotText, shareAxis, shareMarks } from "./plot.js";
 
 const MAX_CALIBRATION_SIDE = 400;
+const AXIS_ENDS = [0.01, 0.025, 0.05, 0.1, 0.15, 0.25, 0.5];
 
 export class CalibrationSection {
   static fields = ["federation"];
@@ -34,14 +35,17 @@ function calibrationFigure({ version, source, label, error, bins, merged, bound 
 }
 
 export function drawCalibration(bins, width) {
-  const side = Math.min(width - 64, MAX_CALIBRATION_SIDE), left = (width - side - 64) / 2, top = 8;
-  const x = (risk) => 52 + side * risk, y = (share) => top + side * (1 - share);
+  // The points of a rare outcome would all lie in one corner of axes that end at 1.
+  const highest = Math.max(...bins.flatMap(({ risk, events, examples }) => [risk, wilson(events, examples)[1]]));
+  const most = AXIS_ENDS.find((end) => end >= highest) ?? 1;
+  const side = Math.min(width - 88, MAX_CALIBRATION_SIDE), left = (width - side - 88) / 2, top = 8;
+  const x = (risk) => 68 + (side * risk) / most, y = (share) => top + side * (1 - share / most);
   const points = bins.map(({ risk, events, examples }) => ({ at: x(risk), share: events / examples, bounds: wilson(events, examples) }));
   const drawing = svgElement("g", { transform: `translate(${left} 0)` },
-    ...shareAxis(x(0), y(1), y(0), "Observed share of events"),
-    ...bottomAxis(x(0), x(1), y(0), [0, 0.2, 0.4, 0.6, 0.8, 1].map((risk) => [x(risk), risk.toFixed(1)])),
-    plotText("Predicted risk", x(0.5), y(0) + 38, { anchor: "middle" }),
-    plotLine(`M${x(0)} ${y(0)}L${x(1)} ${y(1)}`, { "stroke-dasharray": "4 4", opacity: 0.6 }),
+    ...shareAxis(x(0), y(most), y(0), "Observed share of events", most),
+    ...bottomAxis(x(0), x(most), y(0), shareMarks(x(0), x(most), most)),
+    plotText("Predicted risk", x(most / 2), y(0) + 38, { anchor: "middle" }),
+    plotLine(`M${x(0)} ${y(0)}L${x(most)} ${y(most)}`, { "stroke-dasharray": "4 4", opacity: 0.6 }),
     plotSeries(0,
       plotLine(`M${points.map(({ at, share }) => `${at} ${y(share)}`).join("L")}`, { "stroke-width": 1.5 }),
       ...points.flatMap(({ at, share, bounds }) => [

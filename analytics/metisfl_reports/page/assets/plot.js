@@ -87,12 +87,18 @@ export function bottomAxis(left, right, y, marks) {
   return [plotLine(`M${left} ${y}H${right}${marks.map(([x]) => `M${x} ${y}v5`).join("")}`), ...texts];
 }
 
-/** An axis from 0 at `bottom` to 1 at `top`, with its title to its left. */
-export function shareAxis(x, top, bottom, title) {
-  const marks = [0, 0.2, 0.4, 0.6, 0.8, 1].map((share) => [bottom - share * (bottom - top), share.toFixed(1)]);
+/** Six marks, from 0 at the position `start` to `most` at `end`. A fifth of `most` has one significant digit. */
+export function shareMarks(start, end, most) {
+  const places = Math.ceil(-Math.log10(most / 5) - 1e-9);
+  return [0, 0.2, 0.4, 0.6, 0.8, 1].map((part) => [start + part * (end - start), (part * most).toFixed(places)]);
+}
+
+/** An axis from 0 at `bottom` to `most` at `top`, with its title to its left. */
+export function shareAxis(x, top, bottom, title, most = 1) {
+  const marks = shareMarks(bottom, top, most);
   return [
     plotLine(`M${x} ${top}V${bottom}${marks.map(([y]) => `M${x} ${y}h-5`).join("")}`),
     ...marks.map(([y, text]) => plotText(text, x - 8, y + 4.5, { anchor: "end" })),
-    plotText(title, 0, 0, { anchor: "middle", transform: `translate(${x - 41} ${(top + bottom) / 2}) rotate(-90)` }),
+    plotText(title, 0, 0, { anchor: "middle", transform: `translate(${x - 20 - 7 * marks[0][1].length} ${(top + bottom) / 2}) rotate(-90)` }),
   ];
 }

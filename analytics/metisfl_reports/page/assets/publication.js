@@ -1,7 +1,7 @@
 // The page of the results for publication.
 
 import { AnalysesSection } from "./analyses.js";
-import { element, find } from "./elements.js";
+import { element, find, setText, show } from "./elements.js";
 import { number } from "./format.js";
 import { StatisticsSection } from "./statistics.js";
 
@@ -9,7 +9,11 @@ import { StatisticsSection } from "./statistics.js";
 const knownText = (value) => String(Number(value.toPrecision(12)));
 
 const publication = JSON.parse(find("#data").textContent);
-const similar = publication.similarRows.map((text) => element("li", {}, element("strong", {}, text)));
-find("#review ul").append(...similar, ...publication.notes.map((note) => element("li", {}, note)));
+setText(find("#review > p"), publication.review);
+const findings = publication.similarRows.map((text) => element("strong", {}, text));
+for (const [id, items] of Object.entries({ findings, checks: publication.checks, notes: publication.notes })) {
+  show(find(`#${id}`), items.length > 0);
+  find(`#${id} ul`).append(...items.map((item) => element("li", {}, item)));
+}
 new AnalysesSection().update(publication);
 new StatisticsSection().update({ statistics: publication.statistics, meanText: publication.statistics?.minCount > 1 ? knownText : number });

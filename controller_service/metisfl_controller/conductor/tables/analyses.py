@@ -32,7 +32,7 @@ from metisfl_controller.conductor.learners.task_messages import stop_message
 from metisfl_controller.conductor.tables.sums.host import Services, SumsHost
 from metisfl_controller.conductor.tables.sums.rounds import Quorum
 from metisfl_controller.rounds import messages as m
-from metisfl_controller.rounds.values.names import by_number
+from metisfl_controller.rounds.values.names import by_number, site_names
 from metisfl_controller.state.statistics import StoredSum
 
 _CENSUS = Census().to_json()
@@ -190,8 +190,11 @@ class Analyses(SumsHost[Asked]):
         # A restarted controller knows the capabilities of a learner only after it has joined again.
         contributors = await self.rounds.wait_for_contributors(_CENSUS)
         pools_curves = all(self._connections.registry.learners[learner].pooled_curves for learner in contributors)
+        counts_cells = all(self._connections.registry.learners[learner].model_cells for learner in contributors)
         learners = by_number(contributors) if await self._all_know_model_reports() else []
-        return await asyncio.to_thread(course.first, self.document.root, pools_curves=pools_curves, learners=learners)
+        return await asyncio.to_thread(
+            course.first, self.document.root, pools_curves=pools_curves, counts_cells=counts_cells, learners=learners
+        )
 
     async def _all_know_model_reports(self) -> bool:
         contributors = await self.rounds.wait_for_contributors(_CENSUS)
@@ -222,11 +225,12 @@ class Analyses(SumsHost[Asked]):
         with_own_census = by_number(contributors & self._own_census.keys())
         without_rows = [name for name in with_own_census if not self._census.has_rows(self._own_census[name], entry)]
 
+        names = site_names(contributors)
         if isinstance(result, RegressionResult):
-            result = with_site_names(result, contributors)
+            result = with_site_names(result, names)
         result = result.model_copy(update={"excluded": self._census.excluded(census, entry)})
         coverage = self._census.coverage(census, entry, len(contributors))
-        return coverage.added_to(result, without_rows)
+        return coverage.added_to(result, [names[learner] for learner in without_rows])
 
     async def _take_census(self) -> Summands:
         """Return the total of the census. Only the first call asks the learners. Raises SumError."""

@@ -284,7 +284,7 @@ def test_a_rare_hour_does_not_follow_from_the_missing_values_of_another_part():
     frame = read(dates).frame[["seen_hour", "seen_weekday"]].astype("category")
     lines = run(frame, type="Table", masked=False).characteristics
     exact = {line.value: line.cells[0].count for line in lines if line.cells[0].count and not line.cells[0].rounded}
-    assert exact == {"8": 103, "Wed": 166, None: 17}
+    assert exact == {"9": 62, "Wed": 166, None: 17}
 
 
 def test_a_sites_description_names_no_type_that_earlier_coordinators_lack(tmp_path):

@@ -1,0 +1,123 @@
+"""An estimate that rests on a small cell is withheld or listed, and the other estimates stay those of statsmodels."""
+
+import numpy as np
+import pytest
+import statsmodels.formula.api as smf
+
+from metisfl.api.analyses import AnalysesDocument
+from metisfl.extensions.analysis import AnalysisError
+from metisfl_driver.display.analyses import analyses_lines
+from metisfl_reports.publication import publication_of
+from tests.support.analyses_in_memory import patients, reasons, run
+from tests.unit.analyses.regressions import COX, LINEAR, LOGISTIC
+
+pytestmark = pytest.mark.extended
+
+STAGES = ["I", "II", "III"]
+BY_STAGE = {"subgroups": {"of": "arm", "by": "stage"}}
+
+
+def with_events(frame, chosen, events):
+    outcome = frame.ill.mask(chosen, 1.0 * (chosen.cumsum() <= events))
+    return frame.assign(ill=outcome, died=outcome)
+
+
+def reviewers_list(result):
+    return " ".join(publication_of(AnalysesDocument({"it": result})).similar_rows)
+
+
+@pytest.mark.parametrize("events", [10, 11])
+@pytest.mark.parametrize("codes", [None, (0, 1), (-7.5, 100)], ids=str)
+@pytest.mark.parametrize("entry", [LOGISTIC, COX, LOGISTIC | {"errors": "Clustered"}], ids=["odds", "cox", "clustered"])
+def test_an_adjusted_estimate_of_a_few_events_is_listed(entry, codes, events):
+    frame = patients(400).assign(person=range(400))
+    frame = with_events(frame, frame.arm == "drug", events)
+    if codes:
+        frame["arm"] = np.take(codes, frame.arm.cat.codes)
+    result = run(frame, **entry | {"terms": ["arm", "age"]})
+    assert result.small_cells == ["arm" if codes else "arm=drug"] * (events < 11)
+    assert bool(reviewers_list(result)) == (events < 11)
+
+
+def test_a_model_of_earlier_sites_is_listed_as_not_checked():
+    assert "was not checked" in reviewers_list(run(patients(), earlier=True, **LOGISTIC))
+
+
+@pytest.mark.parametrize(("sites", "shown"), [(2, []), (6, ["site-1", "site-2"])])
+@pytest.mark.parametrize("entry", [LOGISTIC, COX], ids=["odds", "cox"])
+def test_a_site_keeps_the_estimate_of_a_few_events_and_others_cannot_be_subtracted(entry, sites, shown):
+    frame = patients(200 * sites, sites=sites)
+    frame = with_events(frame, (frame.arm == "drug") & (frame.site == 0), 2)
+    entry = entry | {"terms": ["arm", "age"], "heterogeneity": True}
+    result = run(frame, consenting=range(sites), log=(log := []), **entry)
+    assert [each.site for each in result.site_effects if each.term == "arm=drug"] == shown
+    assert np.count_nonzero(log[-1][1]["own:estimates"][:, 0], axis=0).tolist() == [len(shown), sites]
+    assert ("the heterogeneity of arm=drug" in reviewers_list(result)) == (sites == 2)
+
+
+def assert_other_subgroups(result, fit, small):
+    names = [name for name in fit.params.index if ":arm" in name and f"[{small}]" not in name]
+    shown = [each for each in result.subgroups if not each.withheld]
+    expected = np.transpose([fit.params[names], fit.bse[names]])
+    np.testing.assert_allclose([(each.estimate, each.standard_error) for each in shown], expected, rtol=1e-5)
+    contrast = 1.0 * (fit.params.index == names[0]) - (fit.params.index == names[1])
+    assert result.interaction.p == pytest.approx(fit.t_test(contrast).pvalue, rel=1e-5)
+
+    (withheld,) = (each for each in result.subgroups if each.withheld)
+    assert (withheld.subgroup, withheld.estimate, withheld.rows, result.rows, result.events) == (small, *[None] * 4)
+    assert all(each.counts_rounded for each in shown)
+    assert f"stage={small}" in reasons(result)["SmallGroup"]
+    assert not {"Separation", "Collinear"} & reasons(result).keys()
+    assert f"stage: {small} withheld" in " ".join(" ".join(analyses_lines({"it": result})).split())
+    assert "A small group is hidden in it" in reviewers_list(result)
+
+
+@pytest.mark.parametrize("small", ["I", "III"])
+@pytest.mark.parametrize("rows", [1, 7, 18])
+@pytest.mark.parametrize("masked", [True, False])
+def test_a_subgroup_of_a_few_rows_costs_only_its_own_effect(small, rows, masked):
+    frame = patients()
+    frame = frame.drop(frame.index[frame.stage == small][rows:])
+    entry = LINEAR | BY_STAGE | {"terms": ["arm", "age"]}
+    result = run(frame, masked=masked, min_sites=3 if masked else 1, restarts=True, **entry)
+    used = frame if masked and rows > 1 else frame[frame.stage != small].astype({"stage": str})
+    assert_other_subgroups(result, smf.ols("pressure ~ age + stage + stage:arm", used).fit(), small)
+    if masked:
+        shown = [term.name for term in result.terms if term.estimate is not None]
+        assert shown == ["age"] if small == "I" else "III" not in str(shown)
+
+
+@pytest.mark.parametrize("small", STAGES)
+@pytest.mark.parametrize("is_number", [True, False])
+@pytest.mark.parametrize("lacks", ["events", "rows and events"])
+def test_a_subgroup_of_a_few_events_costs_only_its_own_crude_effect(small, is_number, lacks):
+    frame = patients()
+    frame = with_events(frame, (frame.stage == small) & (frame.arm == "drug"), 3 if lacks == "events" else 0)
+    if lacks != "events":
+        frame = frame.drop(frame.index[frame.stage == small][12:])
+    if is_number:
+        frame["arm"] = 1.0 * frame.arm.cat.codes
+    result = run(frame, min_sites=3, **LOGISTIC | BY_STAGE | {"terms": ["arm"]})
+    others = frame[frame.stage != small].astype({"stage": str})
+    assert_other_subgroups(result, smf.logit("ill ~ stage + stage:arm", others).fit(disp=0), small)
+
+
+@pytest.mark.parametrize("small", STAGES)
+def test_a_cox_model_keeps_the_effects_that_it_has_without_the_rules(small):
+    frame = patients()
+    frame = frame.drop(frame.index[frame.stage == small][8:])
+    entry = COX | BY_STAGE | {"terms": ["arm", "age"]}
+    expected = [None if each.subgroup == small else each.ratio for each in run(frame, 1, **entry).subgroups]
+    assert [each.ratio for each in run(frame, min_sites=3, **entry).subgroups] == pytest.approx(expected)
+    assert expected.count(None) == 1
+
+
+def test_there_is_no_model_if_all_subgroups_are_small():
+    result = run(patients(36), **LINEAR | BY_STAGE | {"terms": ["arm"]})
+    assert (result.terms, reasons(result)) == ([], {"SmallGroup": ["stage"]})
+
+
+def test_a_site_leaves_out_no_subgroup_for_a_controller_that_would_not_say_so():
+    frame = patients()
+    with pytest.raises(AnalysisError, match="fewer than 11 rows in a subgroup of 'stage'"):
+        run(frame.drop(frame.index[frame.stage == "II"][8:]), masked=False, earlier=True, **LINEAR | BY_STAGE)
