@@ -40,7 +40,8 @@ def statistics(name: str, namespace: str | None, kube_context: str | None, as_js
         click.echo(document.model_dump_json(by_alias=True, indent=2))
     else:
         click.echo("\n".join(statistics_lines(document)))
-        click.echo(f"\n{FOR_THE_TEAM}", err=True)
+        if document.count_error is None:
+            click.echo(f"\n{FOR_THE_TEAM}", err=True)
 
 
 def _statistics_of_run(folder: Path) -> StatisticsDocument:
