@@ -25,7 +25,7 @@ def checks(results: Mapping[str, BuiltInResult], min_count: int) -> Iterator[str
     if any(isinstance(result, RegressionResult) and result.small_cells is not None for result in current):
         yield (
             "A model's estimate for all rows, a subgroup or a site is withheld or listed here if a group that it "
-            f"compares has from 1 to {min_count - 1} persons, events or non-events."
+            f"compares has from 1 to {min_count - 1} persons, events, or non-events of a binary outcome."
         )
     if len(current) > 1:
         yield "Pairs of results are listed here if their rows, or counts that they share, differ by a small count."

@@ -129,6 +129,7 @@ def _sums(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
         )
     if any(entry.reports_performance for entry in terms.analyses):
         yield row("", "with performance or validation: histograms of predicted risks by outcome, also of single rows")
+        yield row("", "with these: the events and the sum of the risks in each decile, also of single rows")
     if any(entry.baseline for entry in terms.analyses):
         yield row("", "with a baseline: the events and the time at risk in each piece")
     yield row("trust", _TRUSTED)
