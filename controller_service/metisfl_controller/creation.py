@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
+from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO
 
 from prometheus_client import CollectorRegistry
 
+from metisfl.api.warnings import WarningReason
 from metisfl.federation.terms import transport_of
 from metisfl.host.files import remove_left_overs
 from metisfl.logs import ContextLogger
@@ -33,6 +35,7 @@ from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.registry import Registry
 from metisfl_controller.state.requests import read_request
 from metisfl_controller.state.store import Store
+from metisfl_controller.state.warnings import WarningList
 from metisfl_controller.state.weights import Weighing
 from metisfl_controller.transfers.given_model import EarlierFederation, open_given_model
 from metisfl_controller.transfers.uploads import Uploads
@@ -122,13 +125,13 @@ async def create_conductor(
         clock=clock,
         plan=plan,
         log=log,
-        open_given_model=_given_model_opener(federation, settings, memory.directory, log),
+        open_given_model=_given_model_opener(federation, settings, memory.directory, log, committed.warnings),
         requested=RequestedRound.stored(request, clock()) if request else None,
     )
 
 
 def _given_model_opener(
-    federation: Federation, settings: Settings, folder: Path, log: ContextLogger
+    federation: Federation, settings: Settings, folder: Path, log: ContextLogger, warnings: WarningList
 ) -> Callable[[], Coroutine[Any, Any, BinaryIO]] | None:
     """Return a function that opens the initial model that the spec names, or None if a learner creates the model."""
     spec = federation.spec.initial_model
@@ -137,7 +140,8 @@ def _given_model_opener(
         return None
     token = settings.earlier_token_file
     earlier = None if address is None else EarlierFederation(address, token)
-    return lambda: open_given_model(spec, earlier, folder, log, mock=federation.is_mock)
+    warn = partial(warnings.add, WarningReason.INITIAL_MODEL_NOT_RESULT)
+    return lambda: open_given_model(spec, earlier, folder, log, mock=federation.is_mock, warn=warn)
 
 
 def _memory_budget(federation: Federation, available: int, log: ContextLogger) -> int:

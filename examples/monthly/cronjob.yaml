@@ -1,4 +1,4 @@
-# Trains again on the first day of each month, starting from the newest complete model: docs/operations/cluster.md.
+# Trains again on the first day of each month, starting from the newest result: docs/operations/cluster.md.
 #   kubectl apply -f examples/monthly/cronjob.yaml
 #   kubectl create job now --from=cronjob/monthly      # to try it at once
 apiVersion: v1
@@ -23,6 +23,8 @@ data:
     spec:
       learner: {entrypoint: "metisfl_learner.examples.digits:DigitsLearner"}
       learnerGroups: [{name: silo, replicas: 2}]
+      # Last month's result is version 0, and stays the result unless a round lowers the held-out loss.
+      evaluation: {best: {metric: loss, goal: Minimise}}
       termination: {maxRounds: 5}
       ttlSecondsAfterFinished: 3600
   retrain.py: |
@@ -51,7 +53,8 @@ data:
 
     file = Path(tempfile.mkdtemp(), "federation.yaml")
     file.write_text(Path(__file__).with_name("federation.yaml").read_text().replace("NAME", name))
-    metisfl.submit(file, overrides={"initialModel.from": "Federation", "initialModel.federation": last} if last else {})
+    start = {"initialModel.from": "Federation", "initialModel.federation": last, "initialModel.version": "Result"}
+    metisfl.submit(file, overrides=start if last else {})
     # The Job fails if the federation fails.
     sys.exit(subprocess.call(["metisfl", "watch", name]))
 ---

@@ -145,6 +145,9 @@ class LearnerContext:
     private_training: bool = field(default=False, kw_only=True)
     """Whether the learner must train with differential privacy: see `TrainingTask.privacy`."""
 
+    learners_add_noise: bool = field(default=False, kw_only=True)
+    """Like `private_training`, but also true at an evaluator, which must build the same model as the learners."""
+
     shared_noise: bool = field(default=False, kw_only=True)
     """Whether each learner adds only a share of the noise for differential privacy: see `PrivateTraining.submit`."""
 

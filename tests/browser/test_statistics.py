@@ -17,7 +17,8 @@ def test_a_report_draws_histograms_categories_and_the_roc_curve(browser, tmp_pat
     table = TableSpec.model_validate({"columns": [{"name": "n", "type": "Category", "values": [MARKUP, "b", "c"]}]})
     categories = statistics(table, np.repeat(np.arange(3, dtype=np.int32), [1985, 10, 5]))
     rates = np.linspace(0, 1, 101) ** 0.25
-    curve = RocCurve(version=4, source="Learners", auc=0.8, true_positive_rates=rates.tolist())
+    thresholds = [{"threshold": 0.1, "recall": 0.7, "precision": 0.2, "specificity": 0.85}]
+    curve = RocCurve(version=4, source="Learners", auc=0.8, true_positive_rates=rates.tolist(), thresholds=thresholds)
     made = record(4)
     changes = {
         "statistics": numbers.model_copy(update={"columns": [*numbers.columns, *categories.columns]}),
@@ -34,6 +35,7 @@ def test_a_report_draws_histograms_categories_and_the_roc_curve(browser, tmp_pat
     np.testing.assert_allclose(np.divide(areas, sum(areas)), np.divide(counts, 2000), atol=1e-3)
     assert browser.text("#statistics .categories").split("\n") == [MARKUP, "1985", "b or c", "15"]
     assert browser.text("#roc figcaption").startswith("AUC 0.8000: version 4")
+    assert browser.text("#thresholds tbody").split() == ["0.10", "0.70", "0.20", "0.85"]
     assert browser.complaints() == []
 
 

@@ -31,7 +31,7 @@ FIELDS = {
     "keyFingerprint codeSha256 wantsModel onlyToLeave readsSourcePartitions",
     "LearnerMessage": "ready heartbeat evaluation failure masking sum warnings delayed hasPersonalTensors",
     "Ready": "leaseId trainExamples testExamples layout heldTasks runningTask unsent inputNames offersEarlierLayout "
-    "usableRows partitions fingerprints",
+    "usableRows rowsWithoutTarget partitions fingerprints",
     "Heartbeat": "activity taskId progress advanced",
     "DelayedHeartbeat": "heartbeat ageMilliseconds",
     "Evaluation": "taskId modelVersion examples metrics undefinedMetrics onlyForMeans localBaseline sums held",
@@ -96,7 +96,9 @@ def _planted_cell_stays(start):
     for sent in start.sent:
         assert data.PLANTED_CELL not in f"{sent.fields}{sent.content}", sent.fields
         assert "usedExamples" not in sent.fields.get("report", {}), sent.fields
-        assert {"usableRows", "fingerprints"}.isdisjoint(sent.fields.get("ready", sent.fields)), sent.fields
+        assert {"usableRows", "rowsWithoutTarget", "fingerprints"}.isdisjoint(sent.fields.get("ready", sent.fields)), (
+            sent.fields
+        )
 
 
 def _ledger_is_complete(start):

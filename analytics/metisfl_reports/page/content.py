@@ -8,8 +8,9 @@ from metisfl.api.changes import PredictionDocument, SettingsDocument, TargetDocu
 from metisfl.display.formatting import goal, shape
 from metisfl.host.urls import redacted
 from metisfl.spec import Federation, FederationSpec
+from metisfl.spec.derived import recipe_of
 from metisfl.spec.reading.documents import yaml_text
-from metisfl.spec.table import ColumnSpec
+from metisfl.spec.table import ColumnSpec, ColumnType
 from metisfl.spec.termination import TargetMetricSpec
 from metisfl.user_code.credentials import is_secret_parameter
 
@@ -69,6 +70,7 @@ def _prediction_document(spec: FederationSpec) -> PredictionDocument | None:
         classes=[value_labels.get(value, value) for value in target.values or ()],
         event=next((_title(column) for column in table.columns if column.name == table.event), None),
         inputs=[_title(column) for column in table.inputs],
+        has_dates=any(column.type is ColumnType.DATE for column in recipe_of(table).table.columns),
     )
 
 

@@ -667,8 +667,8 @@ spec:
                     type: string
                     default: FirstLearner
                     description: 'FirstLearner: the first learner by name uploads the initial weights of its class. File,
-                      Url: a safetensors file with all tensors of the learners'' model. Federation: the final model of an
-                      earlier federation.'
+                      Url: a safetensors file with all tensors of the learners'' model. Federation: a model of an earlier
+                      federation.'
                   file:
                     maxLength: 1024
                     minLength: 1
@@ -695,6 +695,13 @@ spec:
                     type: string
                     description: Name of an earlier federation in the same namespace, whose controller still runs. `metisfl
                       run` uses that federation's last run in the folder metisfl-runs.
+                  version:
+                    enum:
+                    - Final
+                    - Result
+                    type: string
+                    description: 'Which model of the earlier federation is taken. Result: its best version if it keeps one,
+                      and otherwise the final one. Final, the default: its final version, which may have overfitted.'
                 type: object
                 default:
                   from: FirstLearner
@@ -705,6 +712,8 @@ spec:
                     must be set; the fields for other sources are not allowed
                 - rule: '!has(self.sha256) || self.from in [''File'', ''Url'']'
                   message: sha256 is allowed only if initialModel.from is File or Url
+                - rule: '!has(self.version) || self.from == ''Federation'''
+                  message: version is allowed only if initialModel.from is Federation
                 - rule: '!has(self.url) || has(self.sha256)'
                   message: a url requires the sha256 of its file
               training:
@@ -3623,6 +3632,9 @@ spec:
                     maxLength: 64
                     type: string
                     description: SHA-256 digest of its safetensors file, if it is the best or the final version.
+                  untrained:
+                    type: boolean
+                    description: True if it has a learner's initial weights, on which no round has improved.
                   metrics:
                     description: Its metrics on the learners' held-out examples. The metric that termination.targetMetric
                       names comes first.
@@ -3709,6 +3721,14 @@ spec:
                           type: integer
                           description: Number of rows or images that could be examples. Absent if it is not known or must
                             stay at the site.
+                        rowsWithoutTarget:
+                          minimum: 0
+                          type: integer
+                          description: Number of further rows, which have no target. Absent if there are none, or if it must
+                            stay at the site.
+                        hasDroppedRows:
+                          type: boolean
+                          description: True if these learners have warned of rows that are not among the usable ones.
                         trainExamples:
                           description: Number of training examples of these learners.
                           minimum: 0

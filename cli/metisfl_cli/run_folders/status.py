@@ -18,6 +18,7 @@ from metisfl.display.formatting import number
 from metisfl.display.rows import partial_coverage, rows_facts, rows_status
 from metisfl.display.warnings import warning_lines
 from metisfl.display.work import work_status
+from metisfl.result import UNTRAINED
 from metisfl_cli.run_folders.local_run import LocalRun
 from metisfl_cli.run_folders.logs import last_error
 from metisfl_driver.cluster.sites import site_states
@@ -102,7 +103,9 @@ def details(run: LocalRun, status: RunStatus) -> list[str]:
         if run.is_running and (work := work_status(document)):
             facts.append(("now", work))
         facts += _metric_facts(document.of_result())
-        if document.result and document.global_model and document.result.version != document.global_model.version:
+        if document.result and document.result.untrained:
+            facts.append(("note", UNTRAINED))
+        elif document.result and document.global_model and document.result.version != document.global_model.version:
             facts.append(("result", f"version {document.result.version}, the best one"))
         if document.trained_on:
             facts.append(("data", str(document.trained_on)))

@@ -42,6 +42,7 @@ ADDED = {
     "metisfl_learner.image_sets.ImageFiles": "0.8.0",
     "metisfl_learner.image_sets.split_images": "0.8.0",
     "images_by_class(nested=)": "0.8.0",
+    "context.learners_add_noise": "0.8.0",
     "context.report": "0.8.0",
     "metisfl_learner.script.report": "0.8.0",
 }

@@ -210,6 +210,8 @@ class Conductor:
                 self._put_latest_spec_into_effect()
             case m.TakeModel() | m.RequestEnded():
                 self.requests.execute(command)
+            case m.FindEarlierResults():
+                self.background.start(self.ending.find_earlier_results())
             case m.FindResult(published):
                 self.background.start(self.ending.find_result(published))
             case m.End():

@@ -9,6 +9,7 @@ from metisfl.api import FederationState
 from metisfl.api.reasons import RunReason
 from metisfl.logs import ContextLogger
 from metisfl.result import choose_result
+from metisfl.spec.termination import MetricSource
 from metisfl_controller.clock import Clock
 from metisfl_controller.conductor.handover import Handover
 from metisfl_controller.conductor.learners.connections import Connections
@@ -28,7 +29,7 @@ from metisfl_controller.tracking.trackers import Trackers
 
 @dataclass(eq=False, kw_only=True)
 class Ending:
-    """Executes the state machine's commands FindResult and End."""
+    """Executes the state machine's commands FindEarlierResults, FindResult and End."""
 
     specs: Specs
     machine: Machine
@@ -48,10 +49,19 @@ class Ending:
     """The run has ended, but it only becomes Complete after its model has been copied to spec.output and its metrics
     to spec.tracking, or if that takes too long."""
 
+    async def find_earlier_results(self) -> None:
+        """Tell the state machine which versions learners should evaluate again, once the metrics so far are stored."""
+        versions = await self.committed.uncompared_results(MetricSource.LEARNERS)
+        self.connections.handle(m.EarlierResultsFound(tuple(versions)))
+
     async def find_result(self, published: int) -> None:
         """Tell the state machine which version is the result, once the metrics so far are stored."""
         committed = self.committed
         await committed.find_best()
+        if earlier := await committed.uncompared_results(MetricSource.EVALUATORS):
+            # It may still be the result, and no evaluator has measured it on today's examples.
+            self.connections.handle(m.ResultFound(earlier[0], frozenset()))
+            return
         last, _ = await committed.publishable(published, "")
         assert last is not None
         best = committed.best.version if committed.best else None

@@ -127,7 +127,8 @@ class LearnerCalls:
 
     def join(self, request: pb.JoinRequest) -> Learner:
         """Give a learner its lease. Raises JoinRefusedError."""
-        preparation = self._conductor.tables.given_preparation
+        tables = self._conductor.tables
+        preparation = tables.given_preparation if tables.statistics is None else None
         is_model_unusable = preparation is not None and not preparation.for_join
         if is_model_unusable and not request.only_to_leave:
             self._conductor.registry.refuse(request.group, request.ordinal, "spec.initialModel cannot be used")

@@ -8,6 +8,7 @@ from typing import Any, TypeAlias
 import numpy as np
 
 from metisfl.api import CalibrationBin, CalibrationCurve, ConfusionMatrix, PartialConfusionMatrix, RocCurve
+from metisfl.api.documents import ThresholdMetrics
 from metisfl.api.warnings import WarningReason
 from metisfl.disclosure.counts import hidden_cells
 from metisfl.metrics import calibration, roc
@@ -22,6 +23,7 @@ VersionTotals: TypeAlias = Mapping[MetricSource, tuple[int, Mapping[str, Total]]
 """For each source, a version that it has evaluated, and the totals of that version's pooled metrics."""
 
 _MAX_CURVES = 8
+_THRESHOLDS = (0.01, 0.02, 0.05, 0.1, 0.2, 0.3, 0.5, 0.7, 0.9)
 
 
 def pooled_figures(conductor: Conductor, versions: VersionTotals) -> dict[str, Any]:
@@ -33,7 +35,7 @@ def pooled_figures(conductor: Conductor, versions: VersionTotals) -> dict[str, A
     return {
         "confusion_matrices": matrices,
         "partial_confusion_matrices": partial_matrices,
-        "roc_curves": _roc_curves(versions),
+        "roc_curves": _roc_curves(versions, _min_count(conductor)),
         "calibration_curves": _calibration_curves(versions, committed, table.min_count if table else 1),
     }
 
@@ -96,16 +98,36 @@ def _without_small_cells(
     return whole, partial
 
 
-def _roc_curves(versions: VersionTotals) -> list[RocCurve]:
+def _roc_curves(versions: VersionTotals, min_count: int) -> list[RocCurve]:
     curves = []
     for source, version, total in _totals_with(versions, AUC):
         rates = roc.curve(total.sums)
         if rates is not None:
-            auc = roc.area(total.sums)
-            curves.append(
-                RocCurve(version=version, source=source, auc=auc, true_positive_rates=rates.round(4).tolist())
+            has_two_classes = total.sums.shape[1] == 1
+            curve = RocCurve(
+                version=version,
+                source=source,
+                auc=roc.area(total.sums),
+                true_positive_rates=rates.round(4).tolist(),
+                thresholds=list(threshold_metrics(total.sums[:, 0], min_count)) if has_two_classes else [],
             )
+            curves.append(curve)
     return curves
+
+
+def threshold_metrics(histograms: Sums, min_count: int) -> Iterator[ThresholdMetrics]:
+    """Yield the metrics of the thresholds that have at least `min_count` examples on each side."""
+    negatives, positives = histograms.reshape(2, -1).sum(axis=1)
+    for threshold in _THRESHOLDS:
+        false_positives, true_positives = roc.counts_from(histograms, threshold)
+        predicted = false_positives + true_positives
+        if min(predicted, negatives + positives - predicted) >= min_count:
+            yield ThresholdMetrics(
+                threshold=threshold,
+                recall=round(true_positives / positives, 2),
+                precision=round(true_positives / predicted, 2),
+                specificity=round(1 - false_positives / negatives, 2),
+            )
 
 
 def _calibration_curves(versions: VersionTotals, committed: CommittedState, min_count: int) -> list[CalibrationCurve]:

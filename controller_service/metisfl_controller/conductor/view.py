@@ -31,6 +31,8 @@ from metisfl.api.changes import Action
 from metisfl.api.documents import LearnerState
 from metisfl.api.reasons import RunReason
 from metisfl.api.statistics import StatisticsDocument
+from metisfl.display.formatting import metric_order
+from metisfl.result import is_untrained
 from metisfl.spec import Federation
 from metisfl.text import listed
 from metisfl_controller.conductor.conductor import Conductor
@@ -293,6 +295,7 @@ def _result(conductor: Conductor) -> ResultDocument | None:
     return ResultDocument(
         version=result.version,
         sha256=result.published.sha256,
+        untrained=is_untrained(result.version, initial_model_is_given=conductor.machine.plan.initial_model_is_given),
         metrics=_values(committed.version_metrics, result.version),
         evaluator_metrics=_values(committed.evaluator_metrics, result.version),
         **pooled_figures(conductor, committed.totals_of(result.version)),
@@ -683,7 +686,7 @@ def _values(metrics: Mapping[int, Mapping[str, Mean]], version: int | None) -> l
         MetricValue(
             name=name, value=mean.value, version=version, examples=mean.examples, pooled=mean.pooled, error=mean.error
         )
-        for name, mean in sorted(metrics.get(version, {}).items())
+        for name, mean in sorted(metrics.get(version, {}).items(), key=lambda item: metric_order(item[0]))
     ]
 
 

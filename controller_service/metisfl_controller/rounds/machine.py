@@ -26,6 +26,7 @@ from metisfl_controller.rounds.bookkeeping.progress import Progress
 from metisfl_controller.rounds.bookkeeping.selector import Selector
 from metisfl_controller.rounds.bookkeeping.sites import Sites
 from metisfl_controller.rounds.bookkeeping.termination import Termination
+from metisfl_controller.rounds.evaluation.earlier import EarlierEvaluation
 from metisfl_controller.rounds.evaluation.evaluators import Evaluators
 from metisfl_controller.rounds.evaluation.final import FinalEvaluation
 from metisfl_controller.rounds.evaluation.judge import EvaluationJudge
@@ -102,6 +103,7 @@ class Machine:
         self.validation = Validation(self.evaluators, self.termination, self._commands.append)
         self._final: FinalEvaluation | None = None
         self._result: ResultEvaluation | None = None
+        self._earlier = EarlierEvaluation(self._learners, self.termination)
         self._source = RequestedRounds(self._commands.append, resumed.request) if plan.on_request else RoundSource()
         self._returning = resumed.version is not None
         """The controller was restarted, and learners are reconnecting."""
@@ -181,6 +183,7 @@ class Machine:
         self._learners.sites.observe(event)
         if self.phase is not Phase.ENDED:
             self.evaluators.handle(event)
+            self._earlier.handle(event)
             try:
                 self._apply(event)
                 self._advance()
@@ -405,6 +408,11 @@ class Machine:
         has_learners = self._gathering.done(self._now) if self._returning else self._gathering.enough
         if not has_learners:
             return
+        # After a restart, the interrupted round comes first, because learners may still be working on it.
+        if not self._returning and self._earlier.is_due_between_rounds(self.plan):
+            self.phase = Phase.EVALUATING
+            self._earlier.begin(then=self._return_to_rounds)
+            return
 
         self._returning = False
         if self.started_at is None:
@@ -412,6 +420,9 @@ class Machine:
         self.phase = Phase.TRAINING
         self._training.adopt(self._source.plan(self.plan, self._now))
         self._training.begin(version, self._early_reports, self._now)
+
+    def _return_to_rounds(self) -> None:
+        self.phase = Phase.BETWEEN
 
     def _by_budget(self, version: int) -> Conclusion | None:
         """Return why the run ends if the privacy budget allows no round from this version, or else None."""
@@ -464,7 +475,7 @@ class Machine:
 
     def _apply_evaluations(self) -> None:
         """Check whether the evaluators' new metrics end the federation, unless a version is being committed."""
-        if self.phase not in _APPLIES_EVALUATIONS or self._result is not None:
+        if self.phase not in _APPLIES_EVALUATIONS or self._result is not None or self._earlier.is_running:
             return
         for observed in self.evaluators.conclusive():
             conclusion = self.termination.observe(observed)
@@ -528,6 +539,9 @@ class Machine:
 
     def _watch_final_evaluation(self) -> None:
         """Once the evaluation is done, record its metrics. Then end the run, or wait for a parent's next request."""
+        if self._earlier.is_running:
+            self._earlier.step(self.plan, self._now)
+            return
         if self._result is not None:
             if self._result.done(self._now):
                 self._end(self._result.conclusion, self._result.published)
@@ -553,6 +567,16 @@ class Machine:
             self._finish(self._final.full_conclusion(self.termination.remark), part.version, part.deadline)
 
     def _finish(self, conclusion: Conclusion, published: int, deadline: Deadline) -> None:
+        """End the run, after the evaluations that its result may still need."""
+        if not (conclusion.complete and self._earlier.may_be_needed(self.plan)):
+            self._evaluate_result(conclusion, published, deadline)
+            return
+        self._training.abandon("the federation has ended")
+        self.phase = Phase.EVALUATING
+        self._final = None
+        self._earlier.begin(then=lambda: self._evaluate_result(conclusion, published, deadline))
+
+    def _evaluate_result(self, conclusion: Conclusion, published: int, deadline: Deadline) -> None:
         """End the run. Evaluators that may have skipped its result have until `deadline` to evaluate it."""
         if self.plan.keeps_best:
             may_lack_result = bool(self.evaluators.connected)

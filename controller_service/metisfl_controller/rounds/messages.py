@@ -138,6 +138,13 @@ class EvaluatorReported:
 
 
 @dataclass(frozen=True)
+class EarlierResultsFound:
+    """The answer to FindEarlierResults."""
+
+    versions: tuple[int, ...]
+
+
+@dataclass(frozen=True)
 class ResultFound:
     """The answer to FindResult: the version that is the run's result, and the evaluators in its metrics."""
 
@@ -245,6 +252,7 @@ Event = (
     | EvaluatorReady
     | EvaluatorLost
     | EvaluatorReported
+    | EarlierResultsFound
     | ResultFound
     | Committed
     | AggregationFailed
@@ -435,6 +443,11 @@ class VersionsMissed:
 
 
 @dataclass(frozen=True)
+class FindEarlierResults:
+    """Find out which versions were the result until the learners' held-out examples changed."""
+
+
+@dataclass(frozen=True)
 class FindResult:
     """Find out which version is the run's result if this one is published."""
 
@@ -469,6 +482,7 @@ Command = (
     | RecordMetrics
     | VersionsMissed
     | Warn
+    | FindEarlierResults
     | FindResult
     | End
 )

@@ -103,6 +103,15 @@ class Plan:
     keeps_best: bool = False
     """Whether the result may be an earlier version than the published one."""
 
+    evaluates_earlier_results: bool = False
+    """Whether learners evaluate the best version again when their examples change.
+
+    Private metrics would cost budget, and two masked totals of one version can differ by a single site's new examples.
+    """
+
+    works_between_rounds: bool = False
+    """Whether learners go on training after a version has been committed."""
+
     validating: Validating | None = None
     """The settings of a federation whose groups are all evaluators, and which has no rounds; None for other
     federations."""
@@ -175,6 +184,7 @@ class Plan:
         if private_evaluations:
             evaluate_every = max(evaluate_every, math.ceil(termination.max_rounds / private_evaluations))
 
+        protects_metrics = bool(private_evaluations) or spec.masks_metrics
         plan = cls(
             expected_learners=len(awaited_learners),
             min_learners=max(spec.selection.min_learners or quorum, min_updates),
@@ -200,6 +210,8 @@ class Plan:
             criteria=spec.criteria(MetricSource.LEARNERS),
             masks_metrics=spec.masks_metrics,
             keeps_best=spec.best is not None,
+            evaluates_earlier_results=spec.best is not None and spec.parent is None and not protects_metrics,
+            works_between_rounds=spec.protocol.outlives_versions or bool(synchronous.overlap),
             initial_model_is_given=spec.initial_model.from_ is not InitialModelSource.FIRST_LEARNER,
             weigh=WEIGHTINGS[spec.aggregation.weighting],
             selection=selection,

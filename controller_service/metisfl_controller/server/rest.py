@@ -24,7 +24,7 @@ from metisfl.api import (
 )
 from metisfl.api.changes import EVENT_HEADERS
 from metisfl.api.documents import MAX_ACTIVITIES
-from metisfl.host.downloads import SHA256_HEADER, VERSION_HEADER
+from metisfl.host.downloads import RESULT_HEADER, SHA256_HEADER, VERSION_HEADER
 from metisfl_controller.conductor.view import ConductorView
 from metisfl_controller.server.events import MAX_VIEWERS, Events, Position
 from metisfl_controller.state.history import HistoryReader
@@ -177,6 +177,8 @@ def _add_model_routes(app: FastAPI, view: ConductorView) -> None:
             stored = replace(stored, whole=None)
         name = f"{view.federation.metadata.name}-{stored.file}"
         headers = {SHA256_HEADER: stored.published.sha256, VERSION_HEADER: str(stored.version)}
+        if view.result is not None:
+            headers[RESULT_HEADER] = str(view.result.version)
         content = await asyncio.to_thread(view.model_file, stored)
         if isinstance(content, Path):
             return FileResponse(content, media_type=_BINARY, filename=name, headers=headers)

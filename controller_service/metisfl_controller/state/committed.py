@@ -354,6 +354,13 @@ class CommittedState:
                 self._best_totals = best_totals
             self.best, self.best_version = best, best_version
 
+    async def uncompared_results(self, source: MetricSource) -> list[int]:
+        """Return the earlier results that can be the result again once this source has evaluated them anew."""
+        criterion = self.store.best_by
+        if criterion is None or criterion.source is not source or self.has_personal_tensors:
+            return []
+        return await self.in_store(lambda: self.store.history.uncompared_results(source))
+
     @property
     def result(self) -> StoredVersion | None:
         """The version that is the run's result so far."""

@@ -19,6 +19,7 @@ class ReportedSize(NamedTuple):
     test_examples: int
     usable_rows: int | None
     partitions: int | None
+    rows_without_target: int | None = None
 
     @classmethod
     def of(cls, ready: pb.Ready) -> ReportedSize | None:
@@ -27,7 +28,10 @@ class ReportedSize(NamedTuple):
         if examples > _MAX_ROWS:
             return None
         usable_rows = ready.usable_rows if examples <= ready.usable_rows <= _MAX_ROWS else 0
-        return cls(ready.train_examples, ready.test_examples, usable_rows or None, ready.partitions or None)
+        dropped = ready.rows_without_target if usable_rows and ready.rows_without_target <= _MAX_ROWS else 0
+        return cls(
+            ready.train_examples, ready.test_examples, usable_rows or None, ready.partitions or None, dropped or None
+        )
 
 
 class DataSizes:
@@ -59,7 +63,10 @@ class DataSizes:
 
 
 def read_data_sizes(database: sqlite3.Connection) -> dict[str, ReportedSize]:
-    rows = database.execute("SELECT learner, train_examples, test_examples, usable_rows, partitions FROM data_sizes")
+    rows = database.execute(
+        "SELECT learner, train_examples, test_examples, usable_rows, partitions, rows_without_target "
+        "FROM data_sizes LEFT JOIN dropped_rows USING (learner)"
+    )
     return {learner: ReportedSize(*counts) for learner, *counts in rows}
 
 
@@ -68,5 +75,9 @@ def write_data_sizes(database: sqlite3.Connection, sizes: Mapping[str, ReportedS
     database.executemany(
         "INSERT OR REPLACE INTO data_sizes (learner, train_examples, test_examples, usable_rows, partitions) "
         "VALUES (?, ?, ?, ?, ?)",
-        [(learner, *size) for learner, size in sizes.items()],
+        [(learner, *size[:4]) for learner, size in sizes.items()],
+    )
+    database.executemany(
+        "INSERT OR REPLACE INTO dropped_rows (learner, rows_without_target) VALUES (?, ?)",
+        [(learner, size.rows_without_target) for learner, size in sizes.items()],
     )

@@ -17,6 +17,7 @@ from metisfl_controller.rounds.values.evaluation import Mean, Total, private_mea
 from metisfl_controller.rounds.values.panels import LASTING_ABSENCE
 from metisfl_controller.rounds.values.training_report import TrainingReport
 from metisfl_controller.state.data_sizes import ReportedSize, read_data_sizes
+from metisfl_controller.state.earlier_results import EarlierResults
 from metisfl_controller.state.learner_code import LearnerCode, read_learner_code
 from metisfl_controller.state.members import Member, read_members
 from metisfl_controller.state.panels import StoredComparison, read_evaluators, read_panels
@@ -32,6 +33,7 @@ class HistoryReader:
     def __init__(self, database: sqlite3.Connection) -> None:
         self._database = database
         self.comparisons = {source: StoredComparison(database, source) for source in MetricSource}
+        self.earlier_results = {source: EarlierResults(database, source) for source in MetricSource}
 
     # ---- versions
 
@@ -88,11 +90,27 @@ class HistoryReader:
         With `stored`, only versions whose file is kept count. Returns None if no version has that metric.
         """
         ranking = self._ranking(by, stored=stored)
-        comparable = self.comparisons[by.source].current().versions()
+        comparable = self.comparable(by.source)
         for version, value in ranking:
             if version in comparable:
                 return BestVersion(version=version, metric=by.metric, source=by.source, value=value)
         return None
+
+    def comparable(self, source: MetricSource) -> set[int]:
+        """Return the versions whose metrics are compared now, including earlier results that were evaluated again."""
+        comparison = self.comparisons[source].current()
+        repeated = self.earlier_results[source].panels()
+        accepted = {version for version, panel in repeated.items() if comparison.accepts(panel)}
+        return set(comparison.versions()).difference(repeated) | accepted
+
+    def uncompared_results(self, source: MetricSource) -> list[int]:
+        """Return the earlier results that need new metrics, oldest first.
+
+        These are at most the oldest and the newest, so that a run that cannot evaluate them does not keep many files.
+        """
+        comparable = self.comparable(source)
+        pending = [version for version in self.earlier_results[source].pending() if version not in comparable]
+        return sorted({*pending[:1], *pending[-1:]})
 
     def possibly_best(self, by: BestSpec) -> set[int]:
         """Return the best stored version, those that become the best if an absent site returns or stays away, and the
@@ -100,8 +118,8 @@ class HistoryReader:
         ranking = self._ranking(by, stored=True)
         comparison = self.comparisons[by.source].current()
         earlier = range(next(iter(comparison.versions()), 0))
-        winners: set[int] = set()
-        for versions in [*comparison.alternatives(), earlier]:
+        winners = set(self.uncompared_results(by.source))
+        for versions in [self.comparable(by.source), *comparison.alternatives(), earlier]:
             winners.update(islice((version for version, _ in ranking if version in versions), 1))
         return winners
 
@@ -109,8 +127,11 @@ class HistoryReader:
         """Return the best version from before the sites changed, if the model may have only become worse since then.
 
         That is the case if later versions were already worse before the change, and the versions after it are too few
-        or begin with their best one.
+        or begin with their best one. Once a run has evaluated an earlier result again, only those that still lack
+        new metrics are in doubt.
         """
+        if self.earlier_results[by.source].panels():
+            return min(self.uncompared_results(by.source), default=None)
         ranking = [version for version, _ in self._ranking(by, stored=False)]
         compared = set(self.comparisons[by.source].current().versions()).intersection(ranking)
         first = min(compared, default=0)
@@ -167,6 +188,10 @@ class HistoryReader:
         ):
             values_by_evaluation.setdefault((version, MetricSource(source)), {})[name] = value
         panels = {source: read_panels(self._database, source) for source in MetricSource}
+        for source in MetricSource:
+            # The stored metrics of these versions are no longer those of their first panel.
+            for version in self.earlier_results[source].panels():
+                values_by_evaluation.get((version, source), {}).clear()
         return [
             Observed(source, version, values, panels[source][version])
             for (version, source), values in values_by_evaluation.items()

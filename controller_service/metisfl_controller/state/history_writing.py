@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import sqlite3
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from metisfl.spec.termination import MetricSource
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean, Total
@@ -84,6 +84,15 @@ def insert_reports(database: sqlite3.Connection, version: int, reports: Mapping[
         "INSERT OR REPLACE INTO learner_evaluations (version, learner, examples, metrics, baseline) "
         "VALUES (?, ?, ?, ?, ?)",
         rows,
+    )
+
+
+def delete_metrics(database: sqlite3.Connection, version: int, source: MetricSource, sites: Iterable[str]) -> None:
+    """Delete a version's metrics from one source, and the own metrics of the `sites` behind them."""
+    for table in ("metric_totals", "evaluations"):
+        database.execute(f"DELETE FROM {table} WHERE version = ? AND source = ?", (version, source))
+    database.executemany(
+        "DELETE FROM learner_evaluations WHERE version = ? AND learner = ?", [(version, site) for site in sites]
     )
 
 

@@ -40,6 +40,7 @@ _VERSION_COLUMNS = {
     "rounds": "version",
     "evaluations": "version",
     "panels": "version",
+    "earlier_results": "version",
     "metric_totals": "version",
     "learner_evaluations": "version",
     "rule_states": "version",

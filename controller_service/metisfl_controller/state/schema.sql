@@ -121,6 +121,12 @@ CREATE TABLE IF NOT EXISTS data_sizes (
   partitions     INTEGER
 );
 
+-- This extends `data_sizes`.
+CREATE TABLE IF NOT EXISTS dropped_rows (
+  learner             TEXT PRIMARY KEY,
+  rows_without_target INTEGER
+);
+
 -- This has a row once a learner has reported personal tensors, which the global model lacks.
 CREATE TABLE IF NOT EXISTS personal_tensors (
   id INTEGER PRIMARY KEY CHECK (id = 1)
@@ -142,6 +148,15 @@ CREATE TABLE IF NOT EXISTS panels (
   version INTEGER NOT NULL,
   source  TEXT NOT NULL,
   panel   TEXT NOT NULL,
+  PRIMARY KEY (version, source)
+);
+
+-- Versions that were the best before the panel changed: see `state/earlier_results.py`.
+CREATE TABLE IF NOT EXISTS earlier_results (
+  version INTEGER NOT NULL,
+  source  TEXT NOT NULL,
+  pending INTEGER NOT NULL,
+  sizes   TEXT,
   PRIMARY KEY (version, source)
 );
 

@@ -36,13 +36,13 @@ from metisfl_controller.state.data_sizes import ReportedSize, write_data_sizes
 from metisfl_controller.state.database import transaction
 from metisfl_controller.state.encryption import StoredEncryption
 from metisfl_controller.state.history import HistoryReader
-from metisfl_controller.state.history_writing import insert_metrics, insert_reports, insert_round
+from metisfl_controller.state.history_writing import delete_metrics, insert_metrics, insert_reports, insert_round
 from metisfl_controller.state.inspection import RESTORE
 from metisfl_controller.state.learner_code import LearnerCode, write_learner_code
 from metisfl_controller.state.members import Member, write_members
 from metisfl_controller.state.models import Allocate, read_model, write_model
 from metisfl_controller.state.opening import Start, open_state
-from metisfl_controller.state.panels import write_panel
+from metisfl_controller.state.panels import read_panels, write_panel
 from metisfl_controller.state.partitions import PartitionTables
 from metisfl_controller.state.privacy import SpenderTable
 from metisfl_controller.state.records import (
@@ -349,12 +349,19 @@ class Store:
         panel: Panel | None = None,
     ) -> None:
         """Record a version's metrics and totals, and the learners' own metrics if they allow it."""
+        best = self.best() if self.best_by and self.best_by.source is source else None
+        earlier_results = self.history.earlier_results[source]
         with transaction(self._database):
+            if panel is not None and earlier_results.evaluated(version, panel):
+                sites = {site for each in read_panels(self._database, source, version).values() for site in each.sizes}
+                delete_metrics(self._database, version, source, sites)
+            elif panel is not None:
+                write_panel(self._database, version, source, panel)
             insert_metrics(self._database, version, means, totals(reports.values()), source, conclusive)
             insert_reports(self._database, version, reports)
-            if panel is not None:
-                write_panel(self._database, version, source, panel)
-        self.history.comparisons[source].forget_from(version)
+            self.history.comparisons[source].forget_from(version)
+            if best is not None and best.version < version and best.version not in self.history.comparable(source):
+                earlier_results.add(best.version)
 
     def record_learner_code(self, entries: Sequence[LearnerCode]) -> None:
         with transaction(self._database):

@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import filecmp
 import hashlib
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, BinaryIO
 
 from metisfl.api.access import token_headers
 from metisfl.archive.manifest import HISTORY
-from metisfl.host.downloads import SHA256_HEADER, VERSION_HEADER, DownloadError
+from metisfl.host.downloads import RESULT_HEADER, SHA256_HEADER, VERSION_HEADER, DownloadError
 from metisfl.host.urls import redacted
 from metisfl.logs import ContextLogger
-from metisfl.spec.initial_model import InitialModelSource, InitialModelSpec
-from metisfl.wire.model_files import is_of_mock_run, is_trained_version
+from metisfl.spec.initial_model import InitialModelSource, InitialModelSpec, InitialVersion
+from metisfl.wire.model_files import ModelOrigin, find_model, is_of_mock_run, is_trained_version, origin_in
 from metisfl.wire.tensor_files import read_header
 
 _PIECE_BYTES = 1 << 20
@@ -37,14 +38,21 @@ class EarlierFederation:
 
 
 async def open_given_model(
-    spec: InitialModelSpec, earlier: EarlierFederation | None, folder: Path, log: ContextLogger, *, mock: bool = False
+    spec: InitialModelSpec,
+    earlier: EarlierFederation | None,
+    folder: Path,
+    log: ContextLogger,
+    *,
+    mock: bool = False,
+    warn: Callable[[str], object] = lambda message: None,
 ) -> BinaryIO:
     """Open the spec's initial model for reading, after verifying its checksum if the spec has one.
 
     A downloaded file uses space in `folder` until it is closed. `mock` says that the federation runs on invented rows,
-    and so may start from a model of such rows. Raises GivenModelError, and OSError if there is not enough space.
+    and so may start from a model of such rows. `warn` gets a message if the model is an earlier run's final version,
+    and not its result. Raises GivenModelError, and OSError if there is not enough space.
     """
-    file = await _fetch(spec, earlier, folder, log)
+    file = await _fetch(spec, earlier, folder, log, warn)
     if not mock and await asyncio.to_thread(is_of_mock_run, file):
         file.close()
         raise GivenModelError("it is of a mock run on invented rows; only `metisfl run --mock` can start from it")
@@ -52,26 +60,54 @@ async def open_given_model(
 
 
 async def _fetch(
-    spec: InitialModelSpec, earlier: EarlierFederation | None, folder: Path, log: ContextLogger
+    spec: InitialModelSpec,
+    earlier: EarlierFederation | None,
+    folder: Path,
+    log: ContextLogger,
+    warn: Callable[[str], object],
 ) -> BinaryIO:
     """Open the initial model from a local file, a URL, or the controller of an earlier federation."""
     if spec.from_ is InitialModelSource.FILE:
-        return await asyncio.to_thread(_open, Path(spec.file or ""), spec.sha256)
+        path = Path(spec.file or "")
+        file = await asyncio.to_thread(_open, path, spec.sha256)
+        if result_file := await asyncio.to_thread(_other_result_beside, path):
+            warn(
+                f"spec.initialModel is the final version of a run whose result is {result_file}; name that file or, "
+                "with from: Federation, set initialModel.version to Result"
+            )
+        return file
     if spec.from_ is InitialModelSource.URL:
-        return await _download(spec.url or "", {}, os.environ, spec.sha256, folder, log)
+        file, _ = await _download(spec.url or "", {}, os.environ, spec.sha256, folder, log)
+        return file
     if earlier is None:
         raise GivenModelError(f"federation '{spec.federation}' can only be found in a cluster and by `metisfl run`")
-    url = f"{earlier.address}/v1/models/latest"
+    wanted = "result" if spec.version is InitialVersion.RESULT else "latest"
+    url = f"{earlier.address}/v1/models/{wanted}"
     try:
         token = await asyncio.to_thread(earlier.token.read_text) if earlier.token else None
         # Without a proxy, which could not reach a Service of the cluster, and would see the token.
-        return await _download(url, token_headers(token), {}, None, folder, log, trained=True)
+        file, headers = await _download(url, token_headers(token), {}, None, folder, log, trained=True)
     except FileNotFoundError as error:
         raise GivenModelError(f"there is no federation '{spec.federation}' in this namespace") from error
     except GivenModelError as error:
         raise GivenModelError(
             f"{error}. Federation '{spec.federation}' must have a trained model, and its controller must still run"
         ) from error
+    version = headers.get(VERSION_HEADER)
+    if (result := headers.get(RESULT_HEADER, version)) != version:
+        warn(
+            f"spec.initialModel is the final version {version} of federation '{spec.federation}', whose result is "
+            f"version {result}; to start from that, set initialModel.version to Result"
+        )
+    return file
+
+
+def _other_result_beside(file: Path) -> Path | None:
+    """Return the result of a run if `file` is the final version in that run's folder, and differs from the result."""
+    if file.name != "model.safetensors":
+        return None
+    result = find_model(file.parent)
+    return None if result == file or filecmp.cmp(result, file, shallow=False) else result
 
 
 def is_from_a_federation(spec: InitialModelSpec, file: BinaryIO) -> bool:
@@ -104,10 +140,11 @@ async def _download(
     log: ContextLogger,
     *,
     trained: bool = False,
-) -> BinaryIO:
+) -> tuple[BinaryIO, Mapping[str, str]]:
     """Download a model, and verify it against `sha256` or else the checksum that the server announces.
 
-    With `trained`, version 0 of a federation is refused. Raises GivenModelError.
+    Returns the file and the headers of the response. With `trained`, version 0 of a federation is refused, unless
+    that federation was given it. Raises GivenModelError.
     """
     # Imported here, because most federations start from a learner's model, and httpx takes long to import.
     from metisfl_controller.transfers.resumed_download import download
@@ -118,14 +155,15 @@ async def _download(
     except DownloadError as error:
         raise GivenModelError(str(error)) from error
     try:
-        if trained and response_headers.get(VERSION_HEADER) == "0":
-            raise GivenModelError("the only model is the untrained version 0")
         actual_sha256 = await asyncio.to_thread(_digest, file)
         _compare(actual_sha256, sha256 or response_headers.get(SHA256_HEADER) or actual_sha256)
+        is_initial = trained and response_headers.get(VERSION_HEADER) == "0"
+        if is_initial and origin_in(read_header(file).metadata or {}) != ModelOrigin.GIVEN:
+            raise GivenModelError("it is the untrained version 0")
     except BaseException:
         file.close()
         raise
-    return file
+    return file, response_headers
 
 
 def _digest(file: BinaryIO) -> str:

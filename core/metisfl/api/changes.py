@@ -55,6 +55,7 @@ class PredictionDocument(_Document):
     classes: list[str] = Field(description="The values of the target; empty if it is a number")
     event: str | None = Field(default=None, description="If the target is a survival time: the column of the event")
     inputs: list[str]
+    has_dates: bool = Field(default=False, description="Whether the table declares a column of dates")
 
 
 class SettingsDocument(_Document):
@@ -75,6 +76,7 @@ class TrivialBaseline(_Document):
     metric: str
     value: float
     method: str = Field(description="What that model answers, in words")
+    verdict: str = Field(default="", description="Says that the result is no better; empty if it is better")
 
 
 class RunDocument(_Document):

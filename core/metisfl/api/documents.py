@@ -129,6 +129,15 @@ class CalibrationCurve(_Document):
     merged: bool = Field(default=False, description="Sites merge bins for minCount, so the true error can be larger")
 
 
+class ThresholdMetrics(_Document):
+    """The metrics if the second of two classes is predicted from this probability on, estimated from histograms."""
+
+    threshold: float
+    recall: float
+    precision: float
+    specificity: float
+
+
 class RocCurve(_Document):
     """The curve of the pooled metric `auc`; with several classes or labels, the mean of their curves."""
 
@@ -136,6 +145,7 @@ class RocCurve(_Document):
     source: str = Field(description="Learners or Evaluators")
     auc: float
     true_positive_rates: list[float] = Field(description="At evenly spaced false positive rates from 0 to 1")
+    thresholds: list[ThresholdMetrics] = Field(default=[], description="Only with two classes")
 
 
 class WorkDocument(_Document):
@@ -177,6 +187,11 @@ class LearnerDocument(_Document):
         exclude_if=_is_unset,
         description="Number of rows or images in all of its data that could be examples; missing if that is not known, "
         "with differential privacy, and under a site's policy",
+    )
+    rows_without_target: int | None = Field(
+        default=None,
+        exclude_if=_is_unset,
+        description="Number of further rows, which have no target; missing if there are none, or if it is withheld",
     )
     partitions: int | None = Field(
         default=None,
@@ -288,6 +303,7 @@ class ResultDocument(_Document):
 
     version: int
     sha256: str
+    untrained: bool = Field(default=False, description="Whether it has a learner's initial weights")
     metrics: list[MetricValue] = []
     evaluator_metrics: list[MetricValue] = []
     confusion_matrices: list[ConfusionMatrix] = []

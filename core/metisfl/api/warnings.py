@@ -70,7 +70,7 @@ class WarningReason(StrEnum):
     """The initial model met termination.targetMetric before any training."""
     BEST_VERSION_MISSING = "BestVersionMissing"
     """No model version has the metric of evaluation.best, or the best version was deleted before that field was set.
-    Or the model had already peaked when the evaluating sites changed, and only later versions were compared."""
+    Or the model had already peaked when the evaluating sites changed, and that version was not evaluated again."""
     VALUES_CLIPPED = "ValuesClipped"
     """Secure aggregation: a learner's update exceeded clippingRange."""
     DOMINANT_WEIGHT = "DominantWeight"
@@ -149,9 +149,11 @@ class WarningReason(StrEnum):
     """Private metrics: a metric is not shown, because the noise would give it an error above 0.05."""
     SPLIT_BY_POSITION = "SplitByPosition"
     """A run or a learner of an earlier release holds out rows by their position, so its tables must not change."""
+    INITIAL_MODEL_NOT_RESULT = "InitialModelNotResult"
+    """spec.initialModel takes the final version of an earlier run, whose result is another, better version."""
     SCALING_CHANGED = "ScalingChanged"
-    """The model in spec.initialModel was trained with different scaling, different replacements for missing values, or
-    different derived columns."""
+    """The model in spec.initialModel was trained with different derived columns, or with a scaling that cannot be
+    kept: spec.table asks for another kind, or a column's values have changed greatly, as with another unit."""
     NO_METRICS = "NoMetrics"
     """The learners have evaluated a version, but no metric has arrived, usually because the sites' policies withhold
     them. The run then has no best version, and cannot end by a plateau or a target."""

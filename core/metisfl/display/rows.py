@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Sequence, Set
 from itertools import zip_longest
 
 from metisfl.api.documents import FederationDocument, LearnerDocument
+from metisfl.api.warnings import WarningReason
 from metisfl.spec.status import MAX_SOURCES, RowsStatus, SourceStatus
 from metisfl.text import listed
 
@@ -24,7 +25,8 @@ def rows_status(document: FederationDocument, *, has_stopped: bool = False) -> R
     trainers = _by_source(document.learners)
     if (has_stopped or document.state.final) and document.trained_on is not None:
         trainers = [list(filter(_is_in_result, readers)) for readers in trainers]
-    sources = [_source(readers) for readers in (*trainers, *_by_source(document.evaluators)) if readers]
+    dropping = {warning.learner for warning in document.warnings if warning.reason == WarningReason.ROWS_DROPPED}
+    sources = [_source(readers, dropping) for readers in (*trainers, *_by_source(document.evaluators)) if readers]
     if not sources:
         return None
     sources.sort(key=_unused_rows, reverse=True)
@@ -91,10 +93,13 @@ def _by_source(learners: Iterable[LearnerDocument]) -> list[_Readers]:
     return groups
 
 
-def _source(readers: _Readers) -> SourceStatus:
+def _source(readers: _Readers, dropping: Set[str] = frozenset()) -> SourceStatus:
+    """`dropping` are the learners that have warned of dropped rows."""
     return SourceStatus(
         learners=listed((reader.id for reader in readers), _NAMED_LEARNERS),
         usable_rows=readers[0].usable_rows,
+        rows_without_target=readers[0].rows_without_target,
+        has_dropped_rows=any(reader.id in dropping for reader in readers) or None,
         partitions=readers[0].partitions,
         train_examples=sum(reader.train_examples for reader in readers),
         test_examples=sum(reader.test_examples for reader in readers),
@@ -113,6 +118,11 @@ def _line(source: SourceStatus) -> str:
     if source.usable_rows is None:
         counts = f"{train:,} training and {test:,} held-out examples"
     else:
-        counts = f"{train + test:,} of {source.usable_rows:,} used ({train:,} training, {test:,} held out)"
+        dropped = source.rows_without_target or 0
+        counts = f"{train + test:,} of {source.usable_rows + dropped:,} used ({train:,} training, {test:,} held out)"
+        if dropped:
+            counts += f", {dropped:,} without a target"
+        elif source.has_dropped_rows:
+            counts += ", not counting the dropped rows in the learner's log"
     division = f", divided into {source.partitions:,} partitions" if source.partitions else ""
     return f"{source.learners}: {counts}{division}"

@@ -10,6 +10,7 @@ from metisfl.host.files import replacing
 
 SHA256_HEADER = "X-Metisfl-Sha256"
 VERSION_HEADER = "X-Metisfl-Version"
+RESULT_HEADER = "X-Metisfl-Result-Version"
 
 
 class DownloadError(Exception):

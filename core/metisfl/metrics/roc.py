@@ -24,9 +24,7 @@ def histograms_of(targets: NDArray[np.int64], logits: NDArray[np.float64]) -> ND
     if np.isnan(logits).any():
         return np.full(2 * BINS, np.nan)
 
-    scaled_logits = _compressed(logits) / _compressed(_LARGEST_LOGIT)  # from -1 to 1, except for extreme logits
-    positions = (scaled_logits + 1) * (BINS / 2)
-    bins = np.clip(positions, 0, BINS - 1).astype(np.int64)
+    bins = np.clip(_positions(logits), 0, BINS - 1).astype(np.int64)
     return np.bincount(targets * BINS + bins, minlength=2 * BINS).astype(np.float64)
 
 
@@ -81,6 +79,21 @@ def curve(histograms: NDArray[np.float64], points: int = 101) -> NDArray[Any] | 
             grid = np.linspace(0, 1, points)
             curves.append(np.interp(grid, false_positives / all_negatives, true_positives / all_positives))
     return np.asarray(np.mean(curves, axis=0)) if curves else None
+
+
+def counts_from(histograms: NDArray[np.float64], probability: float) -> tuple[float, float]:
+    """Return the numbers of negative and of positive examples whose predicted probability is at least this one.
+
+    `histograms` has the shape (2 · BINS,). The probability is moved to the nearest edge of a bin.
+    """
+    first_bin = round(float(_positions(np.log(probability / (1 - probability)))))
+    negative, positive = np.split(histograms, 2)
+    return float(negative[first_bin:].sum()), float(positive[first_bin:].sum())
+
+
+def _positions(logits: Any) -> Any:
+    """Return where logits lie among the bins: from 0 to BINS, except for extreme ones."""
+    return (_compressed(logits) / _compressed(_LARGEST_LOGIT) + 1) * (BINS / 2)
 
 
 def _at_or_above(histograms: NDArray[np.float64]) -> NDArray[np.float64]:

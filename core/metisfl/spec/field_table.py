@@ -102,7 +102,7 @@ ROWS: tuple[Row, ...] = (
     Row("ttlSecondsAfterFinished", NOTHING, NOT_AT_SITES, IGNORED),
     # The operator sets a group's when the parent continues after its end.
     Row("retryRequestedAt", NOTHING, OWN, NEEDS_A_RUN),
-    *_rows("initialModel", "from file url sha256 federation", SECTION, OWN, SIMULATED),
+    *_rows("initialModel", "from file url sha256 federation version", SECTION, OWN, SIMULATED),
     # A simulation refuses `statistics` unless it is Disabled, which is not the default.
     *_rows("table", "columns target event person scaling statistics minCount", SECTION, INHERITED_WHOLE, SIMULATED),
     Row("table.analysedRows", SECTION, INHERITED_WHOLE, "clients answer no queries; use `metisfl run`"),

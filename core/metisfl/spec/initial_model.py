@@ -25,12 +25,17 @@ class InitialModelSource(StrEnum):
     FEDERATION = "Federation"
 
 
+class InitialVersion(StrEnum):
+    FINAL = "Final"
+    RESULT = "Result"
+
+
 class InitialModelSpec(SpecModel):
     """Where the initial model, version 0, comes from."""
 
     from_: Annotated[InitialModelSource, Field(alias="from")] = InitialModelSource.FIRST_LEARNER
     """FirstLearner: the first learner by name uploads the initial weights of its class. File, Url: a safetensors file
-    with all tensors of the learners' model. Federation: the final model of an earlier federation."""
+    with all tensors of the learners' model. Federation: a model of an earlier federation."""
 
     file: FilePath | None = None
     """Path of a safetensors file in the controller's pod, on a volume of spec.controller.volumes. With `metisfl run`, a
@@ -47,6 +52,10 @@ class InitialModelSpec(SpecModel):
     federation: ObjectName | None = None
     """Name of an earlier federation in the same namespace, whose controller still runs. `metisfl run` uses that
     federation's last run in the folder metisfl-runs."""
+
+    version: InitialVersion | None = None
+    """Which model of the earlier federation is taken. Result: its best version if it keeps one, and otherwise the final
+    one. Final, the default: its final version, which may have overfitted."""
 
 
 _PATH = ("spec", "initialModel")
@@ -69,6 +78,12 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         _PATH,
         {"sha256": (InitialModelSource.FILE, InitialModelSource.URL)},
         "sha256 is allowed only if initialModel.from is File or Url",
+        selector="from",
+    ),
+    only_for(
+        _PATH,
+        {"version": InitialModelSource.FEDERATION},
+        "version is allowed only if initialModel.from is Federation",
         selector="from",
     ),
     require(has("url").implies(has("sha256")), "a url requires the sha256 of its file", _PATH),

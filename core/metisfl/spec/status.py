@@ -188,6 +188,9 @@ class ResultStatus(StatusModel):
     sha256: Annotated[str, StringConstraints(max_length=64)] | None = None
     """SHA-256 digest of its safetensors file, if it is the best or the final version."""
 
+    untrained: bool | None = None
+    """True if it has a learner's initial weights, on which no round has improved."""
+
     metrics: _Metrics = []
     """Its metrics on the learners' held-out examples. The metric that termination.targetMetric names comes first."""
 
@@ -219,6 +222,12 @@ class SourceStatus(_ListItem):
 
     usable_rows: _LargeCount | None = None
     """Number of rows or images that could be examples. Absent if it is not known or must stay at the site."""
+
+    rows_without_target: _LargeCount | None = None
+    """Number of further rows, which have no target. Absent if there are none, or if it must stay at the site."""
+
+    has_dropped_rows: bool | None = None
+    """True if these learners have warned of rows that are not among the usable ones."""
 
     train_examples: _LargeCount
     """Number of training examples of these learners."""

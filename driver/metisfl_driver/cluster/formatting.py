@@ -9,6 +9,7 @@ from typing import Any
 from metisfl.display.formatting import duration, evaluators_name
 from metisfl.display.rows import rows_facts
 from metisfl.federation.groups import group_name
+from metisfl.result import UNTRAINED
 from metisfl.spec.federation import MANAGER
 from metisfl.spec.kinds import kind_of
 from metisfl.spec.status import RowsStatus
@@ -190,7 +191,9 @@ def _result_facts(federation: Json) -> dict[str, str]:
     result = result_of(federation)
     facts = {}
     last_model = federation.get("status", {}).get("globalModel") or {}
-    if result.get("version") != last_model.get("version") and "version" in result:
+    if result.get("untrained"):
+        facts["note"] = UNTRAINED
+    elif result.get("version") != last_model.get("version") and "version" in result:
         facts["result"] = f"version {result['version']}"
         if holds(federation, "Complete"):
             facts["result"] += ", the best one, which `metisfl model get` fetches with --version result"

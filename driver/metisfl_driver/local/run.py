@@ -241,6 +241,8 @@ def conclude(
         best_model=findings.best,
         best_metrics=by_shown_name(record.best_model) if record.best_model else {},
         result_version=document.result_version,
+        is_untrained=document.result is not None and document.result.untrained,
+        has_external_sites=any(group.external for group in record.federation.spec.learner_groups),
         result_metrics=by_shown_name(record.result),
         partial_coverage=partial_coverage(record.result),
         baseline=trivial_baseline(record),

@@ -2,7 +2,7 @@
 
 Only *usable* rows are counted: those that meet `spec.where` and have a target. Their number is what the learner would
 report as its examples if it had all of its data to itself. A count of the file's rows would instead reveal, by
-subtraction, how many rows were excluded.
+subtraction, how many rows were excluded. `TableAccess` adds the rows without a target where that is harmless.
 """
 
 from __future__ import annotations
@@ -23,6 +23,8 @@ class DataSize(NamedTuple):
     usable_rows: int | None = None
     partitions: int | None = None
     """The number of partitions into which the learner's data is divided, if it uses only one of them."""
+
+    rows_without_target: int = 0
 
 
 @dataclass
@@ -66,7 +68,8 @@ class RowTally:
         """Return the size of the data of a learner that has `examples` training and held-out examples in all."""
         counts = self.partitions - {1}
         partitions = min(counts) if len(counts) == 1 else None
-        return DataSize(self._usable_rows(examples, tables, takes_a_part=evaluator or bool(counts)), partitions)
+        usable_rows = self._usable_rows(examples, tables, takes_a_part=evaluator or bool(counts))
+        return DataSize(usable_rows, partitions, tables.without_target if usable_rows else 0)
 
     def _usable_rows(self, examples: int, tables: Taken, *, takes_a_part: bool) -> int | None:
         """Return None if the code has filtered or combined rows itself, because its examples are then something else

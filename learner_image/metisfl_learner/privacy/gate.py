@@ -229,12 +229,13 @@ class Gate:
         log: ContextLogger,
         warnings: PendingWarnings,
         used_rows: Callable[[], UsedRows] | None = None,
+        varies: Callable[[str], bool] = lambda column: False,
     ) -> AnalysesGate | StatisticsGate:
         """Check that the learner may contribute to sums, and return the object that checks each of its answers.
 
         Call that object's `begin_answer` before an answer is computed, and `release_answer` afterwards. These also
         raise ValueError. `rows` is the number of the site's own training rows, or None for an aggregator. For
-        `used_rows`, see `StatisticsNeeded`.
+        `used_rows` and `varies`, see `StatisticsNeeded`.
         """
         # Imported only here, because learners without a table start faster without pydantic.
         from metisfl_learner.privacy.analyses import AnalysesGate
@@ -259,6 +260,7 @@ class Gate:
             log=log,
             warnings=warnings,
             is_aggregator=rows is None,
+            varies=varies,
             accept_rows=cache(lambda: self.accept_rows([used_rows()] if used_rows else [], log)),
         )
         if not terms.evaluator:
@@ -384,7 +386,7 @@ class Gate:
         """
         is_private = self._terms is not None and self._terms.learners_add_noise
         if self._rules is not None or is_private:
-            return size._replace(usable_rows=None)
+            return size._replace(usable_rows=None, rows_without_target=0)
         return size
 
     def release_error(self, error: Exception, *, share_text: bool) -> str:

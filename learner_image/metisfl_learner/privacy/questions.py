@@ -101,6 +101,9 @@ class StatisticsGate:
     accept_rows: Callable[[], None]
     """Calls `Gate.accept_rows` once."""
 
+    varies: Callable[[str], bool]
+    """Says whether a column varies in the site's whole file, of which an answer covers only a part."""
+
     def begin(self, rows: int | None) -> None:
         """Check that the site may send statistics. `rows` is its number of rows, or None if that is not yet known."""
         self._require_noise(self.terms.private_statistics)
@@ -150,7 +153,7 @@ class StatisticsGate:
     def _warn_of_constant_columns(self, asked: Moments, answer: Summands) -> None:
         """Warn of columns that have the same value in all rows, because that value may stand for a missing one."""
         columns = asked.totals(self.terms.table_spec, answer).columns
-        constant_names = [name for name, column in columns.items() if column.is_constant]
+        constant_names = [name for name, column in columns.items() if column.is_constant and not self.varies(name)]
         constant_columns = {
             name: columns[name] for name in _possible_placeholders(constant_names, self.terms.table_spec)
         }

@@ -288,7 +288,7 @@ class Session:
         warnings = needed.warnings
         terms = self._terms
         assert terms is not None
-        gate = self._gate.begin_sums(terms, contribution.rows, self._log, warnings, needed.used_rows)
+        gate = self._gate.begin_sums(terms, contribution.rows, self._log, warnings, needed.used_rows, needed.varies)
 
         def warn(reason: str, message: str, *, private: str = "") -> None:
             if warnings.add(reason, message):

@@ -148,6 +148,7 @@ class TaskRunner:
                 train_examples=description.train_examples,
                 test_examples=description.test_examples,
                 usable_rows=size.usable_rows or 0,
+                rows_without_target=size.rows_without_target,
                 partitions=size.partitions or 0,
                 layout=description.layout.to_proto(),
                 unsent=description.unsent.to_proto() if description.unsent else None,

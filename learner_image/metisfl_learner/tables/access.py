@@ -16,7 +16,7 @@ from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_learner.tables.group_rows import GroupRows
 from metisfl_learner.tables.options import FileOptions
 from metisfl_learner.tables.splitting import Share, Splitting
-from metisfl_learner.tables.usable_rows import Taken, count_usable
+from metisfl_learner.tables.usable_rows import Taken, count_usable, varies
 from metisfl_learner.warnings.pending_warnings import Warn
 
 if TYPE_CHECKING:
@@ -130,7 +130,7 @@ class TableAccess:
         self._check_can_read()
         from metisfl.spec.derived import read_table, recipe_of
         from metisfl_learner.tables.site_rows import SiteRows
-        from metisfl_learner.tables.split import TableSplit
+        from metisfl_learner.tables.split import TableSplit, holds_out_any
         from metisfl_learner.tables.table import report_missing
 
         self.is_used = True
@@ -150,7 +150,7 @@ class TableAccess:
         by_position = self.splitting.by_position and spec.person is None
         own_rows, excluded = self._own_rows(self._partition(rows, part, log), spec, log)
         split = TableSplit.of(own_rows, spec, share, self.split_key, by_position=by_position)
-        site = SiteRows(spec, split, log, self.by_person, excluded)
+        site = SiteRows(spec, split, log, self.by_person, excluded, partial(varies, rows, spec))
         if self.group is not None:
             self.group.add(split)
 
@@ -160,9 +160,16 @@ class TableAccess:
         # An expression could make the warning depend on one row, and it has no noise.
         report_missing(split, spec, log.info, warn, recipe.formulas if self.clips else ())
         if share.divides:
-            self._check_split(split, log, warn)
+            # Of a few persons, one partition may hold out none, which does no harm if others do.
+            is_part = not len(split.test) and part is not None and part.total > 1 and spec.person is not None
+            others_hold_out = is_part and holds_out_any(rows, share, self.split_key)
+            self._check_split(split, log, warn, others_hold_out=others_hold_out)
         own_count = len(split.test) + (0 if self.evaluator else len(split.train))
-        self.taken = self.taken.plus(own_count, count_usable(rows, spec))
+        usable = count_usable(rows, spec)
+        dropped = len(rows.numbers) - usable
+        # An expression could make this the count of any rows. Masks and minCount hide it in the statistics.
+        may_report = dropped >= spec.min_count and not (recipe.has_expressions or self.masked)
+        self.taken = self.taken.plus(own_count, usable, dropped if may_report else 0)
         return self._prepare(spec, site, warn)
 
     def _check_can_read(self) -> None:
@@ -192,8 +199,8 @@ class TableAccess:
         if key:
             self.kept[key] = rows
         if self.used_rows:
-            raise StatisticsNeeded(site, lambda: self.used_rows[-1])
-        raise StatisticsNeeded(site)
+            raise StatisticsNeeded(site, lambda: self.used_rows[-1], varies=site.varies)
+        raise StatisticsNeeded(site, varies=site.varies)
 
     def _prepare(self, spec: TableSpec, site: SiteRows, warn: Warn) -> Table:
         """Build the model's inputs with the given preparation or the statistics, and record their names."""
@@ -326,11 +333,11 @@ class TableAccess:
         needed_rows = persons.least_rows(self.held_out_persons, min_count)
         self.persons_not_counted = not self.alone and needed_rows > max(min_count, hidden_below)
 
-    def _check_split(self, split: TableSplit, log: ContextLogger, warn: Warn) -> None:
+    def _check_split(self, split: TableSplit, log: ContextLogger, warn: Warn, *, others_hold_out: bool) -> None:
         """Warn if one side of the split is empty, or if rows have changed sides. Counts the table as divided."""
         from metisfl_learner.tables.moved_rows import watch_split
 
-        if not (len(split.train) and len(split.test)):
+        if not (len(split.train) and (len(split.test) or others_hold_out)):
             side = "held-out" if len(split.train) else "training"
             message = f"the table has so few rows or persons that, by chance, there are no {side} rows"
             warn("SplitOneSided", message, private=split.rows.name)

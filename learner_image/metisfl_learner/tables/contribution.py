@@ -37,12 +37,20 @@ class StatisticsNeeded(BaseException):
     It is not an Exception, so that `except Exception` in a learner's code does not catch it.
     """
 
-    def __init__(self, contribution: Contribution, used_rows: Callable[[], UsedRows] | None = None) -> None:
+    def __init__(
+        self,
+        contribution: Contribution,
+        used_rows: Callable[[], UsedRows] | None = None,
+        *,
+        varies: Callable[[str], bool] = lambda column: False,
+    ) -> None:
         super().__init__("the federation's statistics are not known yet")
         self.contribution = contribution
         self.used_rows = used_rows
         """Returns the rows that a site with expressions uses, or a site with analyses after its first answer. It may be
         called from any thread."""
+        self.varies = varies
+        """See `SiteRows.varies`."""
         self.fingerprints: Sequence[pb.SourceFingerprint] = ()
         self.warnings = PendingWarnings()
         """The constructor's warnings so far. They go with the sums, because the federation may end after these."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import cached_property, partial
 
@@ -39,6 +39,9 @@ class SiteRows:
 
     excluded: Sequence[int] = ()
     """The numbers of rows that each criterion has excluded: see `metisfl.tables.flow.counts`."""
+
+    varies: Callable[[str], bool] = lambda column: False
+    """Says whether a column varies in the whole file, including held-out rows and other learners' partitions."""
 
     @property
     def rows(self) -> int:
@@ -101,7 +104,7 @@ class SiteRows:
         # A site is also narrower than the others if one of them has a larger unit, but then it is near the median.
         is_narrow = 0 < _WIDER * own_deviation < min(deviation, abs(column.quantiles.get("50", mean) - own_mean))
         is_constant = len(values) >= self.table.min_count and values[0] == values[-1] and not np.ptp(values)
-        differs = deviation and (is_far or is_narrow or is_constant)
+        differs = deviation and (is_far or is_narrow or (is_constant and not self.varies(column.name)))
         return (own_mean, own_deviation, mean, deviation) if differs else None
 
 

@@ -52,9 +52,7 @@ class TableSplit:
             # on the same side.
             names += _copy_numbers(names) * _GOLDEN
 
-        # The top 53 bits, which a float64 holds exactly, give a place from 0 to 1.
-        places = (names >> np.uint64(11)) / (1 << 53)
-        held_out = (share.start <= places) & (places < share.end)
+        held_out = _are_in(share, names)
 
         # Only rows that have all outcomes are trained on or tested.
         usable = np.arange(len(names))
@@ -64,6 +62,18 @@ class TableSplit:
                 raise TableError(f"{rows.name}: column '{name}' has no values", name)
         is_test = _by_position(len(usable), share) if by_position else held_out[usable]
         return cls(rows, names, train=usable[~is_test], test=usable[is_test], counted=np.flatnonzero(~held_out))
+
+
+def holds_out_any(rows: TableRows, share: Share, key: str) -> bool:
+    """Return whether any person of a whole file is held out."""
+    assert rows.digests is not None
+    return bool(_are_in(share, _encrypted(np.atleast_2d(rows.digests)[-1], key)).any())
+
+
+def _are_in(share: Share, names: Digests) -> NDArray[np.bool_]:
+    # The top 53 bits, which a float64 holds exactly, give a place from 0 to 1.
+    places = (names >> np.uint64(11)) / (1 << 53)
+    return (share.start <= places) & (places < share.end)
 
 
 def _encrypted(digests: Digests, key: str) -> Digests:

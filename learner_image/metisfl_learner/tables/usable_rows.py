@@ -13,13 +13,14 @@ if TYPE_CHECKING:
 
 
 class Taken(NamedTuple):
-    """Says that a learner's code was handed `rows` of `usable` rows."""
+    """Says that a learner's code was handed `rows` of `usable` rows. `without_target` further ones may be reported."""
 
     rows: int = 0
     usable: int = 0
+    without_target: int = 0
 
-    def plus(self, rows: int, usable: int) -> Taken:
-        return Taken(self.rows + rows, self.usable + usable)
+    def plus(self, rows: int, usable: int, without_target: int = 0) -> Taken:
+        return Taken(self.rows + rows, self.usable + usable, self.without_target + without_target)
 
 
 def count_usable(rows: TableRows, spec: TableSpec) -> int:
@@ -34,3 +35,14 @@ def count_usable(rows: TableRows, spec: TableSpec) -> int:
     for name in spec.outcomes:
         is_usable = is_usable & ~is_missing(derivation.evaluation.column(name))
     return int(np.count_nonzero(is_usable))
+
+
+def varies(rows: TableRows, spec: TableSpec, column: str) -> bool:
+    """Return whether a column has different values in the rows of a whole file that meet `spec.where`."""
+    from metisfl.spec.derived import recipe_of
+    from metisfl.tables.preparation import is_missing
+    from metisfl_learner.tables.derivation import Derivation
+
+    derivation = Derivation(rows, recipe_of(spec), clips=True)
+    values = derivation.evaluation.column(column)[derivation.selection.kept]
+    return len(np.unique(values[~is_missing(values)])) > 1

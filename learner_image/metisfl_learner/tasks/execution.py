@@ -185,6 +185,7 @@ def context_of(
         evaluator=terms.evaluator,
         federation_uid=terms.federation_uid,
         private_training=terms.differential_privacy is not None,
+        learners_add_noise=terms.learners_add_noise or terms.differential_privacy is not None,
         shared_noise=terms.colluders > 0,
         protects_updates=terms.differential_privacy is not None or not terms.transport.scheme.facts.readable_updates,
         masks_metrics=terms.masks_metrics,

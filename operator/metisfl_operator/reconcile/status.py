@@ -7,6 +7,7 @@ from decimal import Decimal
 from typing import Any
 
 from metisfl.api import FederationDocument, MetricValue
+from metisfl.display.formatting import metric_order
 from metisfl.display.rows import partial_coverage, rows_status
 from metisfl.spec import API_GROUP, API_VERSION, KIND
 from metisfl.spec.status import (
@@ -152,6 +153,7 @@ def _result(document: FederationDocument, target: str | None) -> ResultStatus | 
     return ResultStatus(
         version=version,
         sha256=result.sha256 if result else None,
+        untrained=True if result and result.untrained else None,
         metrics=_learner_metrics(measured, target),
         evaluator_metrics=_metrics([each for each in measured.evaluator_metrics if each.version == version], target),
         trained_on=str(trained_on)[:MAX_TEXT_LENGTH] if trained_on else None,
@@ -175,9 +177,9 @@ def _learner_metrics(document: FederationDocument, target: str | None) -> list[M
 
 
 def _metrics(values: Iterable[MetricValue], target: str | None) -> list[MetricStatus]:
-    """Return the metrics ordered by name, except that the target metric comes first."""
+    """Return the metrics in their usual order, except that the target metric comes first."""
     by_name = {value.name: value for value in values}
-    ordered = sorted(by_name.values(), key=lambda value: (value.name != target, value.name))
+    ordered = sorted(by_name.values(), key=lambda value: (value.name != target, metric_order(value.name)))
     return [_metric_status(value) for value in ordered[:_MAX_METRICS]]
 
 

@@ -13,6 +13,7 @@ import pytest
 import safetensors.numpy
 
 from metisfl.archive import unpack
+from metisfl.wire.model_files import is_untrained_model
 from metisfl_controller.conductor.learner_calls import LearnerCalls
 from metisfl_learner import Evaluation
 from metisfl_learner.pooling import PooledMetrics
@@ -30,6 +31,11 @@ def document(rounds=6, termination=(), **spec):
     made = federation(1, rounds, controller={"keepVersions": 1}, **spec)
     made["spec"]["termination"].update(termination)
     return made
+
+
+def reopen(folder):
+    with closing(sqlite3.connect(folder / "state" / "history.sqlite")) as history, history:
+        history.execute("UPDATE federation SET state = '', published_version = NULL")  # as if it was interrupted
 
 
 async def run(folder, made):
@@ -152,8 +158,7 @@ async def test_a_metric_that_nobody_reports_gives_a_warning(tmp_path):
 
 async def test_a_best_version_that_was_deleted_before_it_was_asked_for_gives_a_warning(tmp_path):
     await run(tmp_path, document(5))
-    with closing(sqlite3.connect(tmp_path / "state" / "history.sqlite")) as history, history:
-        history.execute("UPDATE federation SET state = '', published_version = NULL")  # as if it was interrupted
+    reopen(tmp_path)
     found = await run(tmp_path, document(6, evaluation={"best": LOSS}))
     assert found["best"]["version"] == 4
     assert "version 2 had the best loss, 0, but is no longer stored" in found["warnings"][0]["message"]
@@ -168,3 +173,58 @@ async def test_a_metric_that_nobody_reports_is_named_while_the_run_goes_on(tmp_p
     learner.cancel()
     await asyncio.wait([learner])
     assert [each["reason"] for each in warnings] == ["BestVersionMissing"]
+
+
+def with_optimum(optimum, examples):
+    def evaluate(_, weights):
+        return Evaluation(examples, {"loss": examples + abs(float(weights["w"][0]) - optimum)})
+
+    return stepper(test_examples=examples, evaluate=evaluate)
+
+
+@pytest.mark.parametrize(
+    "spec",
+    [
+        {},
+        {"protocol": {"type": "Asynchronous", "asynchronous": {"mixing": "1"}}},
+        {"privacy": {"secureAggregation": {"type": "Masks"}}, "learnerGroups": [{"name": "site", "replicas": 3}]},
+    ],
+    ids=["synchronous", "asynchronous", "masks"],
+)
+async def test_the_result_stays_when_the_examples_change_until_a_version_beats_it(tmp_path, spec):
+    for rounds, examples, optimum, expected in ((4, 20, 2, 2), (7, 21, 1, 2), (8, 22, 3, 2), (10, 23, 9, 9)):
+        made = document(rounds, evaluation={"best": LOSS}, **spec)
+        sites = range(made["spec"]["learnerGroups"][0]["replicas"])
+        async with controller(tmp_path, made) as addresses:
+            await asyncio.gather(
+                *(learn(addresses["grpc"], n, with_optimum(optimum, examples), tmp_path) for n in sites)
+            )
+            found = (await get(addresses, "/v1/federation")).json()
+            model = safetensors.numpy.load((await get(addresses, "/v1/models/result")).content)
+        (loss,) = found["result"]["metrics"]
+        assert (loss["version"], round(model["w"][0]), loss["examples"]) == (expected, expected, len(sites) * examples)
+        assert loss["value"] == pytest.approx(examples + abs(expected - optimum), abs=0.01)
+        assert found["warnings"] == []
+        reopen(tmp_path)
+
+
+async def test_evaluators_with_new_examples_evaluate_the_earlier_result_again(tmp_path):
+    groups = [{"name": "site"}, {"name": "judge", "role": "Evaluator"}]
+    for rounds, examples in ((1, 20), (3, 20), (5, 21)):
+        made = document(rounds, evaluation={"best": {**LOSS, "source": "Evaluators"}}, learnerGroups=groups)
+        async with controller(tmp_path, made) as addresses:
+            judge = learn(addresses["grpc"], 0, with_optimum(1, examples), tmp_path / "judge", group="judge")
+            await asyncio.gather(learn(addresses["grpc"], 0, Stepper, tmp_path), judge)
+            best = (await get(addresses, "/v1/federation")).json()["best"]
+        assert (best["version"], best["value"]) == (1, examples)
+        reopen(tmp_path)
+
+
+async def test_an_untrained_result_is_marked_and_not_recommended(tmp_path):
+    async with controller(tmp_path, document(3, evaluation={"best": LOSS})) as addresses:
+        await learn(addresses["grpc"], 0, with_optimum(0, 2), tmp_path)
+        found = (await get(addresses, "/v1/federation")).json()
+        (tmp_path / "result").write_bytes((await get(addresses, "/v1/models/result")).content)
+    assert found["result"]["untrained"]
+    assert is_untrained_model(tmp_path / "result")
+    assert "no version is better than the untrained one" in found["warnings"][0]["message"]

@@ -66,7 +66,7 @@ def rows(context, frame=FRAME, divide=False):
     ],
 )
 def test_the_count_of_a_table_is_true_or_missing(load, expected):
-    assert size_of(load, json.dumps(TABLE)) == expected
+    assert size_of(load, json.dumps(TABLE)) == DataSize(*expected)
 
 
 @pytest.mark.parametrize(
@@ -82,7 +82,7 @@ def test_the_count_of_a_table_is_true_or_missing(load, expected):
     ],
 )
 def test_the_count_of_data_that_the_code_loads_is_true_or_missing(load, expected):
-    assert size_of(load) == expected
+    assert size_of(load) == DataSize(*expected)
 
 
 @pytest.mark.parametrize(
@@ -104,7 +104,7 @@ def test_the_images_of_a_folder_are_counted(tmp_path, take, expected):
         class_folders(context, tmp_path, ["cat"])
         return take(context)
 
-    assert size_of(load) == expected
+    assert size_of(load) == DataSize(*expected)
 
 
 @pytest.mark.parametrize("evaluator", [False, True])
@@ -112,8 +112,8 @@ def test_with_differential_privacy_only_the_number_of_partitions_is_sent(tmp_pat
     budget = pb.DifferentialPrivacy(epsilon=1, delta=1e-5, clip_norm=1)
     gate = Gate(budgets=Budgets(tmp_path))
     gate.accept(terms_of(differential_privacy=budget, evaluator=evaluator), LOG)
-    assert gate.release_size(DataSize(90, 3)) == (None, 3)
+    assert gate.release_size(DataSize(90, 3, 20)) == DataSize(None, 3)
 
 
 def test_under_a_policy_only_the_number_of_partitions_is_sent():
-    assert Gate(PolicyRules(PolicySpec())).release_size(DataSize(90, 3)) == (None, 3)
+    assert Gate(PolicyRules(PolicySpec())).release_size(DataSize(90, 3, 20)) == DataSize(None, 3)

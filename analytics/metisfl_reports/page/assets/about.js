@@ -4,9 +4,10 @@ import { element, find, folded, show } from "./elements.js";
 import { plural } from "./format.js";
 
 const MAX_LISTED = 12;
+const SAME_PERIOD = "The held-out rows are from the same period as the training rows, so the model may do worse on later ones.";
 
 export class AboutSection {
-  static fields = ["federation", "settings", "evaluations"];
+  static fields = ["federation", "settings", "evaluations", "run"];
 
   update(state) {
     const facts = [...predictionFacts(state), ...resultFacts(state)], shown = JSON.stringify(facts);
@@ -39,7 +40,7 @@ function predictionFacts({ settings, measured }) {
   return facts;
 }
 
-function resultFacts({ result, federation, evaluations, learners, hasRounds, final }) {
+function resultFacts({ result, federation, evaluations, learners, hasRounds, final, settings, run }) {
   if (!result || !hasRounds) return [];
   const { best, globalModel, trainedOn, hasPersonalTensors } = federation;
   let text = `version ${result.version}, the final one`;
@@ -49,9 +50,12 @@ function resultFacts({ result, federation, evaluations, learners, hasRounds, fin
     text = `version ${result.version} of ${globalModel.version}, which has the best ${metric}${final ? "" : " so far"}. ` +
       "That choice makes this value slightly optimistic.";
   }
+  if (result.untrained) text = `version 0, which is untrained: no round has improved on the initial weights${final ? "" : " so far"}.`;
   const facts = [["Result", text]];
+  if (run?.baseline?.verdict) facts.push(["Caution", run.baseline.verdict]);
   if (trainedOn) facts.push(["Trained on", trainedOnText(trainedOn)]);
   if (result.metrics?.length) facts.push(["Tested on", testedOnText(result, evaluations.filter(({ learner }) => learners.has(learner)))]);
+  if (result.metrics?.length && settings?.prediction?.hasDates) facts.push(["Period", SAME_PERIOD]);
   return facts;
 }
 

@@ -2,6 +2,7 @@
 
 import { element, find, show, svgElement } from "./elements.js";
 import { decimals } from "./format.js";
+import { Table } from "./table.js";
 
 const SIDE = 240, MARGIN = 44;
 
@@ -14,7 +15,16 @@ export class RocSection {
     this.shown = shown;
     show(find("#roc"), curves.length > 0);
     find("#roc .cards").replaceChildren(...curves.map(rocCard));
+    find("#thresholds").replaceChildren(...curves.filter(({ thresholds }) => thresholds?.length).flatMap(thresholdTable));
   }
+}
+
+function thresholdTable({ version, source, thresholds }) {
+  const caption = `Thresholds for the probability of the positive class: version ${version} on the held-out examples of the ${source.toLowerCase()}.`;
+  const table = new Table(caption);
+  const columns = ["threshold", "recall", "precision", "specificity"].map((title) => ({ title, number: true, cell: (row) => row[title].toFixed(2) }));
+  table.update(columns, thresholds, ({ threshold }) => threshold);
+  return [element("p", { class: "soft" }, `${caption} The default is 0.5; choose another with `, element("code", {}, "metisfl predict --threshold"), "."), table.node];
 }
 
 function rocCard({ version, source, auc, truePositiveRates: rates }) {

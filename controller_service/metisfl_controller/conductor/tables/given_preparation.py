@@ -1,4 +1,4 @@
-"""How evaluators prepare `spec.table` when nobody trains: as the model's file says, and not by their own statistics.
+"""Prepares `spec.table` for a model that exists already: as its file says, and not by the sites' new statistics.
 
 A model has learnt its weights for one scaling. With the new sites' means, older patients would look as young as those
 that it was trained on.
@@ -14,15 +14,25 @@ from metisfl.spec.table import TableSpec
 from metisfl.tables.preparation import Preparation
 from metisfl.wire.model_files import preparation_in, read_preparation
 from metisfl.wire.tensor_files import read_header
+from metisfl_controller.conductor.tables.statistics import Statistics
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.state.committed import CommittedState
 
 
 class GivenPreparation:
-    """Reads the table's preparation from the model, in place of `Statistics`. Evaluators need it to read their tables,
-    so a Join waits until it is known."""
+    """Reads the table's preparation from the model. Learners need it to read their tables, so a Join waits for it.
 
-    def __init__(self, table: TableSpec, committed: CommittedState, handle: Callable[[m.Event], None]) -> None:
+    A federation that trains has `statistics`, which get the model's scaling. Otherwise, this takes their place.
+    """
+
+    def __init__(
+        self,
+        table: TableSpec,
+        committed: CommittedState,
+        handle: Callable[[m.Event], None],
+        statistics: Statistics | None = None,
+    ) -> None:
+        self._statistics = statistics
         self._table = table
         self._committed = committed
         self._handle = handle
@@ -56,8 +66,12 @@ class GivenPreparation:
                 header = await asyncio.to_thread(read_header, model_file)
                 model_preparation = preparation_in(header.metadata or {})
 
-            committed.store.preparation = Preparation.for_model(self._table, model_preparation).to_json()
+            if self._statistics is None:
+                committed.store.preparation = Preparation.for_model(self._table, model_preparation).to_json()
+            else:
+                self._statistics.keep_scaling(model_preparation)
         except (ValueError, TypeError) as error:
-            self._handle(m.InitialModelUnusable(f"the initial model cannot be evaluated: {error}"))
+            use = "evaluated" if self._statistics is None else "loaded"
+            self._handle(m.InitialModelUnusable(f"the initial model cannot be {use}: {error}"))
         finally:
             self._settled.set()

@@ -14,6 +14,7 @@ from metisfl.disclosure.persons import least_rows
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec.derived import recipe_of
 from metisfl.spec.table import StatisticsMode, TableSpec
+from metisfl.tables.kept_scaling import with_scaling_of
 from metisfl.tables.preparation import Preparation
 from metisfl.tables.private_statistics import PrivateQuestion
 from metisfl.tables.quantiles import QuantileSearch
@@ -59,6 +60,7 @@ class Statistics(SumsHost[Question]):
         )
         self.splits = Splits(self._committed, self._background)
         self._json = ""
+        self._trained: Preparation | None = None
         # Exact statistics of an earlier federation must not pass for private ones.
         self._declaration = table.model_dump_json(
             include={"columns", "recipe", "target", "person", "statistics" if private else "min_count"},
@@ -320,9 +322,17 @@ class Statistics(SumsHost[Question]):
             self._connections.renew_all("the statistics have changed")
         self._conclude()
 
+    def keep_scaling(self, model_preparation: str) -> None:
+        """Scale the table as the model's file says, where that fits. Call this before learners join."""
+        with suppress(ValueError):  # The model may have no preparation.
+            self._trained = Preparation.model_validate_json(model_preparation)
+        self._use(self.document)
+
     def _use(self, document: StatisticsDocument | None) -> None:
         """Make these the current statistics, and derive the table's preparation if the federation trains."""
         self.document = document
+        if document is not None and self._trained is not None:
+            document = with_scaling_of(self._trained, self.table, document)
         self._json = "" if document is None else document.to_json()
         if not self.pending and self.table.statistics is not StatisticsMode.ONLY:
             self._committed.store.preparation = Preparation.of(self.table, document).to_json()

@@ -15,7 +15,7 @@ from metisfl_controller.conductor.tables.sums.host import Services
 
 @dataclass(frozen=True)
 class TableWork:
-    """The work for a federation's table. At most one field is set, and none if the federation has no table."""
+    """The work for a federation's table. No field is set if the federation has no table."""
 
     analyses: Analyses | None = None
     statistics: Statistics | None = None
@@ -33,7 +33,12 @@ class TableWork:
         if spec.evaluates_only:
             return cls(given_preparation=GivenPreparation(table, committed, services.connections.handle))
         private = PrivateStatistics(spec, privacy, committed) if table.is_private else None
-        return cls(statistics=Statistics(table, services, private))
+        statistics = Statistics(table, services, private)
+        # A group gets its scaling from its parent.
+        if spec.parent is not None or not (table.has_statistics and spec.kind.facts.has_rounds):
+            return cls(statistics=statistics)
+        given = GivenPreparation(table, committed, services.connections.handle, statistics)
+        return cls(statistics=statistics, given_preparation=given)
 
     @property
     def sums(self) -> Analyses | Statistics | None:

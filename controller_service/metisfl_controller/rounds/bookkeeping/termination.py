@@ -84,6 +84,11 @@ class Termination:
         gone = {name for name in self._evaluating_learners if name in plan.departed or not plan.is_member(name)}
         return Panel.of(reports, frozenset(gone))
 
+    @property
+    def comparison(self) -> Comparison:
+        """The comparison of the versions that learners have evaluated."""
+        return self._comparisons[MetricSource.LEARNERS]
+
     def observe(self, observed: Observed) -> Conclusion | None:
         """Return a conclusion if the metrics end the federation. For each source, each version counts once, and only if
         it is newer than the previous ones and can be compared with them."""

@@ -109,6 +109,18 @@ class Comparison:
             return period.versions
         return period.evaluated_by[present]
 
+    def accepts(self, panel: Panel) -> bool:
+        """Return whether metrics of this panel can be compared with those of `versions`."""
+        period = self._periods[-1]
+        alike = period.evaluated_by.get(frozenset(panel.sizes.items()))
+        compared = self.versions()
+        return bool(alike) and (compared is alike or compared is period.versions)
+
+    @property
+    def leaves_out_versions(self) -> bool:
+        """Whether some versions are not among those that are compared now."""
+        return len(self.versions()) < sum(len(period.versions) for period in self._periods)
+
     def alternatives(self) -> list[Sequence[int]]:
         """Return the sets of versions that are compared now, or will be if an absence ends, lasts or recurs."""
         period = self._periods[-1]

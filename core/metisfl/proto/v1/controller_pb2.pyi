@@ -1359,6 +1359,7 @@ class Ready(_message.Message):
     OFFERS_EARLIER_LAYOUT_FIELD_NUMBER: _builtins.int
     USABLE_ROWS_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
+    ROWS_WITHOUT_TARGET_FIELD_NUMBER: _builtins.int
     FINGERPRINTS_FIELD_NUMBER: _builtins.int
     lease_id: _builtins.str
     train_examples: _builtins.int
@@ -1375,6 +1376,10 @@ class Ready(_message.Message):
     """
     partitions: _builtins.int
     """If the learner uses one partition of its data: the number of partitions. Otherwise 0."""
+    rows_without_target: _builtins.int
+    """The further rows of all of its data, which have no target. 0 if usable_rows is 0, below table.minCount, with masks,
+    and if the federation has expressions.
+    """
     @_builtins.property
     def layout(self) -> _model_pb2.Layout: ...
     @_builtins.property
@@ -1409,11 +1414,12 @@ class Ready(_message.Message):
         offers_earlier_layout: _builtins.bool = ...,
         usable_rows: _builtins.int = ...,
         partitions: _builtins.int = ...,
+        rows_without_target: _builtins.int = ...,
         fingerprints: _abc.Iterable[Global___SourceFingerprint] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["layout", b"layout", "unsent", b"unsent"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["fingerprints", b"fingerprints", "held_tasks", b"held_tasks", "input_names", b"input_names", "layout", b"layout", "lease_id", b"lease_id", "offers_earlier_layout", b"offers_earlier_layout", "partitions", b"partitions", "running_task", b"running_task", "test_examples", b"test_examples", "train_examples", b"train_examples", "unsent", b"unsent", "usable_rows", b"usable_rows"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["fingerprints", b"fingerprints", "held_tasks", b"held_tasks", "input_names", b"input_names", "layout", b"layout", "lease_id", b"lease_id", "offers_earlier_layout", b"offers_earlier_layout", "partitions", b"partitions", "rows_without_target", b"rows_without_target", "running_task", b"running_task", "test_examples", b"test_examples", "train_examples", b"train_examples", "unsent", b"unsent", "usable_rows", b"usable_rows"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from metisfl.api import FederationState
 from metisfl.spec import Federation, SpecError
-from metisfl.spec.initial_model import InitialModelSource, InitialModelSpec
+from metisfl.spec.initial_model import InitialModelSource, InitialModelSpec, InitialVersion
 from metisfl_driver.local.folder.ending import RunEnding
 from metisfl_driver.local.folder.marker import RunIdentity
 from metisfl_driver.local.folder.run_folder import RunFolder
@@ -24,6 +24,8 @@ def with_initial_model(federation: Federation, folder: Path, runs: Path) -> Fede
         model_file = _find_file(Path(initial.file), folder)
     elif initial.federation is not None:
         model_file = _last_model(initial.federation, runs)
+        if initial.version is InitialVersion.RESULT:
+            model_file = _result_of(model_file.parent)
     else:
         return federation
     from_file = InitialModelSpec(from_=InitialModelSource.FILE, file=str(model_file), sha256=initial.sha256)
@@ -60,6 +62,20 @@ def _last_model(federation: str, runs: Path) -> Path:
             ]
         )
     return model.absolute()
+
+
+def _result_of(run: Path) -> Path:
+    """Return the file of a run's result. Raises SpecError if it is untrained."""
+    from metisfl.wire.model_files import find_model, is_untrained_model  # NumPy would delay the start of other runs.
+
+    result = find_model(run)
+    try:
+        is_untrained = is_untrained_model(result)
+    except (OSError, ValueError) as error:
+        raise SpecError([f"spec.initialModel.federation: {error}"]) from error
+    if is_untrained:
+        raise SpecError([f"spec.initialModel.federation: the result of {run} is untrained; remove initialModel"])
+    return result
 
 
 class _Progress(IntEnum):

@@ -3,12 +3,19 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
 
 from metisfl.api.changes import TrivialBaseline
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.spec.table import ColumnSpec
 from metisfl.spec.termination import MetricSource
 from metisfl_driver.local.results.record import RunRecord
+
+_ROUNDING = 1e-6
+"""The error of an accuracy that learners have computed in float32."""
+
+_USEFUL_AUC = 0.6
+"""Below this AUC, another threshold would not help."""
 
 
 def trivial_baseline(record: RunRecord) -> TrivialBaseline | None:
@@ -17,6 +24,36 @@ def trivial_baseline(record: RunRecord) -> TrivialBaseline | None:
     This is the accuracy of the most frequent class, or the RMSE of the mean. It is derived from values that the run
     shows anyway, so it discloses nothing more.
     """
+    baseline = _baseline(record)
+    metrics = {metric.name: metric.value for metric in record.result.metrics}
+    if baseline is None or baseline.metric not in metrics or _beats(baseline, metrics, record):
+        return baseline
+    verdict = f"on the held-out examples, the result's {baseline.metric} is no better than the baseline's"
+    if any(curve.thresholds and curve.auc >= _USEFUL_AUC for curve in record.result.roc_curves):
+        verdict += "; the report shows what other thresholds than 0.5 would give"
+    return baseline.model_copy(update={"verdict": verdict})
+
+
+def _beats(baseline: TrivialBaseline, metrics: Mapping[str, float], record: RunRecord) -> bool:
+    value = metrics[baseline.metric]
+    if baseline.metric == "rmse":
+        return value < baseline.value
+    has_two_classes = any(len(matrix.counts) == 2 for matrix in record.result.partial_confusion_matrices)
+    if not (has_two_classes and {"recall", "precision"} <= metrics.keys()):
+        return value > baseline.value + _ROUNDING
+
+    # The shown baseline is that of the training rows, but the held-out share of each class follows from the metrics.
+    recall, precision = metrics["recall"], metrics["precision"]
+    if not (recall and precision):
+        return False
+    errors_per_positive = (1 - recall) + recall * (1 / precision - 1)
+    if not errors_per_positive:
+        return True
+    positive_share = (1 - value) / errors_per_positive
+    return value > max(positive_share, 1 - positive_share) + _ROUNDING
+
+
+def _baseline(record: RunRecord) -> TrivialBaseline | None:
     table = record.federation.spec.derived_table
     target = table.target_column if table else None
     if target is not None and target.values is None:

@@ -15,6 +15,7 @@ from metisfl.api.warnings import WarningReason
 from metisfl.display.formatting import best_text, duration, evaluators_name, number
 from metisfl.display.rows import rows_facts
 from metisfl.display.warnings import closing_lines
+from metisfl.result import UNIMPROVED, UNTRAINED
 from metisfl.spec.status import RowsStatus
 from metisfl.spec.termination import MetricSource
 from metisfl.text import plural
@@ -76,6 +77,8 @@ class Outcome:
     """The best version's metrics, by their shown names."""
 
     result_version: int | None = field(default=None, kw_only=True)
+    is_untrained: bool = field(default=False, kw_only=True)
+    has_external_sites: bool = field(default=False, kw_only=True)
     result_metrics: Mapping[str, MetricValue] = field(default_factory=dict, kw_only=True)
     """The metrics of the run's result, by their shown names."""
 
@@ -148,7 +151,12 @@ class Outcome:
     def _result_as_json(self) -> dict[str, object]:
         model = self.best_model if self.has_earlier_result else self.model
         metrics = {name: metric.value for name, metric in self.result_metrics.items()}
-        return {"version": self.result_version, "model": str(model) if model else None, "metrics": metrics}
+        result: dict[str, object] = {
+            "version": self.result_version,
+            "model": str(model) if model else None,
+            "metrics": metrics,
+        }
+        return {**result, "untrained": True} if self.is_untrained else result
 
     def _best_as_json(self) -> dict[str, object] | None:
         if self.best is None:
@@ -166,6 +174,7 @@ def result_lines(outcome: Outcome, folder: RunFolder, resume_command: str) -> li
         lines.append(f"the last lines of {shown_path(outcome.failed_process.log)}:")
         lines += [f"  {line}" for line in outcome.failed_process.lines] or ["  (empty)"]
     lines += _metric_lines(outcome)
+    lines += [f"  note     {verdict}" for verdict in _verdicts(outcome)]
     if outcome.trained_on:
         lines.append(f"  data     {outcome.trained_on}")
     lines += [f"  {label:<8} {text}" for label, text in rows_facts(outcome.rows)]
@@ -179,6 +188,18 @@ def result_lines(outcome: Outcome, folder: RunFolder, resume_command: str) -> li
     lines += closing_lines(outcome.warnings, outcome.shown_warnings)
     lines += _next_steps(outcome, folder, resume_command)
     return lines
+
+
+def _verdicts(outcome: Outcome) -> list[str]:
+    """Return what a user must know before relying on the result."""
+    if outcome.is_untrained:
+        return [UNTRAINED]
+    verdicts = []
+    if outcome.result_version == 0 and outcome.rounds:
+        verdicts.append(UNIMPROVED)
+    if outcome.baseline and outcome.baseline.verdict:
+        verdicts.append(outcome.baseline.verdict)
+    return verdicts
 
 
 def _ending_line(outcome: Outcome) -> str:
@@ -217,7 +238,8 @@ def _file_lines(outcome: Outcome, folder: RunFolder) -> list[str]:
         lines.append(f"  output   {outcome.output}")
     if outcome.has_personal_tensors and outcome.model:
         lines += _personal_lines(folder)
-    if outcome.report and folder.publication.exists():
+    is_study = outcome.has_external_sites or outcome.model_version is None
+    if is_study and outcome.report and folder.publication.exists():
         lines.append(_publication_line(outcome, folder))
     return lines
 
@@ -286,14 +308,14 @@ def _model_files(outcome: Outcome) -> dict[str, tuple[Path | None, str]]:
     if best is None:
         return {"model": (outcome.model, "")}
     best_file = (outcome.best_model, f" ({best_text(best)})")
-    if not outcome.has_earlier_result:
+    if outcome.has_personal_tensors:
         return {"model": (outcome.model, f" (version {outcome.model_version})"), "best": best_file}
 
     metric = evaluators_name(best.metric) if best.source == MetricSource.EVALUATORS else best.metric
     last_remark = f"version {outcome.model_version}, the last one"
     if outcome.metric_versions.get(metric) == outcome.model_version:
         last_remark += f", {metric} {number(_last_metrics(outcome)[metric])}"
-    return {"best": best_file, "model": (outcome.model, f" ({last_remark})")}
+    return {"result": best_file, "model": (outcome.model, f" ({last_remark})")}
 
 
 def _personal_lines(folder: RunFolder) -> list[str]:

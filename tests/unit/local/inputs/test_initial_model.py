@@ -7,7 +7,9 @@ import os
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pytest
+from safetensors.numpy import save_file
 
 from metisfl.api import FederationState
 from metisfl.spec import SpecError, parse_federation
@@ -73,3 +75,13 @@ def test_a_later_run_that_failed_does_not_replace_a_trained_model(tmp_path: Path
     assert located(tmp_path, **source) == str(partly)
     complete = ended(runs / "digits-1", 100, "Complete", 5)
     assert located(tmp_path, **source) == str(complete)
+
+
+def test_the_result_of_an_earlier_run_is_taken_on_request_unless_it_is_untrained(tmp_path: Path) -> None:
+    best = finished(tmp_path / "runs" / "digits-1", "digits", 100).with_name("best.safetensors")
+    source = {"from": "Federation", "federation": "digits", "version": "Result"}
+    save_file({"w": np.ones(1)}, best)
+    assert located(tmp_path, **source) == str(best)
+    save_file({"w": np.ones(1)}, best, {"metisfl.origin": "untrained"})
+    with pytest.raises(SpecError, match="digits-1 is untrained"):
+        located(tmp_path, **source)

@@ -5,7 +5,7 @@ import json
 import numpy as np
 import pytest
 from sklearn.dummy import DummyClassifier, DummyRegressor
-from sklearn.metrics import confusion_matrix, r2_score, root_mean_squared_error
+from sklearn.metrics import confusion_matrix, precision_score, r2_score, recall_score, root_mean_squared_error
 
 from metisfl.api import ConfusionMatrix, MetricValue, PartialConfusionMatrix
 from metisfl.api.statistics import CategoryCount, ColumnStatistics, StatisticsDocument
@@ -60,3 +60,28 @@ def test_a_regression_is_compared_with_the_mean():
     expected = root_mean_squared_error(y, DummyRegressor().fit(y, y).predict(y))
     assert trivial_baseline(run_with({}, metrics=metrics)).value == pytest.approx(expected)
     assert trivial_baseline(run_with({}, metrics=metrics[:1])) is None
+
+
+@pytest.mark.parametrize("counts", [(345, 0, 15, 0), (340, 5, 10, 5), (341, 4, 9, 6), (0, 15, 0, 345), (6, 9, 4, 341)])
+def test_a_result_is_judged_by_the_held_out_classes_even_if_their_counts_are_hidden(counts):
+    y, predicted = np.repeat([0, 0, 1, 1], counts), np.repeat([0, 1, 0, 1], counts)
+    values = {
+        "accuracy": np.mean(y == predicted),
+        "recall": recall_score(y, predicted),
+        "precision": precision_score(y, predicted, zero_division=0),
+    }
+    metrics = [MetricValue(name=name, value=values[name], version=1, examples=360) for name in values]
+    categories = [CategoryCount(values=["no"], count=940), CategoryCount(values=["yes"], count=60)]
+    column = ColumnStatistics(name="y", learners=4, categories=categories)
+    statistics = StatisticsDocument(learners=4, rows=1000, min_count=11, columns=[column])
+    matrix = PartialConfusionMatrix(version=1, source="Learners", counts=[[None] * 2] * 2, classes=["no", "yes"])
+    target = {"type": "Category", "values": ["no", "yes"]}
+    baseline = trivial_baseline(run_with(target, statistics, partial_confusion_matrices=[matrix], metrics=metrics))
+    assert ("no better" in baseline.verdict) == (values["accuracy"] <= DummyClassifier().fit(y, y).score(y, y))
+
+
+@pytest.mark.parametrize("r2", [-0.1, 0.1])
+def test_a_regression_is_no_better_than_the_mean_without_a_positive_r2(r2):
+    values = {"rmse": 3, "r2": r2}
+    metrics = [MetricValue(name=name, value=values[name], version=1, examples=200, pooled=True) for name in values]
+    assert ("no better" in trivial_baseline(run_with({}, metrics=metrics)).verdict) == (r2 < 0)

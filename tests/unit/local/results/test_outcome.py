@@ -63,6 +63,12 @@ def test_a_run_whose_tracker_failed_says_how_to_send_its_metrics(tmp_path: Path)
     assert "metisfl track " in result_lines(outcome, RunFolder(tmp_path), "")[-1]
 
 
+@pytest.mark.parametrize(("is_untrained", "told"), [(True, "is untrained"), (False, "is the initial model")])
+def test_a_result_on_which_no_round_has_improved_is_named(tmp_path: Path, is_untrained: bool, told: str) -> None:
+    outcome = Outcome(True, True, "", "", 3, 1.0, result_version=0, is_untrained=is_untrained)
+    assert f"the result {told}" in result_lines(outcome, RunFolder(tmp_path), "")[1]
+
+
 def test_an_asynchronous_run_counts_versions(tmp_path: Path) -> None:
     latest = federation_document(rounds(2)).model_copy(update={"protocol": "Asynchronous"})
     lines = result_lines(interrupted(latest, "stopped", 1.0), RunFolder(tmp_path), "resume")
@@ -127,7 +133,7 @@ def test_the_best_version_is_the_result(tmp_path: Path, monkeypatch: pytest.Monk
     assert result_lines(outcome, folder, "")[1:5] == [
         "  accuracy 0.97 (version 2), mean over sites",
         "  loss     0.25 (version 2), mean over sites",
-        "  best     best.safetensors (version 2, loss 0.25)",
+        "  result   best.safetensors (version 2, loss 0.25)",
         "  model    model.safetensors (version 4, the last one, loss 0.555)",
     ]
     document = json.loads(json.dumps(outcome.as_json()))

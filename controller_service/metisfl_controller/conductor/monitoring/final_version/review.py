@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from metisfl.api.warnings import WarningReason
 from metisfl.display.formatting import number
+from metisfl.result import is_untrained
 from metisfl_controller.conductor.monitoring.final_version.account import Account
 from metisfl_controller.conductor.monitoring.final_version.divergence import TrainingLoss, divergence, loss_name
 from metisfl_controller.rounds.plan import Plan
@@ -76,6 +77,8 @@ class FinalReview:
             return ""
 
         result = self.committed.result
+        if result is not None and is_untrained(result.version, initial_model_is_given=self.plan.initial_model_is_given):
+            return f"{rise}, and no version is better than the untrained one; check the data and the learning rate"
         if result is not None and result.version < final.version:
             return f"{rise}, so use the run's result, which is version {result.version}, and not the final version"
         if training_loss is not None and training_loss.last < training_loss.first / 2:

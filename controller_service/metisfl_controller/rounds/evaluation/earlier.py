@@ -1,0 +1,113 @@
+"""Lets the learners evaluate the earlier result when the comparison begins again on other held-out examples.
+
+That version then stays the result until another one beats it. Otherwise, a run that is continued with more rows could
+only choose among versions that descend from its last one, which has often overfitted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.bookkeeping.learners import Learners
+from metisfl_controller.rounds.bookkeeping.termination import Termination
+from metisfl_controller.rounds.plan import Plan
+from metisfl_controller.rounds.values.deadline import Deadline
+from metisfl_controller.rounds.values.evaluation import Evaluation
+from metisfl_controller.rounds.values.names import by_number
+from metisfl_controller.rounds.values.tasks import Kind, TaskId
+
+
+class EarlierEvaluation:
+    """Evaluates the earlier results one after the other, while nobody trains. Only the history knows which they are.
+
+    It does not wait for absent learners. Metrics that lack one are dropped, and the end of the run tries once more.
+    """
+
+    def __init__(self, learners: Learners, termination: Termination) -> None:
+        self._learners = learners
+        self._termination = termination
+        self._compared: Sequence[int] | None = None
+        """The versions that were being compared at the last `begin`."""
+        self._then: Callable[[], None] | None = None
+        self._remaining: list[int] | None = None
+        """The versions that are still to be evaluated; None until the history has named them."""
+        self._evaluation: Evaluation | None = None
+        self._asked: dict[str, TaskId] = {}
+        self._attempt = 1
+        self._deadline = Deadline(0.0)
+
+    @property
+    def is_running(self) -> bool:
+        return self._then is not None
+
+    def may_be_needed(self, plan: Plan) -> bool:
+        is_sampled = plan.selects_a_subset or self._termination.learners_take_turns
+        return plan.evaluates_earlier_results and not is_sampled and self._termination.comparison.leaves_out_versions
+
+    def is_due_between_rounds(self, plan: Plan) -> bool:
+        has_begun_again = self._termination.comparison.versions() is not self._compared
+        return has_begun_again and not plan.works_between_rounds and self.may_be_needed(plan)
+
+    def begin(self, then: Callable[[], None]) -> None:
+        """Ask for the earlier results. `step` calls `then` when it has finished with them."""
+        self._compared = self._termination.comparison.versions()
+        self._then = then
+        self._remaining = None
+        self._learners.emit(m.FindEarlierResults())
+
+    def handle(self, event: m.Event) -> None:
+        """Process an event of the state machine. Events that do not concern this evaluation are ignored."""
+        match event:
+            case m.EarlierResultsFound(versions):
+                self._remaining = list(versions)
+            case m.Evaluated(learner, version, report) if self._evaluation and self._evaluation.awaits(version):
+                self._evaluation.reports[learner] = report
+                self._asked.pop(learner, None)
+            case m.LearnerLost(learner) | m.LearnerReady(learner):
+                self._asked.pop(learner, None)
+            case m.TaskFailed(task) if self._asked.get(task.learner) == task:
+                del self._asked[task.learner]
+            case _:
+                pass
+
+    def step(self, plan: Plan, now: float) -> None:
+        """Record the metrics that are complete, and go on to the next version."""
+        if self._remaining is None or self._then is None:
+            return
+        if self._evaluation is not None:
+            if self._waits_for_reports(now):
+                return
+            self._record(self._evaluation)
+            self._evaluation = None
+        if self._remaining:
+            self._ask(self._remaining.pop(0), plan.deadline(now))
+        else:
+            then, self._then = self._then, None
+            then()
+
+    def _ask(self, version: int, deadline: Deadline) -> None:
+        learners = self._learners
+        self._evaluation = Evaluation(version)
+        self._deadline = deadline
+        self._attempt += 1  # A learner would take the same id for a task that it has already done.
+        for learner in by_number(learners.ready):
+            learners.discard_others(None, learners.take_reported(learner))
+            task = self._asked[learner] = learners.task(Kind.EVALUATE, version, learner, self._attempt)
+            learners.emit(m.Dispatch(task, version, evaluate=True, deadline=deadline.at, may_be_final=True))
+
+    def _waits_for_reports(self, now: float) -> bool:
+        """Return whether a report may still arrive. After the deadline, this cancels the remaining tasks."""
+        if self._asked and self._deadline.has_passed(
+            now, lambda: self._learners.progress.any_working(self._asked, now)
+        ):
+            for task in self._asked.values():
+                self._learners.discard(task, "its deadline has passed")
+            self._asked.clear()
+        return bool(self._asked)
+
+    def _record(self, evaluation: Evaluation) -> None:
+        panel = self._termination.panel_of(evaluation.reports)
+        means = evaluation.means()
+        if means and self._termination.comparison.accepts(panel):
+            self._learners.emit(m.RecordMetrics(evaluation.version, means, reports=evaluation.reports, panel=panel))

@@ -1,0 +1,39 @@
+"""Keeps the scaling of a model that is trained further on other rows. Pure.
+
+Weights belong to one scaling. With each month's new means, last month's result would become another model before its
+first round, and could not be compared with what follows.
+"""
+
+from __future__ import annotations
+
+from metisfl.api.statistics import ColumnStatistics, StatisticsDocument
+from metisfl.spec.table import Scaling, TableSpec
+from metisfl.tables.preparation import NumberPreparation, Preparation
+
+_MOST_CHANGE = 3
+"""A column is scaled anew if its mean has moved by more deviations, or its deviation has changed by a larger factor."""
+
+
+def with_scaling_of(trained: Preparation, table: TableSpec, statistics: StatisticsDocument) -> StatisticsDocument:
+    """Return the statistics from which `Preparation.of` derives the scaling that a model was `trained` with.
+
+    Statistics are the form in which learners and aggregators of all releases accept a scaling.
+    """
+    is_alike = (
+        trained.table.scaling is table.scaling is Scaling.STANDARD and trained.table.is_private == table.is_private
+    )
+    if not is_alike or trained.other_formula(table):
+        return statistics
+    numbers = {**trained.numbers, trained.table.target or "": trained.target}
+    columns = [_kept(column, numbers.get(column.name)) for column in statistics.columns]
+    return statistics.model_copy(update={"columns": columns})
+
+
+def _kept(column: ColumnStatistics, trained: NumberPreparation | None) -> ColumnStatistics:
+    if trained is None or column.mean is None:
+        return column
+    scales = (column.deviation or trained.scale, trained.scale)
+    has_moved = abs(column.mean - trained.offset) > _MOST_CHANGE * trained.scale
+    if has_moved or max(scales) > _MOST_CHANGE * min(scales):
+        return column
+    return column.model_copy(update={"mean": trained.offset, "deviation": trained.scale})
