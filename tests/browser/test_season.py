@@ -14,6 +14,7 @@ from safetensors.numpy import load_file
 from metisfl import find_model
 from metisfl_cli.main import main
 from tests.support.coordinator import study  # noqa: F401 - a fixture
+from tests.support.table_template import with_plain_network
 
 ROWS = {"north": 400, "south": 250, "west": 150, "east": 200}
 FIRST_SITES = ["north", "south", "west"]
@@ -71,6 +72,8 @@ def scores(model, scale, tables):
     metrics = {
         "accuracy": np.mean((risks > 0.5) == classes),
         "auc": np.mean(risks[classes == 1, None] > risks[classes == 0]),
+        "recall": np.mean(risks[classes == 1] > 0.5),
+        "precision": np.mean(classes[risks > 0.5]),
         "loss": -np.log(np.where(classes, risks, 1 - risks)).mean(),
     }
     return metrics, np.bincount(2 * classes + (risks > 0.5), minlength=4).reshape(2, 2)
@@ -90,7 +93,7 @@ def metisfl(*arguments):
 def run_season(study):  # noqa: F811
     write_table(study.root / "sample.csv", 600, seed=0)
     metisfl("new", study.root / "project", "--data", study.root / "sample.csv", "--target", "relapse")
-    code = (study.root / "project" / "learner.py").read_text() + SITE
+    code = with_plain_network((study.root / "project" / "learner.py").read_text()) + SITE
     for old, new in EDITS.items():
         assert old in code, f"the template no longer has {old}"
         code = code.replace(old, new)
@@ -170,7 +173,8 @@ def test_everything_describes_the_result(study, browser):  # noqa: F811
     assert about["Tested on"] == f"{matrix.sum()} held-out examples at 3 sites"
 
     lines = browser.text("#figures").splitlines()
-    figures = dict(zip(lines[:12:3], map(float, lines[1:12:3]), strict=True))
+    figures = dict(zip(lines[:18:3], map(float, lines[1:18:3]), strict=True))
+    figures["loss"] = figures.pop("best loss")
     assert figures.pop("baseline accuracy") == pytest.approx(matrix.sum(axis=1).max() / matrix.sum(), abs=1e-4)
     assert figures == close
     roc = re.match(rf"AUC ([\d.]+): version {LAST_GOOD} ", browser.text("#roc figcaption"))

@@ -18,6 +18,7 @@ from metisfl.spec.table import ColumnType, TableSpec, comparable
 from metisfl.tables.preparation import is_missing
 from metisfl.text import listed
 from metisfl_cli.projects.dates import with_date_parts
+from metisfl_cli.projects.division import Division, choose_division
 from metisfl_cli.projects.notes import Notes
 from metisfl_cli.projects.tables import check_draft, show_note, unchecked_draft
 from metisfl_learner.tables.categories import finder
@@ -30,6 +31,9 @@ from metisfl_learner.tables.reading import TableRows, read_rows
 Json: TypeAlias = dict[str, Any]
 
 _WHOLE_NUMBER = re.compile(r"-?[0-9]+")
+_RARE_SHARE = 0.25
+_NEGATIVE = ("0", "no", "n", "false", "negative")
+"""Values that nobody would expect to be the positive class, however rare they are."""
 
 
 class SiteTables(NamedTuple):
@@ -42,13 +46,20 @@ class SiteTables(NamedTuple):
     rows: list[int]
     """The number of rows in each file."""
 
+    division: Division
+
 
 def draft_for_sites(
-    files: Sequence[Path], target: str | None, target_type: ColumnType | None, parameters: Mapping[str, str]
+    files: Sequence[Path],
+    target: str | None,
+    target_type: ColumnType | None,
+    parameters: Mapping[str, str],
+    learners: int,
 ) -> SiteTables:
     """Declare the usable columns that all files have, with the categories that any file has.
 
     This prints notes on what the user should check. `target_type` is None if the target's values decide it.
+    `learners` is the preferred number of learners for each file.
     """
     types = {comparable(target): target_type} if target and target_type else {}
     drafts, notes = _draft_each_file(files, target, types, parameters)
@@ -66,7 +77,8 @@ def draft_for_sites(
         for of_file in rows:
             if is_missing(of_file.columns[table["target"]]).all():
                 raise click.ClickException(f"{of_file.name}: the target '{table['target']}' has no values")
-        table = _without_constant_inputs(table, rows, notes)
+        table, division = _with_division(table, rows, learners, notes)
+        table = _with_rare_class_last(_without_constant_inputs(table, rows, notes), rows)
     finally:
         for text in notes.summary():
             show_note(text)
@@ -76,7 +88,32 @@ def draft_for_sites(
             f"no column of {listed(map(str, files))} can be an input of a model that predicts '{table['target']}'. "
             f"Inputs are numbers, categories and dates. {FOR_TEXTS}"
         )
-    return SiteTables(table, found_parameters, [len(each.numbers) for each in rows])
+    return SiteTables(table, found_parameters, [len(each.numbers) for each in rows], division)
+
+
+def _with_division(table: Json, files: Sequence[TableRows], learners: int, notes: Notes) -> tuple[Json, Division]:
+    """Return the table and the division of its rows. The table loses `person` if whole persons cannot be held out."""
+    if division := choose_division(TableSpec.model_validate(table), files, learners):
+        return table, division
+    return _with_division(_without_person(table, "there are too few to hold any out", notes), files, learners, notes)
+
+
+def _without_person(table: Json, reason: str, notes: Notes) -> Json:
+    notes.add(Note(f"table.person is not set after all, so the metrics may be too good for new persons: {reason}"))
+    return {key: value for key, value in table.items() if key != "person"}
+
+
+def _with_rare_class_last(table: Json, files: Sequence[TableRows]) -> Json:
+    """Make the rare one of two classes the second, which recall, precision and thresholds describe."""
+    target = next(column for column in table["columns"] if column["name"] == table["target"])
+    classes = target.get("values", ())
+    if len(classes) != 2 or comparable(classes[0]) in _NEGATIVE:
+        return table
+    codes = np.concatenate([rows.columns[target["name"]] for rows in files])
+    if np.mean(codes[codes >= 0] == 0) >= _RARE_SHARE:
+        return table
+    columns = [{**column, "values": classes[::-1]} if column is target else column for column in table["columns"]]
+    return {**table, "columns": columns}
 
 
 def _read_files(
@@ -97,9 +134,7 @@ def _read_files(
     except TableError as error:
         if table.person is None or error.column != table.person:
             raise click.ClickException(str(error)) from error
-        notes.add(Note(f"table.person is not set after all, so the metrics may be too good for new persons: {error}"))
-        without_person = {key: value for key, value in drafted.items() if key != "person"}
-        return _read_files(without_person, parameters, notes)
+        return _read_files(_without_person(drafted, str(error), notes), parameters, notes)
 
 
 def _without_constant_inputs(table: Json, files: Sequence[TableRows], notes: Notes) -> Json:

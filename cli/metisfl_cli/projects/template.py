@@ -28,7 +28,9 @@ DEFAULT_NAME = "my-federation"
 _TEMPLATES = Path(__file__).parent.parent / "templates"
 _EXPORT_RESULT = "metisfl model export . trained --version result"
 _DIVIDING_LEARNERS = 3
-_LEAST_BATCHES = 40
+_LEAST_BATCHES = 8
+_MANY_ROWS = 5000
+"""A learner with so many rows takes enough steps in one epoch."""
 
 
 @dataclass(frozen=True)
@@ -105,14 +107,18 @@ def for_table(files: Sequence[Path], target: str | None, task: str | None, param
     from metisfl_cli.projects.site_tables import draft_for_sites
 
     target_type = ColumnType(TASKS[task]) if task else None
-    drafted, own_parameters, rows = draft_for_sites(files, target, target_type, parameters)
+    learners = _DIVIDING_LEARNERS if len(files) == 1 else 1
+    drafted, own_parameters, rows, division = draft_for_sites(files, target, target_type, parameters, learners)
     columns = {column["name"]: column for column in drafted["columns"]}
     _show_task(columns[drafted["target"]], is_chosen=task is not None)
 
+    rows_per_learner = sum(rows) // (len(files) * division.learners)
     replacements = {
         "  table: TABLE": table_yaml(drafted),
-        "BATCH_SIZE": str(_batch_size(rows)),
-        **_group_replacements(site_names(files), files, parameters, own_parameters),
+        "EPOCHS": "1" if rows_per_learner >= _MANY_ROWS else "2",
+        "BATCH_SIZE": str(_batch_size(rows_per_learner)),
+        "held_out=0.2": f"held_out={division.held_out}",
+        **_group_replacements(site_names(files), files, parameters, own_parameters, division.learners),
     }
     commands = ("metisfl predict trained TABLE -o predictions.csv", "metisfl evaluate trained TABLE", _EXPORT_RESULT)
     return Template(
@@ -120,10 +126,11 @@ def for_table(files: Sequence[Path], target: str | None, task: str | None, param
     )
 
 
-def _batch_size(rows: Sequence[int]) -> int:
-    """Return the batch size for files with these numbers of rows. Small batches make a large table slow."""
-    rows_per_learner = min(rows) if len(rows) > 1 else rows[0] // _DIVIDING_LEARNERS
-    return next((size for size in (128, 64, 32) if rows_per_learner >= _LEAST_BATCHES * size), 16)
+def _batch_size(rows_per_learner: int) -> int:
+    """Return the batch size for learners with so many rows on average. Small batches make a large table slow."""
+    if rows_per_learner >= 2 * _MANY_ROWS:
+        return 512
+    return next((size for size in (256, 128, 64, 32) if rows_per_learner >= _LEAST_BATCHES * size), 16)
 
 
 def _show_task(target: Mapping[str, Any], *, is_chosen: bool) -> None:
@@ -138,6 +145,8 @@ def _show_task(target: Mapping[str, Any], *, is_chosen: bool) -> None:
         if could_be_amounts and not is_chosen:
             line += "; if its values are amounts, use --task regression"
         click.echo(f"{line}\nclasses: {listed(classes)}")
+        if len(classes) == 2:
+            click.echo(f"recall, precision and thresholds refer to the second class, '{classes[1]}'")
     else:
         line = f"task: regression, which predicts '{target['name']}' as a number"
         if not is_chosen:
@@ -150,6 +159,7 @@ def _group_replacements(
     paths: Sequence[Path],
     parameters: Mapping[str, str],
     own_parameters: Mapping[Path, Mapping[str, str]],
+    dividing_learners: int = _DIVIDING_LEARNERS,
 ) -> dict[str, str]:
     """Return the template's replacements that define the learner groups and give them their data.
 
@@ -158,9 +168,9 @@ def _group_replacements(
     if len(paths) == 1:
         common_parameters = {"data": str(paths[0]), **parameters, **own_parameters.get(paths[0], {})}
         group_lines = [
-            "    # Three learners divide the data among them.",
+            "    # These learners divide the data among them.",
             "    - name: site",
-            f"      replicas: {_DIVIDING_LEARNERS}",
+            f"      replicas: {dividing_learners}",
         ]
     else:
         common_parameters = dict(parameters)

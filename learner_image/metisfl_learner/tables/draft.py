@@ -38,11 +38,8 @@ _MAX_CODES = 10
 _RARE = 11
 """The number of rows below which a value counts as rare, and could identify somebody."""
 
-_MIN_PERSONS = 50
-"""The least number of persons for which a column becomes `table.person`.
-
-With fewer, a learner that gets a part of the file would often have none to hold out.
-"""
+_MANY_PERSONS = 50
+"""With so many values, any identifier that repeats becomes `table.person`. With fewer, it may be that of a ward."""
 
 _TEXT_WORDS = 4
 """A column with too many values for a category is free text if these have at least so many words on average."""
@@ -52,6 +49,8 @@ _LEAST_DATE = 20_000
 """A recent date is a larger number than this, whether it counts a spreadsheet's days or seconds, or is YYYYMMDD."""
 
 _PERSON = "patient|pat|subject|participant|person|record|case|study|row|sample|customer|client"
+_ONLY_PERSON = re.compile(r"(patient|pat|u?subj(ect)?|participant|person|mrn|ssn)\W?(id|no|nb?r|num|number|#)?$")
+_NAMES_PERSON = re.compile(rf"{_PERSON}|u?subj|user|student|child|animal|mrn|ssn|id$")
 _IDENTIFIER = re.compile(
     rf"(.*\W)?(id|identifier|uuid|guid|mrn|ssn|usubjid|subjid)|({_PERSON})\W?(id|no|nb?r|num|number|#|name|code)\.?|"
     r"patient|subject|participant|(first|last|full|sur)? ?name|e-?mail|unnamed: \d+|\.\.\.1"
@@ -162,15 +161,16 @@ def _person_column(columns: Sequence[_Column], note: Callable[[str], None]) -> s
     if not repeating:
         return None
 
-    def rank(candidate: _Column) -> tuple[bool, bool, int]:
-        # Columns such as ward_id repeat too, but have few values.
+    def rank(candidate: _Column) -> tuple[bool, bool, bool, int]:
+        # A person can have many visits or samples, which have identifiers too.
         value_count = len(candidate.counts)
-        return value_count >= _MIN_PERSONS, candidate.names_person, value_count
+        is_clear = _ONLY_PERSON.match(comparable(candidate.name)) is not None
+        return is_clear, value_count >= _MANY_PERSONS, candidate.names_person, value_count
 
     column = max(repeating, key=rank)
     observation = f"column '{column.name}' has {len(column.counts)} different values in {len(column.rows)} rows"
     is_complete = column.counts.total() == len(column.rows)
-    if len(column.counts) >= _MIN_PERSONS and is_complete:
+    if (column.names_person or len(column.counts) >= _MANY_PERSONS) and is_complete:
         note(f"{observation}, so it becomes table.person: rows with the same value are held out together")
         return column.name
     note(
@@ -259,7 +259,7 @@ class _Column:
 
     @property
     def names_person(self) -> bool:
-        return re.match(_PERSON, comparable(self.name)) is not None
+        return _NAMES_PERSON.match(comparable(self.name)) is not None
 
     @property
     def has_many_words(self) -> bool:

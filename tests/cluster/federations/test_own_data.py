@@ -16,6 +16,7 @@ from safetensors.torch import load_file
 
 from metisfl_cli.main import main
 from tests.support.local_runs import report_data
+from tests.support.table_template import with_plain_network
 
 ROWS = {"north": 900, "south": 300, "east": 500, "judge": 230}
 RATE = 0.2
@@ -92,7 +93,7 @@ def test_every_row_is_used_once_and_the_model_is_that_of_a_plain_loop(restricted
             assert "copied and verified" in output
     metisfl("new", "study", "--data", "north/table.csv", "--target", "outcome")
     document = yaml.safe_load((tmp_path / "study/federation.yaml").read_text())
-    code = (tmp_path / "study/learner.py").read_text()
+    code = with_plain_network((tmp_path / "study/learner.py").read_text())
     for before, after in EDITS.items():
         assert before in code
         code = code.replace(before, after)

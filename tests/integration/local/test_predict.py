@@ -19,6 +19,7 @@ from sklearn.metrics import root_mean_squared_error
 from torch import nn
 
 from tests.support import commands
+from tests.support.table_template import with_plain_network
 from tests.support.waiting import HANG_SECONDS
 
 PEAK_MEMORY = """
@@ -44,7 +45,7 @@ def plain_predictions(file: Path, frame: pd.DataFrame, activation: type[nn.Modul
         scaling = json.loads(opened.metadata()["metisfl.preparation"])
     x = np.column_stack([(frame[name] - each["offset"]) / each["scale"] for name, each in scaling["numbers"].items()])
     network = nn.Sequential(nn.Linear(2, 64), activation(), nn.Linear(64, 1))
-    network.load_state_dict({name.removeprefix("network."): tensor for name, tensor in load_file(file).items()})
+    network.load_state_dict(load_file(file))
     outputs = network(torch.tensor(x, dtype=torch.float32)).detach().numpy()[:, 0]
     return scaling["target"]["offset"] + scaling["target"]["scale"] * outputs
 
@@ -67,11 +68,12 @@ def test_the_result_of_the_earlier_code_outlives_its_project(tmp_path: Path) -> 
     test = houses(100)
     test.to_csv(tmp_path / "test.csv", index=False)
     metisfl(tmp_path, "new", "project", "--data", "rows.csv", "--target", "price")
+    code = tmp_path / "project" / "learner.py"
+    code.write_text(with_plain_network(code.read_text()))
     run = ["run", "project", "--output", "run", "--set", "learnerGroups.0.replicas=1"]
     metisfl(tmp_path, *run, "--set", "termination.maxRounds=4")
 
     # The new code hardly trains, so the result remains a version of the earlier code.
-    code = tmp_path / "project" / "learner.py"
     code.write_text(code.read_text().replace("nn.ReLU()", "nn.Tanh()"))
     metisfl(tmp_path, *run, "--resume", "--set", "termination.maxRounds=5", "--set", "training.learningRate=0.000001")
     best = json.loads((tmp_path / "run/summary.json").read_text())["document"]["best"]["version"]

@@ -13,6 +13,7 @@ from click.testing import CliRunner
 from safetensors.numpy import load_file
 
 from metisfl_cli.main import main
+from tests.support.table_template import with_plain_network
 from tests.support.waiting import HANG_SECONDS
 
 ROWS = {"north": 300, "south": 150, "west": 50, "east": 100}
@@ -56,7 +57,7 @@ def generated_project(folder):
     arguments = ["new", str(folder / "project"), "--data", str(folder / "sample.csv"), "--target", "outcome"]
     created = CliRunner().invoke(main, arguments)
     assert created.exit_code == 0, created.output
-    code = (folder / "project" / "learner.py").read_text()
+    code = with_plain_network((folder / "project" / "learner.py").read_text())
     code = replaced(code, "held_out=0.2", "held_out=0")
     code = replaced(code, "optimizer=torch.optim.Adam,", "")
     spec = yaml.safe_load((folder / "project" / "federation.yaml").read_text())["spec"]

@@ -22,6 +22,7 @@ from metisfl_cli.main import main
 from metisfl_controller.state.store import Store
 from metisfl_driver.local.folder.marker import RunIdentity
 from tests.support.committed_versions import record
+from tests.support.table_template import with_plain_network
 
 TEMPLATES = Path(metisfl_cli.__file__).parent / "templates"
 ENTRYPOINT = "learner:MyLearner"
@@ -42,6 +43,9 @@ def command(*words):
 
 def project(template="table", folder="project"):
     shutil.copytree(TEMPLATES / template, folder, ignore=shutil.ignore_patterns("__pycache__", "*.yaml"))
+    if template == "table":
+        code = Path(folder, "learner.py")
+        code.write_text(with_plain_network(code.read_text()))
     return Path(folder)
 
 
@@ -78,7 +82,7 @@ def federation(parameters=(), command=None, **spec):
     }
 
 
-def train(model, parameters=(), *, prefix="", classes=(), keeps_code=True, code="project", **spec):
+def train(model, parameters=(), *, classes=(), keeps_code=True, code="project", **spec):
     """Start or continue the run in the folder `run` for one round, which gives the weights of `model`."""
     document = federation(parameters, **spec)
     parsed = parse_federation(document)
@@ -88,7 +92,7 @@ def train(model, parameters=(), *, prefix="", classes=(), keeps_code=True, code=
         RunIdentity("study", "u-1").mark(folder)
     (folder / "federation.yaml").write_text(yaml_text(document))
 
-    arrays = {prefix + name: tensor.numpy() for name, tensor in model.state_dict().items()}
+    arrays = {name: tensor.numpy() for name, tensor in model.state_dict().items()}
     layout = Layout.of(arrays)
     names = InputNames({"classes": NameList.of(classes, as_text=True)} if classes else {})
     with closing(Store(folder, "u-1", "study", checkpoints=True, code_folders=[Path(code)])) as store:

@@ -25,7 +25,7 @@ def regression():
     """A run whose project is gone, and the function that it has learned."""
     project()
     model = network(1)
-    train(model, {"table.missing.weight": "-999"}, prefix="network.", table=table())
+    train(model, {"table.missing.weight": "-999"}, table=table())
     shutil.rmtree("project")
     return lambda frame: 100 + 20 * model(inputs(frame)).detach().numpy()[:, 0]
 
@@ -240,7 +240,7 @@ def test_dates_are_read_in_the_day_order_of_the_training_whatever_a_batch_sugges
     model = torch.nn.Sequential(torch.nn.Linear(11, 64), torch.nn.ReLU(), torch.nn.Linear(64, 1))
     declared = table()
     declared["columns"].append({"name": "seen", "type": "Date", "parts": ["Weekday"]})
-    train(model, {"table.dates.seen": "DD/MM/YYYY"}, prefix="network.", table=declared)
+    train(model, {"table.dates.seen": "DD/MM/YYYY"}, table=declared)
 
     dates = pd.to_datetime([f"2024-{1 + row % 11}-{1 + row % 12}" for row in range(200)])
     weekdays = torch.eye(7)[list(dates.day_of_week)]

@@ -9,9 +9,9 @@ spec:
     parameters: PARAMETERS
   table: TABLE
   training:
-    epochs: 2
+    epochs: EPOCHS
     batchSize: BATCH_SIZE
-    learningRate: "0.003"
+    learningRate: "0.005"
   # Later rounds can overfit, so the result is the version with the lowest held-out loss. predict.py uses it, and so
   # does `metisfl model export . trained --version result`.
   evaluation:
@@ -19,7 +19,7 @@ spec:
   termination:
     # The run ends when ten rounds in a row have not lowered the held-out loss by more than minDelta.
     plateau: {metric: loss, goal: Minimise, rounds: 10, minDelta: "0.0001"}
-    maxRounds: 100
+    maxRounds: 60
   # In a cluster, the controller stops an hour after the end. Commands that need it start it again.
   ttlSecondsAfterFinished: 3600
   learnerGroups: GROUPS

@@ -3,27 +3,56 @@
 A categorical target gives a classifier, and a numeric one a regression.
 """
 
+from functools import partial
+
 import torch
 from torch import nn
 
 from metisfl_learner.adapters.torch import TorchLearner
 
 
-def build_network(inputs, outputs):
-    return nn.Sequential(nn.Linear(inputs, 64), nn.ReLU(), nn.Linear(64, outputs))
+class Network(nn.Module):
+    """One hidden layer, and three additions that have no effect until they are trained."""
+
+    def __init__(self, features, outputs, width=128, bins=24):
+        super().__init__()
+        self.first = nn.Linear(len(features), width)
+        self.last = nn.Sequential(nn.Dropout(0.1), nn.Linear(width, outputs))
+        # With a factor for each input, weight decay turns off the inputs that do not help.
+        self.factors = nn.Parameter(torch.ones(len(features)))
+        # Each number gets four piecewise linear curves (arXiv 2203.05556). Categories have names such as "stage=II".
+        self.numbers = [index for index, name in enumerate(features) if "=" not in name] or [0]
+        self.slopes = nn.Parameter(torch.zeros(len(self.numbers), bins, 4))
+        self.from_curves = nn.Linear(4 * len(self.numbers), width, bias=False)
+        # A second hidden layer is added to the first.
+        self.second = nn.Linear(width, width)
+        nn.init.zeros_(self.second.weight)
+        nn.init.zeros_(self.second.bias)
+        self.register_buffer("edges", torch.linspace(-2.5, 2.5, bins + 1).sinh() / 2, persistent=False)
+
+    def forward(self, x):
+        x = 2 * torch.asinh(x / 2)  # This limits the effect of outliers.
+        lower, upper = self.edges[:-1], self.edges[1:]
+        filled = ((x.T[self.numbers][:, :, None] - lower) / (upper - lower)).clamp(0, 1) - 0.5
+        curves = (filled @ self.slopes).transpose(0, 1).flatten(1)
+        hidden = torch.relu(self.first(x * self.factors) + self.from_curves(curves))
+        return self.last(hidden + nn.functional.gelu(self.second(hidden)))
+
+    def freeze_additions(self):
+        for part in (self.factors, self.slopes, self.from_curves, self.second):
+            part.requires_grad_(False)
 
 
-class Regression(nn.Module):
+class Regression(Network):
     """Returns one prediction for each row, in the unit of the target."""
 
-    def __init__(self, inputs, mean, deviation):
-        super().__init__()
-        self.network = build_network(inputs, 1)
+    def __init__(self, features, mean, deviation):
+        super().__init__(features, 1)
         self.mean = mean
         self.deviation = deviation
 
     def forward(self, x):
-        return self.mean + self.deviation * self.network(x).squeeze(1)
+        return self.mean + self.deviation * super().forward(x).squeeze(1)
 
     def loss(self, predictions, targets):
         """Return a loss that is about 1 for a model that always answers the mean, whatever the target's unit is."""
@@ -35,19 +64,24 @@ def build_model(table):
     if not table.features:
         raise ValueError("the model has no input; declare a column besides the target in spec.table")
     if table.classes:
-        return build_network(len(table.features), len(table.classes))
+        return Network(table.features, len(table.classes))
     mean, deviation = table.target_scale
-    return Regression(len(table.features), mean, deviation)
+    return Regression(table.features, mean, deviation)
 
 
 def choose_metrics(table, context):
     """The metrics that are computed over the held-out rows of all sites together."""
     if not table.classes:
         return ["rmse", "r2"]
-    # For auc, a site sends histograms of its scores, which masks, encryption and noise would not protect.
-    if len(table.classes) <= 8 and not context.protects_updates:
-        return ["confusion_matrix", "auc"]
-    return ["confusion_matrix"] if len(table.classes) <= 128 else []
+    metrics = ["recall", "precision", "confusion_matrix"] if len(table.classes) <= 128 else []
+    # For auc, a site sends histograms of its scores, which only masked metrics protect.
+    if len(table.classes) <= 8 and (not context.protects_updates or getattr(context, "masks_metrics", False)):
+        metrics.append("auc")
+    return metrics
+
+
+def falling_rate(optimizer):
+    return torch.optim.lr_scheduler.LambdaLR(optimizer, lambda epoch: max(0.98**epoch, 0.1))
 
 
 class MyLearner(TorchLearner):
@@ -55,13 +89,20 @@ class MyLearner(TorchLearner):
         # Learners that are given the same file divide its rows. A site with its own file uses all of them.
         table = context.table(context.parameters["data"], held_out=0.2, divide=True)
         model = build_model(table)
+        # The noise of differential privacy outweighs the additions. Sites of release 0.7.0 lack the first attribute.
+        if getattr(context, "learners_add_noise", context.private_training):
+            model.freeze_additions()
+        # The fewer rows all sites have, the simpler the model has to stay.
+        rows = max(1, len(table.train.y)) * max(1, context.partition.count)
+        weight_decay = (4 if table.classes else 0.6) / rows
         super().__init__(
             context,
             model,
             train=table.train,
             test=table.test,
             loss=None if table.classes else model.loss,  # The default is cross-entropy.
-            optimizer=torch.optim.Adam,
+            optimizer=partial(torch.optim.Adam, weight_decay=weight_decay, fused=True),
+            scheduler=falling_rate,
             pooled_metrics=choose_metrics(table, context),
         )
 

@@ -204,9 +204,31 @@ def test_the_rows_of_a_person_stay_at_one_learner_and_on_one_side(heading: str) 
     assert all(len(table.train.y) % 3 == len(table.test.y) % 3 == 0 for table in tables)
 
 
-@pytest.mark.parametrize("persons", [[*range(18)] * 10, ["", *range(90), *range(90)]])
-def test_persons_that_cannot_be_held_out_are_noted(persons: list[object]) -> None:
-    assert "the metrics will be too good for new persons" in new_from("subject", persons).output
+@pytest.mark.parametrize("count", [4, 7, 18])
+def test_a_few_persons_are_held_out_whole_without_a_warning(count: int) -> None:
+    assert new_from("subject", (row // 20 for row in range(20 * count))).exit_code == 0
+    held_out = float(Path("mine/learner.py").read_text().partition("held_out=")[2][:3])
+    contexts = [
+        local_context(terms, {}) for terms in learners_of(FederationFile.read(Path("mine/federation.yaml")).checked())
+    ]
+    tables = [context.table("rows.csv", held_out=held_out, divide=True) for context in contexts]
+    assert all(len(table.train.y) > 0 == len(table.train.y) % 20 == len(table.test.y) % 20 for table in tables)
+    assert any(len(table.test.y) for table in tables)
+    assert not any(context.warnings.latest for context in contexts)
+
+
+@pytest.mark.parametrize(("rare", "common", "order"), [("died", "lived", ["lived", "died"]), ("0", "1", ["0", "1"])])
+def test_a_rare_class_becomes_the_positive_one(rare: str, common: str, order: list[str]) -> None:
+    Path("rows.csv").write_text("age,end\n" + "".join(f"{age}.5,{common if age % 9 else rare}\n" for age in range(99)))
+    assert f"the second class, '{order[1]}'" in new("mine", "--data", "rows.csv", "--target", "end").output
+    assert declared_columns()["end"] == order
+
+
+@pytest.mark.parametrize(
+    ("heading", "persons"), [("ward_id", [*range(18)] * 10), ("subject", ["", *range(90), *range(90)])]
+)
+def test_persons_that_cannot_be_held_out_are_noted(heading: str, persons: list[object]) -> None:
+    assert "the metrics will be too good for new persons" in new_from(heading, persons).output
     assert "person:" not in Path("mine/federation.yaml").read_text()
 
 
