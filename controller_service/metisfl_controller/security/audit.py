@@ -23,6 +23,7 @@ WRITE_SECONDS = 1.0
 class Action(StrEnum):
     ENROLLED = "Enrolled"
     RENEWED = "Renewed"
+    READMITTED = "Readmitted"
     ENROLMENT_REFUSED = "EnrolmentRefused"
     JOINED = "Joined"
     JOIN_REFUSED = "JoinRefused"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NoReturn, Protocol
 
@@ -12,6 +13,7 @@ from metisfl_controller.clock import Clock
 from metisfl_controller.security.audit import Action, Audit
 from metisfl_controller.security.issued import IssuedCertificates, RevokedError, UnknownCertificateError
 from metisfl_controller.security.peers import Peer, peer
+from metisfl_controller.state.records import StateError
 
 
 class NotAdmittedError(Exception):
@@ -51,13 +53,17 @@ class CertificateAuthorizer:
     certificates: IssuedCertificates
     clock: Clock
     audit: Audit
+    readmit: Callable[[Peer, str], None]
+    """See `Enrolment.readmit`."""
 
     def caller(self, context: grpc.aio.ServicerContext) -> str:
         client_name = ""
         try:
             client = peer(context)
             client_name = client.name if client else ""
-            return self._learner_of(client)
+            return self._learner_of(client, context)
+        except StateError as error:
+            raise NotAdmittedError(grpc.StatusCode.UNAVAILABLE, str(error)) from error
         except (IdentityError, RevokedError) as error:
             self._refuse(grpc.StatusCode.PERMISSION_DENIED, str(error), client_name, context)
         except UnknownCertificateError as error:
@@ -68,7 +74,7 @@ class CertificateAuthorizer:
             message = f"the certificate belongs to {caller} and cannot be used for {learner[:80]}"
             self._refuse(grpc.StatusCode.PERMISSION_DENIED, message, learner, context)
 
-    def _learner_of(self, caller: Peer | None) -> str:
+    def _learner_of(self, caller: Peer | None, context: grpc.aio.ServicerContext) -> str:
         """Return the id of the learner to which the client's certificate was issued.
 
         Raises IdentityError, UnknownCertificateError or RevokedError if the certificate is not accepted.
@@ -80,6 +86,8 @@ class CertificateAuthorizer:
             raise IdentityError("a bootstrap certificate only allows the Enroll call: enrol first")
         if identity.federation != self.federation:
             raise IdentityError(f"the certificate belongs to another federation (uid {identity.federation})")
+        if not self.certificates.knows(caller.serial):
+            self.readmit(caller, context.peer())
         # The recorded entry for this key counts, not the name in the certificate, because the root may have signed
         # other authorities.
         return self.certificates.recognise(caller.serial, caller.key, self.clock()).learner

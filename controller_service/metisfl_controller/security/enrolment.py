@@ -12,7 +12,7 @@ import grpc
 from cryptography import x509
 
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.tls.authority import Authority, PublicKey, issue_client
+from metisfl.tls.authority import BACKDATED, Authority, PublicKey, issue_client
 from metisfl.tls.names import BootstrapIdentity, IdentityError, LearnerIdentity
 from metisfl.tls.pem import certificates_pem, issued_by
 from metisfl.tls.requests import RequestError, fingerprint, requested_key
@@ -86,6 +86,24 @@ class Enrolment:
         except (NotAnnouncedError, StateError) as error:
             await context.abort(grpc.StatusCode.UNAVAILABLE, str(error))
         raise AssertionError("abort raises")
+
+    def readmit(self, caller: Peer, address: str) -> None:
+        """Record an unknown certificate if it was issued after the backup from which this controller was restored.
+
+        This happens once for each learner, and then blocks until the entry is stored. Raises StateError.
+        """
+        identity = caller.identity
+        certificate = caller.certificate
+        if not isinstance(identity, LearnerIdentity) or not issued_by(certificate, self.issuer().certificate):
+            return
+        issued_at = certificate.not_valid_before_utc + BACKDATED
+        grant = Grant(identity.group, identity.ordinal, instance="")
+        successor = _issued_entry(certificate, grant, caller.key, issued_at.timestamp())
+        if entries := self.certificates.succession(successor, self.clock()):
+            self.store(entries)
+            self.certificates.load(entries, self.clock())
+            detail = f"certificate {caller.serial} of {issued_at:%Y-%m-%d %H:%M}, which is newer than the stored state"
+            self.audit.record(Action.READMITTED, identity.learner, address, detail)
 
     async def _grant(self, caller: Peer, request: pb.EnrollRequest, key: str) -> Grant:
         """Decide for which learner to issue a certificate: a learner renews its own, and other callers enrol."""

@@ -10,6 +10,9 @@ group. Whether it can get another one in this way depends on where the group run
 
 A certificate can be renewed once. A second renewal with another key means that someone has a copy of it, and is
 refused.
+
+A controller that was restored from a backup does not know the certificates that it has issued since. It accepts such a
+successor in place of the learner's recorded certificates. For that, each learner's newest entry outlasts its expiry.
 """
 
 from __future__ import annotations
@@ -143,6 +146,27 @@ class IssuedCertificates:
             raise RevokedError(f"this certificate of {entry.learner} has been revoked")
         return entry
 
+    def knows(self, serial: str) -> bool:
+        return serial in self._issued
+
+    def succession(self, successor: Issued, now: float) -> list[Issued]:
+        """Return the entries to store and to load if an unknown certificate of this federation's issuer takes over.
+
+        The learner's other certificates become invalid, because whoever still uses one has a copy. The result is empty
+        if the learner is unknown, or was revoked or has enrolled again since the certificate was issued.
+        """
+        entries = [self._issued[serial] for serial in self._serials_by_learner.get(successor.learner, ())]
+        is_excluded = successor.learner in self.revoked or successor.group in self.announced_groups
+        if not entries or is_excluded or not successor.live(now):
+            return []
+        for entry in entries:
+            # A later renewal does not count: it continues a certificate that the successor had already replaced.
+            # Certificates state their times in whole seconds.
+            is_later_holder = not entry.renews and int(entry.issued_at) > successor.issued_at
+            if is_later_holder or (entry.revoked_at or 0) > successor.issued_at:
+                return []
+        return [*(replace(entry, revoked_at=successor.issued_at) for entry in entries), successor]
+
     def add(self, issued: Issued, now: float) -> list[Issued]:
         """Record a signed certificate. Returns the entries to store: this one, and those that it makes invalid."""
         superseded = [
@@ -219,9 +243,13 @@ class IssuedCertificates:
         return [entry for entry in entries if entry.live(now)]
 
     def _revoke(self, now: float) -> list[Issued]:
-        """Mark the valid certificates of all revoked learners as revoked, and return the changed entries."""
-        still_valid = [entry for learner in sorted(self.revoked) for entry in self._live_certificates(learner, now)]
-        revoked = [replace(entry, revoked_at=now) for entry in still_valid]
+        """Mark the certificates of all revoked learners as revoked, and return the changed entries.
+
+        Expired ones are included, because they may have a successor that this controller does not know.
+        """
+        serials = [serial for learner in sorted(self.revoked) for serial in self._serials_by_learner.get(learner, ())]
+        entries = (self._issued[serial] for serial in serials)
+        revoked = [replace(entry, revoked_at=now) for entry in entries if entry.revoked_at is None]
         for entry in revoked:
             self._put_entry(entry)
         return revoked

@@ -65,7 +65,7 @@ class Security:
             clock=clock,
             audit=audit,
         )
-        authorizer = CertificateAuthorizer(uid, certificates, clock, audit)
+        authorizer = CertificateAuthorizer(uid, certificates, clock, audit, enrolment.readmit)
         return cls(authorizer, audit, certificates, store, clock, tls=tls, enrolment=enrolment)
 
     async def amend(self, settings: Settings, spec: FederationSpec) -> None:

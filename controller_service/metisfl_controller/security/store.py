@@ -57,9 +57,13 @@ class SecurityStore:
             raise StateError(f"cannot use {self._directory / 'history.sqlite'}: {error}") from error
 
     def certificates(self, now: float) -> list[Issued]:
-        """Certificates that have not expired. Deletes the others."""
+        """The certificates that have not expired, and each learner's newest one. Deletes the others."""
         with self._transaction() as database:
-            database.execute("DELETE FROM certificates WHERE expires_at <= ?", (now,))
+            database.execute(
+                'DELETE FROM certificates WHERE expires_at <= ? AND ("group", ordinal, issued_at) NOT IN '
+                '(SELECT "group", ordinal, max(issued_at) FROM certificates GROUP BY "group", ordinal)',
+                (now,),
+            )
             return [Issued(**dict(row)) for row in database.execute("SELECT * FROM certificates")]
 
     def keep(self, issued: Iterable[Issued]) -> None:

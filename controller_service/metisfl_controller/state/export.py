@@ -129,14 +129,16 @@ def _member(name: str, file: BinaryIO, sha256: str) -> Member:
 def _remove_untransferable(copy: Path, models: Path, state_copy: Path) -> list[_File]:
     """Remove from a copy of the history what another federation must not get.
 
-    That is the certificates, because their root is not exported, and what the rule keeps about single learners. Deleted
-    data are also removed from the free space of the file.
+    That is the entries of pods' certificates, and what the rule keeps about single learners. The entries of sites stay,
+    so that these keep their places if the same federation is restored. Deleted data are also removed from the free
+    space of the file.
 
     Returns a list with the file that holds the rest of the rule's newest state, or an empty list. If the state has to
     be rewritten, that file is `state_copy`.
     """
     with closing(sqlite3.connect(copy, isolation_level=None)) as database:
-        database.execute("DROP TABLE IF EXISTS certificates")
+        if database.execute("SELECT 1 FROM sqlite_master WHERE name = 'certificates'").fetchone():
+            database.execute("DELETE FROM certificates WHERE instance != ''")
         database.execute("DELETE FROM rule_states WHERE version < (SELECT max(version) FROM rule_states)")
 
         row = database.execute("SELECT version, sha256 FROM rule_states").fetchone()

@@ -141,7 +141,9 @@ async def test_there_is_nothing_to_export_before_the_first_version(served: Calla
     assert "no model version has been committed yet" in answer.json()["detail"]
 
 
-async def test_keys_and_certificates_stay_behind(training: Callable[..., Any], tmp_path: Path) -> None:
+async def test_an_archive_lists_the_certificates_of_sites_but_not_of_pods(
+    training: Callable[..., Any], tmp_path: Path
+) -> None:
     """Issued certificates are in the same file as the history; not even their deleted pages are in the archive."""
     async with training("a-0") as (table, _, _):
         secret = "a certificate's serial"
@@ -149,14 +151,14 @@ async def test_keys_and_certificates_stay_behind(training: Callable[..., Any], t
             closing(sqlite3.connect(tmp_path / "state" / "history.sqlite", timeout=HANG_SECONDS)) as database,
             database,
         ):
-            database.execute("INSERT INTO certificates VALUES (?, 'a', 0, '', 'key', 1, 1e12, '', NULL)", (secret,))
+            database.execute("INSERT INTO certificates VALUES (?, 'a', 0, 'pod', 'key', 1, 1e12, '', NULL)", (secret,))
+            database.execute("INSERT INTO certificates VALUES ('1f', 'b', 0, '', 'key', 1, 1e12, '', NULL)")
             database.execute("INSERT INTO audit VALUES (NULL, 1, 'Enrolled', 'a-0', 'ipv4:10.0.0.1', '')")
         content = (await table.get("/v1/archive")).content
     assert secret.encode() not in content
     unpack(io.BytesIO(content), tmp_path / "restored")
     with closing(sqlite3.connect(tmp_path / "restored" / "history.sqlite")) as database:
-        tables = {name for (name,) in database.execute("SELECT name FROM sqlite_master WHERE type = 'table'")}
-        assert "certificates" not in tables
+        assert database.execute("SELECT serial FROM certificates").fetchall() == [("1f",)]
         assert database.execute("SELECT count(*) FROM audit WHERE peer = 'ipv4:10.0.0.1'").fetchone() == (1,)
 
 

@@ -183,3 +183,26 @@ def test_no_two_keys_hold_first_certificates_of_one_learner(steps: list[tuple], 
             first = [e for e in desk.stored.values() if e.learner == learner and e.live(now) and not e.renews]
             assert len({entry.key for entry in first}) <= 1
             assert {entry.instance for entry in first} <= announced[learner]
+
+
+def issued_after_backup(at: float) -> Issued:
+    return Issued(f"lost-{at}", "a", 0, "", f"key-{at}", at, at + LIFE)
+
+
+@pytest.mark.parametrize("order", [(70.0, 140.0), (140.0, 70.0)])
+def test_after_a_restore_the_newest_successor_holds_the_place(order: tuple[float, float]) -> None:
+    desk = Desk()
+    desk.enrol("first")
+    for at in order:
+        desk.certificates.load(desk.certificates.succession(issued_after_backup(at), 150.0), 150.0)
+    assert desk.certificates.recognise("lost-140.0", "key-140.0", 150.0).learner == "a-0"
+    with pytest.raises((RevokedError, UnknownCertificateError)):
+        desk.certificates.recognise("lost-70.0", "key-70.0", 150.0)
+
+
+def test_a_revocation_excludes_the_successor_of_an_expired_certificate_for_good() -> None:
+    desk = Desk()
+    desk.enrol("first")
+    for revoked in (["a-0"], []):
+        desk.certificates.amend({"a": 2}, (), revoked, 150.0)
+        assert not desk.certificates.succession(issued_after_backup(140.0), 160.0)
