@@ -14,6 +14,9 @@ projects/NAME/*.log            the output of `metisfl run` and `metisfl offer`
 
 from __future__ import annotations
 
+import json
+import re
+from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
@@ -33,6 +36,7 @@ from metisfl_site.offers.daemon import service_lock
 FEDERATION = "federation.yaml"
 """The name of the Federation file in a revision."""
 
+_COPIED_MODEL = re.compile(r'(?<="file":)"[^"]*/(initial-[0-9a-f]{16}[^"/]*)"')
 _Stored = TypeVar("_Stored", bound=SpecModel)
 
 
@@ -117,6 +121,10 @@ class StudyFolder:
 
     def revision(self, number: int) -> Path:
         return self.root / str(number)
+
+    def relocated(self, overrides: Iterable[str]) -> list[str]:
+        """Return a request's overrides with today's path of the initial model's copy, as the folder may have moved."""
+        return [_COPIED_MODEL.sub(lambda copy: json.dumps(str(self.root / copy[1])), text) for text in overrides]
 
     def log(self, command: str) -> Path:
         return self.root / f"{command}.log"

@@ -8,9 +8,9 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 
-from metisfl.api import FederationState
+from metisfl.api import FederationDocument, FederationState
 from metisfl.host.callers import Callers
 from metisfl.tls.pem import PemError
 from metisfl_coordinator.command import Command
@@ -31,6 +31,9 @@ from metisfl_driver.local.results.record import SummaryError, read_record
 from metisfl_site.offers import OfferError
 from metisfl_site.offers.daemon.attempts import Attempts
 from metisfl_site.offers.format.inbox import Inbox
+from metisfl_site.offers.format.keys import read_signing_key
+from metisfl_site.offers.format.offer import Withdrawal, seal, study_id
+from metisfl_site.offers.settings import read_cards
 
 _START_SECONDS = 300
 """How long a run may take until it listens, and an offer until it is in the inbox."""
@@ -187,7 +190,8 @@ class SupervisedStudy:
             self._note(state=State.STARTING)
 
     def _run_arguments(self, request: Request, port: int) -> list[str]:
-        overrides = [*request.overrides, f"security.tls.serverName={self._spec.server_name(self.files.name)}"]
+        overrides = self.files.relocated(request.overrides)
+        overrides.append(f"security.tls.serverName={self._spec.server_name(self.files.name)}")
         arguments = ["run", FEDERATION, "--json", f"--output={self.files.run.root}"]
         arguments += [f"--listen={LOOPBACK}:{port}", f"--endpoint={self._spec.endpoint}"]
         arguments += [f"--set={override}" for override in overrides]
@@ -236,10 +240,24 @@ class SupervisedStudy:
                     is_complete = record.document.state is FederationState.COMPLETE
                     state = State.COMPLETE if is_complete else State.FAILED
                     self._note(state=state, ending=record.ending[:_MAX_MESSAGE], problem="")
+                    if is_complete:
+                        self._withdraw_from_absent(request, record.document)
                     return True
         return False
 
     # ---- the offer
+
+    def _withdraw_from_absent(self, request: Request, final: FederationDocument) -> None:
+        """Withdraw a complete study from the sites that its controller has not seen, which would wait for it."""
+        seen = {each.group for each in (*final.learners, *final.evaluators) if each.last_seen or each.connected}
+        run = RunIdentity.of(self.files.run.root)
+        cards = read_cards(self._folder.sites)
+        for site in (cards.keys() & request.sites) - seen:
+            inbox = Inbox(str(self._folder.inbox), site)
+            for offered in inbox.ids(study_id(run.federation, run.uid)) if run else ():
+                withdrawal = Withdrawal(withdrawn=offered, site=site, issued=datetime.now(UTC))
+                sealed = seal(withdrawal, read_signing_key(self._folder.signing_key), cards[site].key)
+                inbox.put(offered, sealed, withdraws=True)
 
     def _follow_announcement(self, request: Request, now: datetime) -> None:
         if (announcement := self._announcement) is not None:

@@ -238,6 +238,8 @@ def _withdraw(study: str, cards: dict[str, SiteCard], key: Ed25519PrivateKey, to
     from datetime import UTC, datetime
 
     from metisfl_cli.offer_making import offered_to
+    from metisfl_driver.local.folder.marker import RunIdentity
+    from metisfl_driver.local.folder.run_folder import RunFolder
     from metisfl_site.offers.format.inbox import Inbox
     from metisfl_site.offers.format.offer import Withdrawal, seal
 
@@ -252,6 +254,8 @@ def _withdraw(study: str, cards: dict[str, SiteCard], key: Ed25519PrivateKey, to
     _check_still_in_inbox(study_id, sealed_withdrawals, to, withdraws=True)
 
     other_sites = [site for site in cards if site not in sites]
+    if RunIdentity.of(Path(study)) is not None:
+        other_sites = [site for site in other_sites if RunFolder(Path(study)).bundle(site).exists()]
     if other_sites:
         reason = "their part of the inbox does not list it, or may not be read"
         click.echo(f"warning: it is not withdrawn from {', '.join(other_sites)}: {reason}", err=True)

@@ -89,10 +89,13 @@ class Project:
         """Select the files in `folder` for an existing federation's sites. Raises SubmissionError and OSError."""
         selection = select(folder, include, data_paths(federation.spec), records=False)
         # Federation files are not sent. They describe the other sites too, and any edit would count as changed code.
-        for name, file in list(selection.sent.items()):
+        like_tables = [name for name, reason in selection.left_out.items() if reason is Reason.RECORDS]
+        for name in [*selection.sent, *like_tables]:
+            file = selection.sent.get(name, folder / name)
             is_unnamed_yaml = file.suffix in (".yaml", ".yml") and name not in include
             if is_unnamed_yaml and b"metisfl.dev/" in file.read_bytes():
-                del selection.sent[name]
+                selection.sent.pop(name, None)
+                selection.left_out.pop(name, None)
         return cls(folder, federation, selection, embedded, controller_files={}, other_objects=[])
 
     @property

@@ -3,6 +3,7 @@
 import json
 import shutil
 from contextlib import chdir
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
@@ -270,6 +271,45 @@ def test_the_initial_model_is_copied(stage):
     (stage.project / "start.safetensors").unlink()
     stage.settle()
     assert Path(stage.runs[0].federation.spec.initial_model.file).read_bytes() == b"weights"
+
+
+def test_a_moved_folder_keeps_its_initial_model(stage):
+    (stage.project / "start.safetensors").write_bytes(b"weights")
+    stage.start_study("one", initialModel={"from": "File", "file": "start.safetensors"})
+    stage.settle()
+    stage.folder = replace(stage.folder, root=stage.folder.root.rename(stage.root / "restored ü"))
+    stage.restart()
+    stage.settle()
+    assert Path(stage.runs[0].federation.spec.initial_model.file).read_bytes() == b"weights"
+    stage.start_study("one", initialModel={"from": "File", "file": "start.safetensors"})
+
+
+def test_neither_a_long_list_of_sites_nor_an_uninvolved_site_causes_a_warning(stage):
+    for site in "bcdef":
+        card = (stage.folder.sites / "a.pub").read_text()
+        (stage.folder.sites / f"{site}.pub").write_text(card.replace("name: a\n", f"name: {site}\n"))
+    stage.names = list("abcde")
+    (stage.project / "one.yaml").write_text(yaml.safe_dump(stage.federation("one"), default_flow_style=None))
+    assert "not copied" not in stage.coordinator("start", "one.yaml")
+    stage.settle()
+    assert "federation.yaml" not in stage.folder.study("one").log("offer").read_text()
+    stage.coordinator("stop", "one")
+    stage.settle()
+    printed = stage.folder.study("one").log("offer").read_text()
+    assert (printed.count("withdrew"), "warning" in printed) == (5, False)
+
+
+@pytest.mark.parametrize("last_seen", [None, NOW])
+def test_a_complete_study_is_withdrawn_only_from_sites_that_it_has_not_seen(stage, monkeypatch, last_seen):
+    stage.start_study("one")
+    stage.settle()
+    stage.received("one")
+    learners = [SimpleNamespace(group="a", last_seen=last_seen, connected=False)]
+    document = SimpleNamespace(state=FederationState.COMPLETE, learners=learners, evaluators=[])
+    monkeypatch.setattr(supervision, "read_record", lambda _: SimpleNamespace(final=True, document=document, ending=""))
+    stage.runs[0].status = 0
+    stage.settle()
+    assert (stage.received("one").withdrawn is None) == bool(last_seen)
 
 
 def test_what_cannot_work_is_refused_before_anything_changes(stage):
