@@ -31,7 +31,7 @@ FIELDS = {
     "keyFingerprint codeSha256 wantsModel onlyToLeave readsSourcePartitions",
     "LearnerMessage": "ready heartbeat evaluation failure masking sum warnings delayed hasPersonalTensors",
     "Ready": "leaseId trainExamples testExamples layout heldTasks runningTask unsent inputNames offersEarlierLayout "
-    "usableRows rowsWithoutTarget partitions fingerprints",
+    "usableRows rowsWithoutTarget partitions fingerprints opened",
     "Heartbeat": "activity taskId progress advanced",
     "DelayedHeartbeat": "heartbeat ageMilliseconds",
     "Evaluation": "taskId modelVersion examples metrics undefinedMetrics onlyForMeans localBaseline sums held",

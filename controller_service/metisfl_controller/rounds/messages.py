@@ -19,6 +19,14 @@ from metisfl_controller.rounds.values.training_report import TrainingReport as T
 
 
 @dataclass(frozen=True)
+class OpenedRounds:
+    """Rounds whose masked sums a site has helped to open, and the aliases of their contributors."""
+
+    numbers: range
+    contributors: frozenset[str]
+
+
+@dataclass(frozen=True)
 class LearnerReady:
     """A learner has opened its task stream. It may hold results or be working on a task from before."""
 
@@ -27,6 +35,7 @@ class LearnerReady:
     running: str = ""
     examples: int = 0
     """Size of its training data."""
+    opened: tuple[OpenedRounds, ...] = ()
 
     @property
     def tasks(self) -> tuple[str, ...]:

@@ -31,6 +31,7 @@ from metisfl_learner.connection.persistent_transfers import PersistentTransfers,
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import Learner, TaskCancelled
 from metisfl_learner.privacy.gate import Gate
+from metisfl_learner.privacy.opened_rounds import OpenedRounds
 from metisfl_learner.privacy.protection import Clear, Protection
 from metisfl_learner.privacy.rules import PolicyError
 from metisfl_learner.privacy.swarm import UpdateRefusedError
@@ -106,6 +107,7 @@ class TaskRunner:
         self._protection_of_totals = protection.for_sums() if gate.masks_metrics else Clear()
         self._transfers = PersistentTransfers(client, lease)
         self._gate = gate
+        self._opened = OpenedRounds(prepared.context.state_dir, prepared.context.federation_uid, log)
         self._handlers = OverlappingHandlers(self._transfers, worker, protection, evaluator=evaluator)
         self._running: RunningTask | None = None
         self._uploads: dict[str, asyncio.Task[None]] = {}
@@ -155,6 +157,7 @@ class TaskRunner:
                 input_names=description.input_names.to_proto(),
                 offers_earlier_layout=context.layouts.can_mix and not context.earlier_layout,
                 fingerprints=context.sources.fingerprints.messages,
+                opened=self._opened.all,
                 held_tasks=held_task_ids,
                 running_task=running_task_id,
             )
@@ -352,6 +355,7 @@ class TaskRunner:
             self._log.warning("secure aggregation: %s", error)
             self._outbox.put(_failure(step.task_id, f"secure aggregation: {error}"))
             return
+        self._opened.add(step.masking.contributors.opened)
         if reply is not None:
             self._outbox.put(reply)
         if self._protection.opens_sum(step):

@@ -221,7 +221,7 @@ class Connections:
         else:
             if size := ReportedSize.of(ready):
                 self.committed.data_sizes.put(learner.id, size)
-            self.handle(_ready_event(learner, ready.running_task, ready.held_tasks))
+            self.handle(_ready_event(learner, ready.running_task, ready.held_tasks, ready.opened))
         return stream
 
     def _accept_model(self, learner: Learner) -> None:
@@ -573,11 +573,14 @@ def _shapes(layout: Layout, unsent: UnsentTensors) -> dict[str, tuple[str, tuple
     return {tensor.name: (tensor.dtype, tensor.shape) for tensor in tensors if tensor.name not in unsent.ties}
 
 
-def _ready_event(learner: Learner, running: str, held: Iterable[str] = ()) -> m.Event:
+def _ready_event(
+    learner: Learner, running: str, held: Iterable[str] = (), opened: Iterable[pb.OpenedRounds] = ()
+) -> m.Event:
     """Return the event that says that a learner or an evaluator is ready, with the tasks that it has."""
     if learner.evaluator:
         return m.EvaluatorReady(learner.id, running)
-    return m.LearnerReady(learner.id, tuple(held), running, learner.train_examples)
+    rounds = tuple(m.OpenedRounds(range(each.first, each.last + 1), frozenset(each.contributors)) for each in opened)
+    return m.LearnerReady(learner.id, tuple(held), running, learner.train_examples, rounds)
 
 
 def _lost_event(learner: Learner) -> m.Event:

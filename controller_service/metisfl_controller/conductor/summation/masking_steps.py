@@ -33,9 +33,14 @@ class StepEncoder:
                 step = pb.MaskingStep(roster=self._roster_message(command))
             case masks.PassShares(_, shares):
                 step = pb.MaskingStep(shares=shares_message(shares))
-            case masks.AskForShares(_, contributors, confirmations):
+            case masks.AskForShares(task, contributors, confirmations, aliases):
                 signatures = shares_message(confirmations).shares
                 contributors_message = pb.Contributors(positions=sorted(contributors), confirmations=signatures)
+                if aliases:
+                    number = task.base_version + 1
+                    contributors_message.opened.CopyFrom(
+                        pb.OpenedRounds(first=number, last=number, contributors=aliases)
+                    )
                 step = pb.MaskingStep(contributors=contributors_message)
             case _:
                 assert_never(command)

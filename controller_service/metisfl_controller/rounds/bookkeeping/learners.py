@@ -100,7 +100,7 @@ class Learners:
     def take_reported(self, learner: str) -> m.LearnerReady:
         """Return what a learner reported when it became ready. It can only be retrieved once."""
         reported = self.ready[learner]
-        self.ready[learner] = m.LearnerReady(learner)
+        self.ready[learner] = m.LearnerReady(learner, opened=reported.opened)
         self._not_dismissed.add(learner)
         return reported
 

@@ -143,6 +143,8 @@ class AskForShares(SummationCommand):
     task: TaskId
     contributors: frozenset[int]
     confirmations: Mapping[int, bytes] = field(default_factory=dict)
+    aliases: tuple[str, ...] = ()
+    """The contributors' aliases, if the learner is to remember them."""
 
 
 @dataclass(frozen=True)

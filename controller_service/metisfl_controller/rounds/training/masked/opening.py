@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping, Set
 from dataclasses import replace
 
 from metisfl.secure_aggregation.errors import SecureAggregationError
+from metisfl.secure_aggregation.roster import alias_of
 from metisfl.secure_aggregation.unmasking import Unmasking
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.training.masked import messages as masks
@@ -30,11 +31,16 @@ class Opening:
     """Collects the shares that remove the masks from one sum. Times are on the clock of the machine's `now`."""
 
     def __init__(
-        self, masked: masks.MaskedSum, ready: Mapping[str, object], emit: Callable[[m.Command], None], deadline: float
+        self,
+        masked: masks.MaskedSum,
+        ready: Mapping[str, object],
+        emit: Callable[[m.Command], None],
+        deadline: float,
+        is_site: Callable[[str], bool],
     ) -> None:
         """Ask the contributors that are connected.
 
-        `ready` holds the connected learners, and the caller keeps it current.
+        `ready` holds the connected learners, and the caller keeps it current. Sites are told who has contributed.
         """
         self.masked = masked
         self._ready = ready
@@ -42,6 +48,8 @@ class Opening:
         self._contributors = masked.contributors
         self._positions = {masked.tasks[position].learner: position for position in self._contributors}
         self._deadline = deadline
+        self._is_site = is_site
+        self._aliases = tuple(sorted(map(alias_of, self._positions)))
         self._enough_since: float | None = None
         self._awaited = set(self._positions)
         """Learners that have not answered."""
@@ -67,7 +75,8 @@ class Opening:
         if should_ask:
             task = self.masked.tasks[self._positions[learner]]
             confirmations = self._confirmations if self._has_confirmations else {}
-            self._emit(masks.AskForShares(task, self._contributors, confirmations))
+            aliases = self._aliases if self._is_site(learner) else ()
+            self._emit(masks.AskForShares(task, self._contributors, confirmations, aliases))
         return should_ask
 
     def confirmed(self, task: TaskId, signature: bytes) -> None:

@@ -98,7 +98,28 @@ class MaskedTraining(RoundTraining):
             return super()._eligible & self._required_contributors
         return super()._eligible
 
+    def _remembered_contributors(self, number: int) -> frozenset[str]:
+        """Return who must repeat a round that was opened after the backup from which this controller was restored.
+
+        The result is empty for a new round, and if too few of its contributors can return.
+        """
+        remembered = (rounds for ready in self._learners.ready.values() for rounds in ready.opened)
+        aliases = next((rounds.contributors for rounds in remembered if number in rounds.numbers), None)
+        if aliases is None:
+            return frozenset()
+        names = self._plan.names_by_alias
+        returning = frozenset(filter(self._plan.may_return, (names[alias] for alias in aliases & names.keys())))
+
+        if len(returning) == len(aliases):
+            how = "with the same contributors; the backup does not know who has left or was revoked since"
+        else:
+            how = "without a site that is gone; destroy the later models from before the restore, or they show its updates"
+        message = f"the run was restored from a backup, and repeats rounds {how}"
+        self._emit(m.Warn(WarningReason.ROUND_REPEATED, message, round=number))
+        return returning if len(returning) >= self._plan.min_updates else frozenset()
+
     def _choose(self, number: int) -> list[str]:
+        self._required_contributors = self._required_contributors or self._remembered_contributors(number)
         if not self._required_contributors:
             return super()._choose(number)
         self._learners.dismiss_others(self._eligible, number)
@@ -397,7 +418,7 @@ class MaskedTraining(RoundTraining):
                 # If the sum is not opened, all contributors have to train again.
                 is_long = self._plan.waits_for_work and now - masked.commit.started_at >= LONG_WORK_SECONDS
                 seconds = RECONNECT_SECONDS if is_long else ANSWER_SECONDS
-                self._opening = Opening(masked, self._learners.ready, self._emit, deadline=now + seconds)
+                self._opening = Opening(masked, self._learners.ready, self._emit, now + seconds, self._plan.is_site)
             case masks.SumDiscarded(commit):
                 self._repeat(commit)
             case masks.SumMeasured(shifts):

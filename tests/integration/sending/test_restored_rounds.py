@@ -1,0 +1,40 @@
+"""A controller that was restored from a backup repeats masked rounds with their earlier contributors."""
+
+import asyncio
+import shutil
+
+import numpy as np
+
+from metisfl_learner import Learner, TrainingResult
+from tests.support.controller_rest import plain_client
+from tests.support.in_process import controller, federation, learn
+
+
+class Adder(Learner):
+    train_examples = 10
+
+    def initial_weights(self):
+        return {"w": np.zeros(4, np.float32)}
+
+    def train(self, weights, task):
+        return TrainingResult({"w": weights["w"] + 1}, 10, batches=1)
+
+
+async def contributors_of_rounds(folder, sites, rounds):
+    groups = [{"name": site, "external": True, "maxLearners": 1} for site in sites]
+    document = federation(0, rounds, learnerGroups=groups, privacy={"secureAggregation": {}})
+    document["metadata"]["uid"] = "0b0c2c33-3b3a-4e6f-9f0a-111111111111"
+    async with (
+        controller(folder, document) as addresses,
+        plain_client(base_url=f"http://{addresses['http']}") as client,
+    ):
+        await asyncio.gather(*(learn(addresses["grpc"], 0, Adder, folder / site, group=site) for site in sites))
+        warnings = (await client.get("/v1/federation")).json()["warnings"]
+        found = [len(each["contributors"]) for each in (await client.get("/v1/rounds")).json()]
+        return found, [warning["reason"] for warning in warnings]
+
+
+async def test_a_further_site_takes_part_only_in_rounds_that_were_never_opened(tmp_path):
+    assert await contributors_of_rounds(tmp_path, "abc", 2) == ([3, 3], [])
+    shutil.rmtree(tmp_path / "state")  # The backup is from before the first round.
+    assert await contributors_of_rounds(tmp_path, "abcd", 3) == ([3, 3, 4], ["RoundRepeated"])
