@@ -19,6 +19,7 @@ from metisfl.display.rows import partial_coverage, rows_facts, rows_status
 from metisfl.display.warnings import warning_lines
 from metisfl.display.work import work_status
 from metisfl.result import UNTRAINED
+from metisfl.spec.best import baseline_criterion
 from metisfl_cli.run_folders.local_run import LocalRun
 from metisfl_cli.run_folders.logs import last_error
 from metisfl_driver.cluster.sites import site_states
@@ -88,7 +89,9 @@ def site_evaluations(run: LocalRun) -> tuple[FederationDocument, Sequence[Evalua
     if (document := status_of(run).document) is None:
         raise click.ClickException(f"the run in {run} has stored no status; continue it with `metisfl resume {run}`")
     with run.store() as store:
-        stored = store.history.learner_evaluations(evaluated_version(document), 1)
+        stored = store.history.learner_evaluations(
+            evaluated_version(document), 1, baseline_criterion(run.federation.spec.best)
+        )
         return document, [evaluation_document(evaluation) for evaluation in stored]
 
 

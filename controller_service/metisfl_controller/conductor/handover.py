@@ -12,7 +12,7 @@ from metisfl.api import FederationState
 from metisfl.api.warnings import WarningReason
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
-from metisfl.spec.termination import Goal
+from metisfl.spec.best import baseline_criterion
 from metisfl.wire.unsent import FrozenSection
 from metisfl_controller.aggregation.mapped import mapped_file
 from metisfl_controller.conductor.learners.task_messages import stop_message
@@ -77,9 +77,7 @@ class Handover:
             announcement.CopyFrom(pb.PublishedModel(version=version.version, sha256=file.sha256, size=file.bytes))
         if self.committed.outcome.state == FederationState.COMPLETE and (result := self.committed.result) is not None:
             task.result.version = result.version
-            if (best := self.spec().best) is not None:
-                task.result.metric = best.metric
-                task.result.maximise = best.goal is Goal.MAXIMISE
+            task.result.metric, task.result.maximise = baseline_criterion(self.spec().best)
         return task
 
     async def finish(self, send: Callable[[str, pb.Task], None]) -> None:

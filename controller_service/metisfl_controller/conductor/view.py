@@ -34,6 +34,7 @@ from metisfl.api.statistics import StatisticsDocument
 from metisfl.display.formatting import metric_order
 from metisfl.result import is_untrained
 from metisfl.spec import Federation
+from metisfl.spec.best import baseline_criterion
 from metisfl.text import listed
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.conductor.monitoring.final_version.account import Account
@@ -149,7 +150,9 @@ class ConductorView:
         return [_round_document(record, self._committed) for record in records]
 
     async def evaluations(self, since: int, limit: int) -> list[EvaluationDocument]:
-        found = await self.read(lambda history: history.learner_evaluations(since, limit))
+        spec = self.federation.spec
+        criterion = baseline_criterion(spec.best) if spec.evaluation.local_baseline else None
+        found = await self.read(lambda history: history.learner_evaluations(since, limit, criterion))
         return [evaluation_document(evaluation) for evaluation in found]
 
     def activities(self, after: int = 0, limit: int | None = None) -> list[ActivityDocument]:
@@ -464,12 +467,15 @@ def _staleness(record: RoundRecord) -> float:
 
 def evaluation_document(evaluation: LearnerEvaluation) -> EvaluationDocument:
     """One entry of `GET /v1/evaluations`."""
+    best = evaluation.best_baseline
     return EvaluationDocument(
         version=evaluation.version,
         learner=evaluation.learner,
         examples=evaluation.examples,
         metrics=dict(evaluation.metrics),
         local_baseline=dict(evaluation.local_baseline),
+        best_baseline=dict(best.metrics) if best else None,
+        best_baseline_round=best.number if best else None,
     )
 
 

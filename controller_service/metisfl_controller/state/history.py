@@ -8,6 +8,7 @@ import sys
 from itertools import islice
 
 from metisfl.api import BestVersion, WarningDocument
+from metisfl.local_baseline import BaselineRound, Criterion, best_round
 from metisfl.metrics.pooled import sums_of
 from metisfl.metrics.private import NOISY_COUNTS
 from metisfl.spec.best import BestSpec
@@ -166,8 +167,14 @@ class HistoryReader:
                 metric_rows.append(MetricRow(version, f"error/{name}", mean.error or 0.0, conclusive, created_at))
         return metric_rows
 
-    def learner_evaluations(self, since: int, limit: int) -> list[LearnerEvaluation]:
-        """Metrics of each learner for at most `limit` evaluated versions from `since` on, oldest first."""
+    def learner_evaluations(
+        self, since: int, limit: int, criterion: Criterion | None = None
+    ) -> list[LearnerEvaluation]:
+        """Metrics of each learner for at most `limit` evaluated versions from `since` on, oldest first.
+
+        With a `criterion`, each also has the best round of the learner's local baseline on as many examples.
+        """
+        best = {} if criterion is None else self._best_baselines(criterion)
         rows = self._database.execute(
             "SELECT version, learner, examples, metrics, baseline FROM learner_evaluations WHERE version IN "
             "(SELECT DISTINCT version FROM learner_evaluations WHERE version >= ? ORDER BY version LIMIT ?) "
@@ -175,9 +182,19 @@ class HistoryReader:
             (since, limit),
         )
         return [
-            LearnerEvaluation(version, learner, examples, json.loads(metrics), json.loads(baseline))
+            LearnerEvaluation(
+                version, learner, examples, json.loads(metrics), json.loads(baseline), best.get((learner, examples))
+            )
             for version, learner, examples, metrics, baseline in rows
         ]
+
+    def _best_baselines(self, criterion: Criterion) -> dict[tuple[str, int], BaselineRound]:
+        rounds: dict[tuple[str, int], list[BaselineRound]] = {}
+        for learner, examples, version, metrics in self._database.execute(
+            "SELECT learner, examples, version, baseline FROM learner_evaluations WHERE baseline != '{}'"
+        ):
+            rounds.setdefault((learner, examples), []).append(BaselineRound(version, json.loads(metrics)))
+        return {key: best_round(found, criterion) for key, found in rounds.items()}
 
     def observed(self, before: int) -> list[Observed]:
         """Conclusive metrics of versions before this one, oldest first."""

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from metisfl.archive.manifest import model_file
+from metisfl.local_baseline import BaselineRound
 from metisfl.wire.layout import Layout
 from metisfl.wire.unsent import UnsentTensors
 from metisfl_controller.rounds.values.evaluation import Mean, weighted_means
@@ -109,6 +110,7 @@ class LearnerEvaluation:
     examples: int
     metrics: Mapping[str, float]
     local_baseline: Mapping[str, float]
+    best_baseline: BaselineRound | None = None
 
 
 @dataclass(frozen=True)

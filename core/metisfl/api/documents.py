@@ -532,6 +532,14 @@ class EvaluationDocument(_Document):
         default_factory=dict,
         description="Metrics of the model trained on this learner's data alone, with spec.evaluation.localBaseline",
     )
+    best_baseline: dict[str, float] | None = Field(
+        default=None,
+        exclude_if=lambda value: value is None,
+        description="Metrics of that model in its own best round, by the metric of the best version or else the loss",
+    )
+    best_baseline_round: int | None = Field(
+        default=None, exclude_if=lambda value: value is None, description="That round"
+    )
 
 
 class RoundDocument(CommittedRound):

@@ -167,8 +167,8 @@ class WarningReason(StrEnum):
     ROUND_REPEATED = "RoundRepeated"
     """Secure aggregation: the sum of a round could not be unmasked, or overflowed its 16-bit encoding, so the learners
     trained again. The controller detects an overflow from check values in the uploads. It can occur if a tensor changes
-    16 times as much as in the previous round. Later rounds then use a wider range. A run that was restored from a backup
-    also repeats rounds."""
+    16 times as much as in the previous round. Later rounds then use a wider range. A run that was restored from a
+    backup also repeats rounds."""
     CONTROL_VARIATES_RESET = "ControlVariatesReset"
     """Scaffold: a learner lost its control variate or its weight in the average has changed, so all control variates
     restarted at zero."""

@@ -21,6 +21,9 @@ MODEL_FILE = "model.safetensors"
 BEST_FILE = "best.safetensors"
 """The best version, in the same folder, if the federation keeps one."""
 
+COMPARISON_FILE = "comparison.json"
+"""The result's metrics on the site's own examples beside those of its local baseline, in the same folder."""
+
 UNREACHABLE_FILE = "unreachable"
 """A file that exists from when the controller stops answering until the learner has joined again."""
 

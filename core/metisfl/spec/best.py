@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from metisfl.local_baseline import Criterion
 from metisfl.spec.conditions import equals, has
 from metisfl.spec.constraint import Constraint, require
 from metisfl.spec.fields import MetricName, SpecModel
@@ -21,6 +22,11 @@ class BestSpec(SpecModel):
 
     source: MetricSource = MetricSource.LEARNERS
     """Whose metrics are used: those of the learners, or those of learner groups with role Evaluator."""
+
+
+def baseline_criterion(best: BestSpec | None) -> Criterion:
+    """Return what the best round of a local baseline is chosen by."""
+    return Criterion() if best is None else Criterion(best.metric, maximise=best.goal is Goal.MAXIMISE)
 
 
 def default_best(termination: TerminationSpec) -> BestSpec | None:

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from metisfl.api import EvaluationDocument, FederationDocument
 from metisfl.display.formatting import number, state_name
+from metisfl.text import listed
 from metisfl_driver.display.columns import in_columns
 
 NOTHING = (
@@ -34,7 +35,10 @@ def site_results(document: FederationDocument, evaluations: Sequence[EvaluationD
     rows.append(["(mean)", "", *_cells(means, names)])
     rows.append(["(lowest)", "", *_cells(lowest, names)])
     rows.append(["(highest)", "", *_cells(highest, names)])
-    return [f"version {version}", *in_columns(rows)]
+    lines = [f"version {version}", *in_columns(rows)]
+    if rounds := [f"{each.best_baseline_round} at {each.learner}" for each in evaluations if each.best_baseline]:
+        lines.append(f"each local baseline is shown at its own best round: {listed(rounds)}")
+    return lines
 
 
 def site_rows(document: FederationDocument) -> list[str]:
@@ -77,11 +81,12 @@ def _columns(evaluation: EvaluationDocument) -> dict[str, float]:
 
     The baseline is the same metric of a model that was trained on this learner's data only.
     """
+    baseline = evaluation.best_baseline or evaluation.local_baseline  # Earlier releases do not choose a round.
     columns = {}
     for name, value in evaluation.metrics.items():
         columns[name] = value
-        if name in evaluation.local_baseline:
-            columns[f"{name} (local baseline)"] = evaluation.local_baseline[name]
+        if name in baseline:
+            columns[f"{name} (local baseline)"] = baseline[name]
     return columns
 
 

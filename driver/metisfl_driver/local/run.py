@@ -24,6 +24,7 @@ from metisfl_driver.local.processes.group import Launch, ProcessGroup
 from metisfl_driver.local.processes.interrupts import Interrupted, Interrupts
 from metisfl_driver.local.processes.supervisor import ProcessFailedError, Supervisor
 from metisfl_driver.local.results.baseline import trivial_baseline
+from metisfl_driver.local.results.gains import better_alone
 from metisfl_driver.local.results.metrics import by_shown_name
 from metisfl_driver.local.results.outcome import SCRIPT_UNFINISHED, FailedProcess, Outcome
 from metisfl_driver.local.results.publication import publication_of_run, write_publication
@@ -246,6 +247,7 @@ def conclude(
         result_metrics=by_shown_name(record.result),
         partial_coverage=partial_coverage(record.result),
         baseline=trivial_baseline(record),
+        better_alone=better_alone(record),
         output=document.output.url if document.output and document.output.delivered is not None else None,
         analyses=findings.analyses,
         results=None if findings.analyses is None else folder.results,

@@ -27,6 +27,7 @@ from metisfl_learner.privacy.budgets import Budgets, Charge, ChargedSteps
 from metisfl_learner.privacy.ledger import EVALUATING, TRAINING, Ledger, fields_of
 from metisfl_learner.privacy.metric_totals import MetricTotals
 from metisfl_learner.privacy.noisy_answers import NoisyAnswers
+from metisfl_learner.privacy.own_metrics import OwnMetrics
 from metisfl_learner.privacy.protection import Protection
 from metisfl_learner.privacy.record import SiteRecord
 from metisfl_learner.privacy.rules import PolicyRules
@@ -74,12 +75,13 @@ class Gate:
 
         `rules` are those of the site's policy file. Without `budgets`, differential privacy is refused. For
         `is_external`, see `check_analyses`. `row_record` keeps the rows of analyses, and defaults to that of `record`.
-        `state_dir` keeps the record of the masked totals of metrics.
+        `state_dir` keeps the record of the masked totals of metrics, and an external site's own metrics.
         """
         self.ledger = ledger or Ledger()
         self.safeguards = safeguards or Safeguards()
         self.record = record or SiteRecord()
         self.totals = MetricTotals(self.ledger, state_dir)
+        self.own_metrics = OwnMetrics(state_dir if is_external else None)
         self._row_record = row_record or self.record.record
         self._rules = rules
         self._approval = approval

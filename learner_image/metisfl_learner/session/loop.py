@@ -142,6 +142,11 @@ class Session:
         It is set once the learner tries the layout of an earlier release instead.
         """
 
+    @property
+    def terms(self) -> Terms | None:
+        """The terms of the latest Join."""
+        return self._terms
+
     async def run(self) -> str:
         """Take part in the federation until STOP, and return its reason.
 
@@ -224,6 +229,10 @@ class Session:
             runner.cancel_all()
             self.output.with_best |= runner.wants_result
             await self.output.receive(self._client, lease.id, stop.task)
+        if stop.task.HasField("result") and (terms := self._terms) is not None:
+            uids = (terms.federation_uid, *terms.earlier_uids)
+            folder = self.output.folder if self.output and self.output.stored else None
+            await asyncio.to_thread(self._gate.own_metrics.report, uids, stop.task.result, folder)
         return stop.reason
 
     async def _join(self, group: asyncio.TaskGroup) -> TaskRunner:

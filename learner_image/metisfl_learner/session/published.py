@@ -16,7 +16,7 @@ from metisfl.encryption.keys import ModelKey
 from metisfl.host.files import remove_left_overs, replacing
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.sites.outcome import BEST_FILE, MODEL_FILE
+from metisfl.sites.outcome import BEST_FILE, COMPARISON_FILE, MODEL_FILE
 from metisfl.wire.model_files import PERSONAL_FILE
 from metisfl_learner.connection.client import GrpcClient, StreamClosedError
 from metisfl_learner.connection.transfers import FrozenDownload, TransferError
@@ -63,6 +63,7 @@ class ModelOutput:
         """Create the folder and check that it can be written, so that FatalError is raised now and not when the
         federation ends.
         """
+        self.folder = folder
         self._file = folder / MODEL_FILE
         self._best_file = folder / BEST_FILE
         self.with_best = with_best
@@ -115,6 +116,7 @@ class ModelOutput:
 
         try:
             await self._fetch(client, lease_id, stop.published, self._file)
+            (self.folder / COMPARISON_FILE).unlink(missing_ok=True)  # It is about the model that was replaced.
             if self._link is not None:
                 self._link.unlink(missing_ok=True)
                 self._link.symlink_to(self._file.absolute())

@@ -115,6 +115,7 @@ class TaskSteps:
             evaluation.local_baseline.extend(self.prepared.baseline.evaluate())
 
         self.log.info("version %d: %s", self.task.model_version, _describe_metrics(evaluation))
+        self.gate.own_metrics.add(context.federation_uid, evaluation)
         self._warn_of_undefined("evaluate()", evaluation.undefined_metrics)
 
         protected = not transport.scheme.facts.readable_updates or context.private_training

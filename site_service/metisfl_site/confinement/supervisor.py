@@ -20,7 +20,15 @@ from pathlib import Path
 from metisfl.exits import LearnerExit
 from metisfl.host.files import regular_file, remove_left_overs, replacing
 from metisfl.sites import ledger
-from metisfl.sites.outcome import BEST_FILE, MODEL_FILE, OUTCOME_FILE, JoinOutcome, read_outcome, write_outcome
+from metisfl.sites.outcome import (
+    BEST_FILE,
+    COMPARISON_FILE,
+    MODEL_FILE,
+    OUTCOME_FILE,
+    JoinOutcome,
+    read_outcome,
+    write_outcome,
+)
 from metisfl.sites.record import Record
 from metisfl.spec.fields import SpecModel
 from metisfl.variables import LearnerVariable
@@ -274,8 +282,9 @@ def _finish(status: int, state_dir: Path, output: Path | None) -> int:
         published = state_dir / PUBLISHED_FOLDER
         try:
             if os.path.lexists(published / MODEL_FILE) and output != published:
-                (output / BEST_FILE).unlink(missing_ok=True)  # It belongs to the model that is replaced.
-            for name in (MODEL_FILE, BEST_FILE, PERSONAL_FILE):
+                for name in (BEST_FILE, COMPARISON_FILE):
+                    (output / name).unlink(missing_ok=True)  # It belongs to the model that is replaced.
+            for name in (MODEL_FILE, BEST_FILE, PERSONAL_FILE, COMPARISON_FILE):
                 _deliver(state_dir, output / name)
         except OSError as error:
             problem = f"the model cannot be moved from {published} to {output}: {error}"
@@ -321,7 +330,7 @@ def _deliver(state_dir: Path, target: Path) -> None:
         os.unlink(target.name, dir_fd=published_folder)
     finally:
         os.close(published_folder)
-    _say(f"the model has been moved to {target}")
+    _say(f"the {'comparison' if target.name == COMPARISON_FILE else 'model'} has been moved to {target}")
     _correct_path_in_outcome(state_dir, source, target)
 
 

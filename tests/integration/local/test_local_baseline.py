@@ -8,7 +8,10 @@ from typing import Any
 
 import numpy as np
 
+from metisfl.sites.policy import PolicySpec
 from metisfl_learner import Evaluation, Learner, TrainingResult
+from metisfl_learner.privacy.gate import Gate
+from metisfl_learner.privacy.rules import PolicyRules
 from tests.support.controller_rest import plain_client
 from tests.support.in_process import controller, federation, learn
 from tests.support.kernels import compile_once
@@ -53,3 +56,33 @@ async def test_each_site_is_shown_beside_a_model_of_its_own(tmp_path: Path) -> N
         for version in range(ROUNDS + 1)
         for site in range(2)
     }
+
+
+class Overfitting(Site):
+    """Site 0's own model passes the best value, 2, in round 2. The joint model approaches it."""
+
+    def evaluate(self, weights: Any) -> Evaluation:
+        return Evaluation(10, {"loss": abs(float(weights["w"][0]) - 2)})
+
+
+async def test_a_baseline_counts_at_its_own_best_round_and_a_silent_site_sees_its_own(
+    tmp_path: Path, caplog: Any
+) -> None:
+    caplog.set_level("INFO")
+    (tmp_path / "1").mkdir()
+    silent = Gate(PolicyRules(PolicySpec(metrics=[])), state_dir=tmp_path / "1", is_external=True)
+    async with controller(tmp_path, federation(2, ROUNDS, evaluation={"localBaseline": True})) as addresses:
+        gates = enumerate([None, silent])
+        await asyncio.gather(
+            *(learn(addresses["grpc"], site, Overfitting, tmp_path, gate=gate) for site, gate in gates)
+        )
+        async with plain_client(base_url=f"http://{addresses['http']}") as client:
+            *_, reporting, withholding = (await client.get("/v1/evaluations")).json()
+    assert (reporting["localBaseline"], reporting["bestBaseline"], reporting["bestBaselineRound"]) == (
+        {"loss": 1},
+        {"loss": 0},
+        2,
+    )
+    assert withholding["metrics"] == withholding["localBaseline"] == {}
+    assert "on your 10 held-out examples: loss 0.75 together (version 3), 2.5 alone (round 3)" in caplog.text
+    assert "still improved its loss at the end" in caplog.text

@@ -5,19 +5,22 @@ import shutil
 
 import numpy as np
 
-from metisfl_learner import Learner, TrainingResult
+from metisfl_learner import Evaluation, Learner, TrainingResult
 from tests.support.controller_rest import plain_client
 from tests.support.in_process import controller, federation, learn
 
 
 class Adder(Learner):
-    train_examples = 10
+    train_examples = test_examples = 10
 
     def initial_weights(self):
         return {"w": np.zeros(4, np.float32)}
 
     def train(self, weights, task):
         return TrainingResult({"w": weights["w"] + 1}, 10, batches=1)
+
+    def evaluate(self, weights):
+        return Evaluation(10, {"loss": 1.0})
 
 
 async def contributors_of_rounds(folder, sites, rounds):

@@ -19,11 +19,13 @@ export class SitesSection {
     find("#sites").append(this.cards, this.table.node);
   }
 
-  update({ evaluations, measured, inAggregate }) {
+  update({ evaluations: reported, measured, inAggregate }) {
+    const evaluations = reported.map((each) => ({ ...each, localBaseline: each.bestBaseline ?? each.localBaseline }));
     show(find("#sites"), evaluations.length > 0);
     if (!evaluations.length) return;
     const [{ version }] = evaluations, names = metricNames(evaluations);
-    setText(find("#sites p"), `Version ${version} on each learner's own held-out examples.`);
+    const aboutBaselines = evaluations.some((each) => each.bestBaseline) ? " Each local baseline is shown at its own best round." : "";
+    setText(find("#sites p"), `Version ${version} on each learner's own held-out examples.${aboutBaselines}`);
     const means = new Map((measured.metrics ?? []).map((metric) => [metric.name, metric.version === version ? metric.value : undefined]));
     const pooled = new Set((measured.metrics ?? []).filter((metric) => metric.pooled).map(({ name }) => name));
     const spreads = names.map((name) => ({ ...spreadOf(name, evaluations, means.get(name)), pooled: pooled.has(name) }))

@@ -86,6 +86,7 @@ class Outcome:
     """How many held-out examples each shown metric covers, in words, unless it covers all."""
 
     baseline: TrivialBaseline | None = None
+    better_alone: str = ""
     has_personal_tensors: bool = False
     analyses: AnalysesDocument | None = None
     results: Path | None = None
@@ -282,6 +283,8 @@ def _metric_lines(outcome: Outcome) -> list[str]:
     rows = list(texts.items())
     if baseline := outcome.baseline:
         rows.append(("baseline", f"{baseline.metric} {number(baseline.value)} by {baseline.method}"))
+    if outcome.better_alone:
+        rows.append(("alone", outcome.better_alone))
     width = max([8, *map(len, texts)])
     return [f"  {name:<{width}} {text}" for name, text in rows]
 

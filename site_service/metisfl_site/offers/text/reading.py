@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
+from metisfl.sites.comparison import Comparison
 from metisfl_site.confinement.gaps import NOT_CONFINED, Gap
 from metisfl_site.offers import OfferError, allowed_columns, confining, review, row_sets
 from metisfl_site.offers.accounts import decision_line
@@ -119,6 +120,8 @@ class Reading:
         yield from self._problem_lines()
         yield ""
         yield from self.rights
+        if self.state is State.ENDED and (comparison := Comparison.read(folder.workplace(self.study.key))):
+            yield from _section("The result at this site", list(comparison.lines()))
         if self.can_approve:
             yield self._how_to_approve(folder)
         else:

@@ -113,7 +113,7 @@ class MaskedTraining(RoundTraining):
         if len(returning) == len(aliases):
             how = "with the same contributors; the backup does not know who has left or was revoked since"
         else:
-            how = "without a site that is gone; destroy the later models from before the restore, or they show its updates"
+            how = "without a site that is gone; destroy the lost run's later models, which would show its updates"
         message = f"the run was restored from a backup, and repeats rounds {how}"
         self._emit(m.Warn(WarningReason.ROUND_REPEATED, message, round=number))
         return returning if len(returning) >= self._plan.min_updates else frozenset()

@@ -1,0 +1,86 @@
+"""What a site has gained: the run's result beside its local baseline, on its own held-out examples."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Annotated, Self
+
+from pydantic import Field, FiniteFloat
+
+from metisfl.display.formatting import metric_order, number
+from metisfl.host.files import regular_file
+from metisfl.local_baseline import BaselineRound, Criterion, best_round
+from metisfl.sites.outcome import COMPARISON_FILE
+from metisfl.spec.fields import MetricName, SpecModel
+from metisfl.wire.limits import MAX_COUNT, MAX_METRICS
+
+_MAX_BYTES = 1 << 16
+_Count = Annotated[int, Field(ge=0, le=MAX_COUNT)]
+_Metrics = Annotated[dict[MetricName, FiniteFloat], Field(max_length=MAX_METRICS)]
+
+
+class OwnEvaluation(SpecModel):
+    """A site's own metrics of a version, and those that its local baseline had then."""
+
+    version: _Count
+    examples: _Count = 0
+    together: _Metrics = {}
+    alone: _Metrics = {}
+
+
+class Comparison(OwnEvaluation):
+    """The content of COMPARISON_FILE. `version` is the result, and `alone` belongs to the baseline's own `round`."""
+
+    round: _Count | None = None
+    chosen_by: MetricName | None = None
+    is_last_round: bool = False
+
+    @classmethod
+    def of(cls, evaluations: Sequence[OwnEvaluation], result: int, criterion: Criterion) -> Self:
+        """Compare the version `result` with the baseline. `evaluations` are in the order in which they were made."""
+        own = next((each for each in reversed(evaluations) if each.version == result), OwnEvaluation(version=result))
+        comparable = (each for each in evaluations if each.alone and each.examples == own.examples)
+        rounds = [BaselineRound(each.version, each.alone) for each in comparable]
+        if not rounds:
+            return cls(version=result, examples=own.examples, together=own.together)
+        best = best_round(rounds, criterion)
+        return cls(
+            version=result,
+            examples=own.examples,
+            together=own.together,
+            alone=dict(best.metrics),
+            round=best.number,
+            chosen_by=criterion.metric,
+            is_last_round=best.number == max(each.number for each in rounds),
+        )
+
+    @classmethod
+    def read(cls, folder: Path) -> Self | None:
+        """Return the comparison in a folder, or None if it has no valid one. A study's code can have written it."""
+        try:
+            with regular_file(folder / COMPARISON_FILE) as file:
+                return cls.model_validate_json(file.read(_MAX_BYTES))
+        except (OSError, ValueError):
+            return None
+
+    def lines(self) -> Iterator[str]:
+        if not self.together:
+            yield f"this site has not evaluated the result, version {self.version}; `metisfl evaluate` can score it"
+            return
+        first, *others = sorted(self.together, key=metric_order)
+        leading = self._values(first, f" (version {self.version})", f" (round {self.round})")
+        yield f"on your {self.examples} held-out examples: {leading}"
+        yield from (f"  {self._values(name)}" for name in others)
+        if not self.alone:
+            return
+        if self.chosen_by not in self.alone:
+            yield f"the model trained alone has no {self.chosen_by} to choose a round by, so it is shown at its last"
+        elif self.is_last_round:
+            yield f"the model trained alone still improved its {self.chosen_by} at the end, so it could become better"
+        else:
+            yield f"the model trained alone is shown at its best {self.chosen_by} here, which favours it slightly"
+
+    def _values(self, name: str, version: str = "", round: str = "") -> str:
+        together = f"{name} {number(self.together[name], 3)} together{version}"
+        return f"{together}, {number(self.alone[name], 3)} alone{round}" if name in self.alone else together

@@ -1,0 +1,63 @@
+"""Keeps a site's own metrics before its gate filters them, so that it learns what it has gained. They never leave."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection
+from contextlib import suppress
+from pathlib import Path
+
+from metisfl.host.files import PRIVATE, write_private
+from metisfl.local_baseline import Criterion
+from metisfl.logs import logger
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.sites.outcome import COMPARISON_FILE
+from metisfl_learner.user_code.checks import own_metrics
+
+_log = logger(__name__)
+
+
+class OwnMetrics:
+    """A file with a line for each evaluation. Without a `state_dir`, nothing is kept. Errors are only logged."""
+
+    def __init__(self, state_dir: Path | None) -> None:
+        self._file = None if state_dir is None else state_dir / "own-metrics.jsonl"
+
+    def add(self, federation_uid: str, evaluation: pb.Evaluation) -> None:
+        if self._file is None or not (together := own_metrics(evaluation)):
+            return
+        entry = {
+            "version": evaluation.model_version,
+            "examples": evaluation.examples,
+            "together": together,
+            "alone": {metric.name: metric.value for metric in evaluation.local_baseline},
+        }
+        try:
+            self._file.touch(PRIVATE)
+            with self._file.open("a", encoding="utf-8") as file:
+                # The line break comes first, because a crash may have left half a line.
+                file.write(f"\n{json.dumps([federation_uid, entry])}")
+        except OSError as error:
+            _log.warning("the site's own metrics of version %d were not kept: %s", evaluation.model_version, error)
+
+    def report(self, federation_uids: Collection[str], result: pb.RunResult, folder: Path | None) -> None:
+        """Log how the run's result compares with the local baseline, and store that in `folder`."""
+        if self._file is None or not self._file.exists():
+            return
+        # Imported only here, because learners start faster without pydantic.
+        from metisfl.sites.comparison import Comparison, OwnEvaluation
+
+        try:
+            evaluations = []
+            for line in self._file.read_bytes().splitlines():
+                with suppress(ValueError, TypeError):
+                    uid, entry = json.loads(line)
+                    if uid in federation_uids:
+                        evaluations.append(OwnEvaluation.model_validate(entry))
+            comparison = Comparison.of(evaluations, result.version, Criterion(result.metric, result.maximise))
+            for text in comparison.lines():
+                _log.info("%s", text)
+            if folder is not None:
+                write_private(folder / COMPARISON_FILE, comparison.model_dump_json(by_alias=True, indent=2).encode())
+        except (OSError, ValueError) as error:
+            _log.warning("%s was not written: %s", COMPARISON_FILE, error)

@@ -1,0 +1,44 @@
+"""What a site reads about its gain."""
+
+import pytest
+
+from metisfl.local_baseline import Criterion
+from metisfl.sites.comparison import Comparison, OwnEvaluation
+
+EVALUATIONS = [
+    OwnEvaluation(
+        version=version, examples=examples, together={"auc": 0.88, "loss": 0.3}, alone={"auc": auc, "loss": loss}
+    )
+    for version, examples, auc, loss in [
+        (1, 90, 0.99, 0.1),
+        (5, 212, 0.79, 0.4),
+        (9, 212, 0.8, 0.5),
+        (14, 212, 0.7, 0.9),
+    ]
+]
+
+
+@pytest.mark.parametrize(
+    ("criterion", "alone"),
+    [
+        (Criterion(), "0.79 alone (round 5)"),
+        (Criterion("auc", True), "0.8 alone (round 9)"),
+        (Criterion("f1"), "0.7 alone (round 14)"),
+    ],
+)
+def test_the_baseline_is_chosen_among_its_rounds_on_the_same_examples(criterion, alone):
+    first, *_ = Comparison.of(EVALUATIONS, 14, criterion).lines()
+    assert first == f"on your 212 held-out examples: auc 0.88 together (version 14), {alone}"
+
+
+def test_a_result_that_the_site_has_missed_is_not_replaced_by_another_version():
+    (line,) = Comparison.of(EVALUATIONS, 13, Criterion()).lines()
+    assert "has not evaluated the result, version 13" in line
+
+
+@pytest.mark.parametrize(
+    "together", ['{"\\u001b[2J": 1}', '{"auc": NaN}', "[" * 100_000], ids=["escape", "NaN", "large"]
+)
+def test_an_invalid_file_is_not_shown(tmp_path, together):
+    (tmp_path / "comparison.json").write_text(f'{{"version": 1, "together": {together}}}')
+    assert Comparison.read(tmp_path) is None
