@@ -234,6 +234,7 @@ def join(**arguments: Any) -> None:
       metisfl join bundle.yaml --aggregate 4
       metisfl join bundle.yaml --aggregate 1 --others 19 --listen 10.0.0.5:50051
     """
+    from metisfl.sites.outcome import CODE_FILE
     from metisfl_site.environment import SiteEnvironment
 
     options = _Options(**arguments)
@@ -268,6 +269,8 @@ def join(**arguments: Any) -> None:
         exit_status = _run_aggregator(
             site, learners=options.aggregate, others=options.others or 0, listen=options.listen, variables=variables
         )
+        if exit_status == 0 and options.output is not None and (options.output / CODE_FILE).exists():
+            _keep_code(options, bundle, options.output)
         sys.exit(exit_status)
     if inside is not None:
         variables = inside.variables(variables)
@@ -478,6 +481,7 @@ def _start_confined(
     confinement: Confinement, options: _Options, bundle: Bundle, state_dir: Path, policy: PolicySpec | None
 ) -> Inside:
     """Start the confined process. This function returns only in that process."""
+    from metisfl.sites.outcome import CODE_FILE
     from metisfl.sites.record import Record, records_folder
     from metisfl.variables import LearnerVariable
     from metisfl_site.confinement.supervisor import confine
@@ -492,10 +496,41 @@ def _start_confined(
             record = Record(records_dir, policy.dataset)
 
     output = None if options.output is None else options.output.absolute()
+
+    def on_model(published: Path) -> None:
+        assert output is not None
+        confinement.keep_for_model(output)
+        if confinement.code is None:
+            _keep_code(options, bundle, published)
+        else:  # A site's service then writes the approved code.
+            (output / CODE_FILE).unlink(missing_ok=True)
+
     try:
-        return confine(confinement, bundle.spec.endpoint, state_dir, record, output, is_script=bool(options.command))
+        return confine(
+            confinement,
+            bundle.spec.endpoint,
+            state_dir,
+            record,
+            output,
+            is_script=bool(options.command),
+            on_model=on_model,
+        )
     except (ConfinementError, OSError) as error:
         raise click.UsageError(str(error)) from error
+
+
+def _keep_code(options: _Options, bundle: Bundle, stored_by_learner: Path) -> None:
+    """Keep the code beside the model, because a confined learner or an aggregator may have stored other code.
+
+    Raises OSError.
+    """
+    from metisfl.project.model_code import keep_code, kept_settings
+
+    assert options.output is not None
+    parameters, sha256 = kept_settings(stored_by_learner)
+    folders = [Path.cwd(), *map(Path, sys.path)]
+    entrypoint = _choose_entrypoint(options, bundle)
+    keep_code(options.output, entrypoint, parameters | options.parameters, folders, options.command, sha256)
 
 
 def _read_policy(file: Path) -> PolicySpec:

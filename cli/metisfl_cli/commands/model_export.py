@@ -177,6 +177,7 @@ def _open_version(context: click.Context, request: _Request, federation: Federat
 
     from metisfl_cli.run_folders.exported_version import chosen_file, version_lines
     from metisfl_driver.prediction import PredictionError
+    from metisfl_driver.prediction.confined import confinement_of
     from metisfl_driver.prediction.stored import open_result
 
     run = request.run
@@ -194,6 +195,11 @@ def _open_version(context: click.Context, request: _Request, federation: Federat
         raise click.UsageError(str(error).replace("with --project", "before it")) from error
     if result.model is None:
         raise click.UsageError(_ANALYSES)
+    if confinement := confinement_of(result.model):
+        raise click.UsageError(
+            "an export would run the study's code without the site's confinement; ask the coordinator for the export "
+            f"or, if you trust the code, export from a copy of the folder without {confinement.name}"
+        )
     click.echo(f"exporting {result.name}" if is_archive else "\n".join(version_lines(run)))
     return result
 

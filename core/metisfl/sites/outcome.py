@@ -24,6 +24,12 @@ BEST_FILE = "best.safetensors"
 COMPARISON_FILE = "comparison.json"
 """The result's metrics on the site's own examples beside those of its local baseline, in the same folder."""
 
+CODE_FILE = "kept-code.json"
+"""The code and the parameters with which the site has trained, in the same folder."""
+
+CONFINEMENT_FILE = "model-confinement.json"
+"""The confinement of that training, if it had one. `metisfl predict` confines the code in the same way."""
+
 UNREACHABLE_FILE = "unreachable"
 """A file that exists from when the controller stops answering until the learner has joined again."""
 

@@ -102,6 +102,10 @@ class TableModel:
     noun = "row"
 
     @property
+    def target(self) -> str | None:
+        return self.reader.target
+
+    @property
     def labels(self) -> Sequence[Any]:
         """The classes as truth values or numbers, if all of them are written like those, and otherwise as texts."""
         if {name.lower() for name in self.classes} == {"false", "true"}:
@@ -154,6 +158,7 @@ class ExampleModel:
     notify: Notify
     source: Source
     noun = "example"
+    target = None
 
     @property
     def labels(self) -> Sequence[Any]:

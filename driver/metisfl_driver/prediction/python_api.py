@@ -17,7 +17,8 @@ from metisfl.user_code.script_command import ENTRYPOINT as SCRIPT
 from metisfl.wire.model_files import find_model
 from metisfl_driver.prediction import Notify, PredictionError
 from metisfl_driver.prediction.code import code_for_program
-from metisfl_driver.prediction.models import Batch, Model, load_model
+from metisfl_driver.prediction.confined import ConfinedModel, Request, confined_model, confinement_of
+from metisfl_driver.prediction.models import Batch, Model
 from metisfl_driver.prediction.output import check_output, collect, with_labels, write_csv, write_lines
 from metisfl_driver.prediction.scores import Scores, score_classes, score_numbers
 from metisfl_driver.prediction.stored import Provenance, open_result
@@ -67,7 +68,7 @@ def predict(
     if isinstance(output, str | os.PathLike):
         check_output(Path(output), data)
     with (
-        _opened(run, data, parameters, analysis, project, key, is_current=current_code) as model,
+        _opened(run, data, parameters, analysis, project, key, is_current=current_code, labelled=False) as model,
         closing(_batches(model, data, threshold, labelled=False)) as batches,
     ):
         if threshold is not None and len(model.classes) == 2:
@@ -95,7 +96,7 @@ def evaluate(
     arguments are those of `predict`. A table needs the target column, and a folder of images a subfolder for each
     class. Raises PredictionError."""
     with (
-        _opened(run, data, parameters, analysis, project, key, is_current=current_code) as model,
+        _opened(run, data, parameters, analysis, project, key, is_current=current_code, labelled=True) as model,
         closing(_batches(model, data, threshold, labelled=True)) as batches,
     ):
         scores = score_classes(batches, model.classes) if model.classes else score_numbers(batches)
@@ -116,6 +117,8 @@ def open_model(run: str | os.PathLike[str], *, current_code: bool = False) -> It
     Raises FileNotFoundError and PredictionError.
     """
     file = find_model(run)
+    if confinement_of(file):
+        _notifier()("warning: this program runs the study's code without the site's confinement")
     provenance = Provenance.of_model(file)
     entrypoint = provenance.entrypoint or SCRIPT  # Unknown code cannot be compared, as that of a script cannot.
     with code_for_program(provenance, entrypoint, _notifier(), is_current=current_code, option="current_code=True"):
@@ -132,17 +135,20 @@ def _opened(
     key: str | os.PathLike[str] | None,
     *,
     is_current: bool,
-) -> Iterator[Model]:
+    labelled: bool,
+) -> Iterator[Model | ConfinedModel]:
     notify = _notifier()
     with open_result(Path(run), Path(project) if project else None, Path(key) if key else None) as result:
         notify(f"using {result.name}")
-        given = data if isinstance(data, list | tuple) else [data]
-        paths = [Path(path) for path in given if isinstance(path, str | os.PathLike)]
-        with load_model(result, parameters or {}, analysis, notify, is_current=is_current, data=paths) as model:
+        request = Request(result, dict(parameters or {}), analysis, is_current, data, labelled)
+        confinement = confinement_of(result.model)
+        with confined_model(request, confinement, notify) if confinement else request.load(notify) as model:
             yield model
 
 
-def _batches(model: Model, data: Any, threshold: float | None, *, labelled: bool) -> Generator[Batch, None, None]:
+def _batches(
+    model: Model | ConfinedModel, data: Any, threshold: float | None, *, labelled: bool
+) -> Generator[Batch, None, None]:
     """Yield the model's batches. Raises PredictionError if there are none, or if the threshold does not fit."""
     if threshold is not None and not 0 <= threshold <= 1:
         raise PredictionError(f"the threshold is {threshold:g}; it must be a probability from 0 to 1")

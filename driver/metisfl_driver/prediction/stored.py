@@ -23,10 +23,11 @@ from metisfl.encryption.files import is_encrypted
 from metisfl.encryption.keys import ModelKey, ModelKeyError
 from metisfl.host.downloads import DownloadError
 from metisfl.result import is_untrained
+from metisfl.sites.outcome import BEST_FILE, CODE_FILE, MODEL_FILE, OUTCOME_FILE
 from metisfl.spec import SpecError, load_federation
 from metisfl.spec.best import BestSpec
 from metisfl.user_code.kept_code import CodeCopy, CodeFiles, CodeHistory
-from metisfl.wire.model_files import PERSONAL_FILE, find_model, read_version
+from metisfl.wire.model_files import PERSONAL_FILE, PUBLISHED_FOLDER, find_model, read_version
 from metisfl_controller.state.database import temporary_copy
 from metisfl_controller.state.records import StateError
 from metisfl_driver.local.definition import Definition, DefinitionError
@@ -171,7 +172,8 @@ def _result_in_files(path: Path, project: Path | None) -> StoredResult:
             raise PredictionError(f"{folder.results} is damaged, or is of a newer release") from error
     else:
         try:
-            model = find_model(path)
+            personal = path / PERSONAL_FILE  # Only this file of a site has all tensors.
+            model = personal if personal.is_file() else find_model(path)
         except FileNotFoundError as error:
             if folder.history.is_file():
                 raise PredictionError(
@@ -228,6 +230,14 @@ def _save_version(
 
 def _folder_around(file: Path) -> RunFolder | None:
     """Return the folder of the run that has written a model's file, or None if the file was put there by others."""
+    # A confined learner can write anything into the published folder of its state directory.
+    is_learners_own = file.parent.name == PUBLISHED_FOLDER and (file.parent.parent / OUTCOME_FILE).exists()
+    if (
+        file.name in (MODEL_FILE, BEST_FILE, PERSONAL_FILE)
+        and file.with_name(CODE_FILE).is_file()
+        and not is_learners_own
+    ):
+        return RunFolder.existing(file.parent)
     for root in file.parents[:4]:
         folder = RunFolder.existing(root)
         is_own = file in (folder.model, folder.best) or file.parent == folder.versions

@@ -175,6 +175,7 @@ class MetricTotals:
         if self._file is None:
             return
         try:
+            self._file.parent.mkdir(parents=True, exist_ok=True)
             write_private(self._file, json.dumps({uid: vars(kept) for uid, kept in self._records.items()}).encode())
         except OSError as error:
             raise ValueError(f"{FILE} cannot be written: {error.strerror}") from error

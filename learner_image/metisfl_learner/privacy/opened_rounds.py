@@ -50,6 +50,7 @@ class OpenedRounds:
             del earlier[0]
         try:
             if self._file is not None:
+                self._file.parent.mkdir(parents=True, exist_ok=True)
                 write_private(self._file, json_format.MessageToJson(self._record, indent=None).encode())
         except OSError as error:
             self._warn(error)

@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 
 import grpc.aio
 
@@ -17,7 +18,7 @@ from metisfl.exits import POLICY_REFUSAL
 from metisfl.host.files import TextError, read_text
 from metisfl.host.garbage import rare_collections
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.sites.outcome import LEAVING_FILE, TOLD, UNREACHABLE_FILE, JoinOutcome
+from metisfl.sites.outcome import CONFINEMENT_FILE, LEAVING_FILE, TOLD, UNREACHABLE_FILE, JoinOutcome
 from metisfl.user_code.code_digest import Code, code_of
 from metisfl.user_code.script_command import ENTRYPOINT as SCRIPT
 from metisfl.wire.capabilities import announced
@@ -122,10 +123,25 @@ async def run_learner(settings: Settings, worker: Worker) -> tuple[JoinOutcome, 
         )
         stop_reason = await _take_part(session, client, settings, gate, log)
 
+    if session.output and session.output.stored and session.terms and settings.output_dir:
+        await asyncio.to_thread(_keep_code, settings, session.terms, session.output.folder, code_sha256, log)
     state, _, message = stop_reason.partition(": ")
     outcome = JoinOutcome.COMPLETE if state == JoinOutcome.COMPLETE else JoinOutcome.FAILED
     about_model = session.output.result if session.output else ""
     return outcome, "; ".join(filter(None, [message or state, about_model]))
+
+
+def _keep_code(settings: Settings, terms: Terms, folder: Path, sha256: str, log: logs.ContextLogger) -> None:
+    """Store the learner's code and parameters beside the model that it has received."""
+    # Imported only here, because learners start faster without pydantic.
+    from metisfl.project.model_code import keep_code
+
+    try:
+        parameters = {**terms.parameters, **settings.parameters}
+        keep_code(folder, settings.entrypoint, parameters, list(map(Path, sys.path)), settings.command, sha256)
+        (folder / CONFINEMENT_FILE).unlink(missing_ok=True)  # A confined learner's supervisor writes its own.
+    except OSError as error:
+        log.warning("the code was not stored beside the model, so `metisfl predict` needs --project: %s", error)
 
 
 async def _decline(client: GrpcClient, settings: Settings) -> None:

@@ -12,17 +12,18 @@ import site
 import socket
 import sys
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from metisfl.exits import LearnerExit
-from metisfl.host.files import regular_file, remove_left_overs, replacing
+from metisfl.host.files import regular_file, remove_left_overs, replacing, write_private
 from metisfl.sites import ledger
 from metisfl.sites.outcome import (
     BEST_FILE,
     COMPARISON_FILE,
+    CONFINEMENT_FILE,
     MODEL_FILE,
     OUTCOME_FILE,
     JoinOutcome,
@@ -70,6 +71,11 @@ class Confinement(SpecModel):
     parameters: dict[str, str] = {}
     """The site's own parameters. They are in this file because other studies could read them on a command line."""
 
+    def keep_for_model(self, output: Path) -> None:
+        """Let `metisfl predict` confine the code of the model in `output` in the same way. Raises OSError."""
+        content = self.model_dump_json(by_alias=True, exclude={"code", "writable", "parameters"})
+        write_private(output / CONFINEMENT_FILE, content.encode())
+
 
 @dataclass(frozen=True)
 class Inside:
@@ -87,17 +93,52 @@ class Inside:
         shutil.rmtree(self.state_dir / "tmp", ignore_errors=True)
         for name in ("tmp", "home"):
             (self.state_dir / name).mkdir(exist_ok=True)
-        variables = {"USER": "metisfl", "HF_HUB_OFFLINE": "1", **system.variables(around), **self.own_variables}
+        variables = confined_variables(around, self.own_variables)
         variables.pop(LearnerVariable.PARK_AFTER_STOP, None)
         if LearnerVariable.OUTPUT_DIR in variables:
             variables[LearnerVariable.OUTPUT_DIR] = str(self.state_dir / PUBLISHED_FOLDER)
-        if "HF_HOME" in variables:
-            # Models are read from the site's cache. Data sets, modules and their locks are written to the study's home.
-            variables.setdefault("HF_HUB_CACHE", str(Path(variables.pop("HF_HOME"), "hub")))
-        # Python would look for the packages of `pip install --user` in the new home, which the study writes.
-        variables["PYTHONUSERBASE"] = site.getuserbase()
         # The link has a short path, which the sockets of `multiprocessing` need.
         return variables | {"HOME": str(self.state_dir / "home"), "TMPDIR": str(self.sockets / "tmp")}
+
+
+def confined_variables(around: Mapping[str, str], own: Mapping[str, str]) -> dict[str, str]:
+    """Return the environment of confined code, without HOME and TMPDIR. `own` is added to what is kept of `around`."""
+    variables = {"USER": "metisfl", "HF_HUB_OFFLINE": "1", **system.variables(around), **own}
+    if "HF_HOME" in variables:
+        # Models are read from the site's cache. Data sets, modules and their locks are written to the study's home.
+        variables.setdefault("HF_HUB_CACHE", str(Path(variables.pop("HF_HOME"), "hub")))
+    # Python would look for the packages of `pip install --user` in the new home, which the study writes.
+    variables["PYTHONUSERBASE"] = site.getuserbase()
+    return variables
+
+
+def run_confined(confinement: Confinement, scratch: Path, command: Sequence[str]) -> int:
+    """Run a command that has no network and can write only `scratch`, and return its exit status.
+
+    None of its processes is left afterwards. Raises ConfinementError and OSError.
+    """
+    machine = probe()
+    check_accepted(machine.gaps, confinement.accepted_gaps, f"acceptedGaps in {CONFINEMENT_FILE}")
+    sandbox = Sandbox(
+        readable=[*system.readable(os.environ), *confinement.readable],
+        writable=[*system.devices(), scratch],
+        hidden=confinement.hidden,
+        namespaces=machine.namespaces,
+        isolated=machine.isolated,
+    )
+    sandbox.check()
+    _check_reach(sandbox, confinement)
+    _say(f"the study's code is {described(machine.gaps - {Gap.SCRIPT_NETWORK})}")
+    own = {name: os.environ[name] for name in confinement.variables if name in os.environ}
+    variables = confined_variables(os.environ, own) | {"HOME": str(scratch), "TMPDIR": str(scratch)}
+
+    if sys.platform == "linux":
+        kernel.prctl(kernel.SET_CHILD_SUBREAPER, 1)
+    signal.pthread_sigmask(signal.SIG_BLOCK, FORWARDED)
+    if (child := os.fork()) == 0:
+        _enter(sandbox)
+        os.execve(command[0], list(command), variables)
+    return _wait(child)
 
 
 def confine(
@@ -108,11 +149,12 @@ def confine(
     output: Path | None,
     *,
     is_script: bool,
+    on_model: Callable[[Path], None] = lambda _: None,
 ) -> Inside:
     """Fork into a confined learner and a supervisor.
 
     This function returns only in the learner. The supervisor serves the learner's sockets, moves its model to `output`
-    when it ends, and exits with its status.
+    when it ends, and exits with its status. Before the move, it calls `on_model` with the folder of the model.
 
     Raises ConfinementError and OSError.
     """
@@ -184,7 +226,7 @@ def confine(
             variables = {name: os.environ[name] for name in confinement.variables if name in os.environ}
             variables |= {str(name): str(path) for name, path in socket_paths.items()}
             return Inside(state_dir, sockets, variables | {LearnerVariable.CONFINEMENT: description})
-    sys.exit(_finish(status, state_dir, output))
+    sys.exit(_finish(status, state_dir, output, on_model))
 
 
 def _check_reach(sandbox: Sandbox, confinement: Confinement) -> None:
@@ -273,7 +315,7 @@ def _children() -> list[int]:
     return [process for process in processes if kernel.parent_of(process) == os.getpid()]
 
 
-def _finish(status: int, state_dir: Path, output: Path | None) -> int:
+def _finish(status: int, state_dir: Path, output: Path | None, on_model: Callable[[Path], None]) -> int:
     """Move the learner's models to `output`, and return the status to exit with.
 
     A negative `status` is the signal that has ended the learner. This process then raises the same one.
@@ -282,6 +324,7 @@ def _finish(status: int, state_dir: Path, output: Path | None) -> int:
         published = state_dir / PUBLISHED_FOLDER
         try:
             if os.path.lexists(published / MODEL_FILE) and output != published:
+                on_model(published)
                 for name in (BEST_FILE, COMPARISON_FILE):
                     (output / name).unlink(missing_ok=True)  # It belongs to the model that is replaced.
             for name in (MODEL_FILE, BEST_FILE, PERSONAL_FILE, COMPARISON_FILE):

@@ -24,6 +24,7 @@ _PACKAGES = (
     "metisfl",
     "metisfl_analyses",
     "metisfl_cli",
+    "metisfl_controller",
     "metisfl_driver",
     "metisfl_learner",
     "metisfl_reports",

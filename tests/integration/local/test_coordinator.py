@@ -68,7 +68,7 @@ def test_every_site_stores_the_coordinators_model(study: Study, spec: dict, code
     assert digests == {code_of("learner:Mean", [study.root]).sha256}
     for site, process in sites.items():
         assert process.wait(HANG_SECONDS) == 0, study.log(site)
-        stored = {file.name: sha256(file) for file in (study.root / site / "results").iterdir()}
+        stored = {file.name: sha256(file) for file in (study.root / site / "results").glob("*.safetensors")}
         # A target metric also selects the best version, which is then the last one.
         files = ["model.safetensors", "best.safetensors"] if spec is LOSSY else ["model.safetensors"]
         assert stored == dict.fromkeys(files, sha256(expected))
@@ -81,7 +81,7 @@ def test_a_site_also_stores_the_best_version(study: Study) -> None:
     run = study.run("a", evaluation={"best": {"metric": "loss", "goal": "Maximise"}})
     site = study.join("a")
     all_succeed([run, site], study.log)
-    stored = {file.name: sha256(file) for file in (study.root / "a" / "results").iterdir()}
+    stored = {file.name: sha256(file) for file in (study.root / "a" / "results").glob("*.safetensors")}
     assert stored == {name: sha256(study.output / name) for name in ("model.safetensors", "best.safetensors")}
     assert len(set(stored.values())) == 2
 

@@ -1,5 +1,6 @@
 """The tutorial for a consortium, followed from top to bottom on loopback."""
 
+import json
 import re
 import shlex
 import shutil
@@ -40,6 +41,11 @@ class Reader:
         self.coordinator, self.address = root / "coordinator", free_address()
         for folder in ("coordinator", *HOSPITALS):
             (root / folder).mkdir()
+        shutil.copy(DATA / "hospital-a.csv", self.coordinator / "sample.csv")
+
+    def read(self, page):
+        for language, block in re.findall(r"^```(\w+)\n(.*?)^```", page, re.DOTALL | re.MULTILINE):
+            {"sh": self.follow, "yaml": self.save}[language](block)
 
     def save(self, text):
         document = yaml.safe_load(text)
@@ -51,7 +57,9 @@ class Reader:
         if "kind" not in document:
             first = yaml.safe_load((self.coordinator / "relapse.yaml").read_text())
             document = first | document | {"spec": first["spec"] | document["spec"]}
-        (self.coordinator / f"{document['metadata']['name']}.yaml").write_text(yaml.safe_dump(document))
+        place = self.coordinator / document["metadata"]["name"]
+        file = place / "federation.yaml" if place.is_dir() else place.with_suffix(".yaml")
+        file.write_text(yaml.safe_dump(document))
 
     def follow(self, block):
         who, *lines = block.replace("\\\n", "").splitlines()
@@ -65,7 +73,7 @@ class Reader:
     def on_loopback(self, party, line):
         line = line.replace("--endpoint", f"--listen {self.address} --endpoint")
         line = re.sub(r"fl\.example\.org(:443)?", self.address, line).replace("hospital-a", party)
-        return [word.replace("/data/tumours.csv", f"{DATA / party}.csv") for word in shlex.split(line, comments=True)]
+        return [re.sub(r"/data/\S+", f"{DATA / party}.csv", word) for word in shlex.split(line, comments=True)]
 
     def type(self, party, words):
         """Returns the process, if the reader waits for its end."""
@@ -79,7 +87,7 @@ class Reader:
                 for file in (f"{party}.pub", f"{party}.description.yaml"):
                     shutil.copy(self.root / party / file, self.coordinator / "sites")
                 self.start(party, ["site", "serve"], f"{party}-service")
-            case ["sudo" | "python3" | "pip", *_]:
+            case ["sudo" | "source", *_]:
                 pass
             case ["metisfl", "site", "approve", study, _]:
                 digest = re.search(rf"metisfl site approve {study} (\w+)", (self.root / f"{party}.log").read_text())[1]
@@ -88,6 +96,10 @@ class Reader:
                 study = CoordinatorFolder(self.coordinator).study(Path(folder).name)
                 self.until(lambda: not study.progress().state.is_active, "the study has ended")
                 assert study.progress().state == "complete", self.logs()
+                return self.start(party, words[1:], party)
+            case ["metisfl", "predict", *_]:
+                log = self.root / f"{party}-service.log"
+                self.until(lambda: "risk: ended" in log.read_text(), "the study has ended")
                 return self.start(party, words[1:], party)
             case _:
                 assert words[0] == "metisfl"
@@ -114,8 +126,7 @@ def test_the_tutorial_leads_to_the_results_of_the_pooled_rows(tmp_path):
 
     with ExitStack() as stack:
         reader = Reader(tmp_path, stack)
-        for language, block in re.findall(r"^```(\w+)\n(.*?)^```", PAGE, re.DOTALL | re.MULTILINE):
-            {"sh": reader.follow, "yaml": reader.save}[language](block)
+        reader.read(PAGE.partition("## Train a model")[0])
 
     rows = pd.concat(pd.read_csv(DATA / f"{name}.csv").assign(site=name) for name in HOSPITALS)
     rows = rows.query("age >= 50").reset_index()
@@ -134,3 +145,26 @@ def test_the_tutorial_leads_to_the_results_of_the_pooled_rows(tmp_path):
         report = (tmp_path / name / "studies.html").read_text()
         assert "prevent relapse" in report
         assert "prolong life" in report
+
+
+@pytest.mark.slow
+def test_the_tutorial_ends_with_a_model_that_each_hospital_uses(tmp_path):
+    from sklearn.metrics import roc_auc_score
+
+    with ExitStack() as stack:
+        reader = Reader(tmp_path, stack)
+        reader.read(PAGE)
+        study = CoordinatorFolder(reader.coordinator).study("risk")
+        reader.until(lambda: study.progress().state == "complete", "the summary is written")
+
+    summary = json.loads(study.run.summary.read_text())
+    assert (summary["warnings"], summary["evaluations"]) == ([], [])
+    result = summary["document"]["best"]["version"]
+    for name in HOSPITALS:
+        printed = (tmp_path / f"{name}.log").read_text()
+        assert printed.count("the study's code is confined") == 2
+        assert re.search(rf"held-out examples: auc \S+ together \(version {result}\), \S+ alone \(round", printed)
+        predictions = pd.read_csv(tmp_path / name / "predictions.csv")
+        auc = roc_auc_score(predictions["relapse"], predictions["probability of 1"])
+        assert auc > 0.55
+        assert re.search(rf"auc +{auc:.4g}", printed)

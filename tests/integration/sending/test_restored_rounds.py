@@ -23,12 +23,14 @@ class Adder(Learner):
         return Evaluation(10, {"loss": 1.0})
 
 
-async def contributors_of_rounds(folder, sites, rounds):
+def study(sites, rounds):
     groups = [{"name": site, "external": True, "maxLearners": 1} for site in sites]
-    document = federation(0, rounds, learnerGroups=groups, privacy={"secureAggregation": {}})
-    document["metadata"]["uid"] = "0b0c2c33-3b3a-4e6f-9f0a-111111111111"
+    return federation(0, rounds, learnerGroups=groups, privacy={"secureAggregation": {}})
+
+
+async def contributors_of_rounds(folder, sites, rounds):
     async with (
-        controller(folder, document) as addresses,
+        controller(folder, study(sites, rounds)) as addresses,
         plain_client(base_url=f"http://{addresses['http']}") as client,
     ):
         await asyncio.gather(*(learn(addresses["grpc"], 0, Adder, folder / site, group=site) for site in sites))
@@ -38,6 +40,10 @@ async def contributors_of_rounds(folder, sites, rounds):
 
 
 async def test_a_further_site_takes_part_only_in_rounds_that_were_never_opened(tmp_path):
+    async with controller(tmp_path, study("abc", 2)):
+        pass
+    backup = shutil.copytree(tmp_path / "state", tmp_path / "backup")
     assert await contributors_of_rounds(tmp_path, "abc", 2) == ([3, 3], [])
-    shutil.rmtree(tmp_path / "state")  # The backup is from before the first round.
+    shutil.rmtree(tmp_path / "state")
+    backup.rename(tmp_path / "state")
     assert await contributors_of_rounds(tmp_path, "abcd", 3) == ([3, 3, 4], ["RoundRepeated"])

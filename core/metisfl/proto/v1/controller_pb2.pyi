@@ -1322,25 +1322,61 @@ class Contributors(_message.Message):
 
     POSITIONS_FIELD_NUMBER: _builtins.int
     CONFIRMATIONS_FIELD_NUMBER: _builtins.int
+    OPENED_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def positions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
     def confirmations(self) -> _containers.RepeatedCompositeFieldContainer[Global___Share]:
         """Their signatures: of each its confirmation, or else its attestation."""
 
+    @_builtins.property
+    def opened(self) -> Global___OpenedRounds:
+        """For a sum of updates: its round and its contributors, which an external site remembers for Ready."""
+
     def __init__(
         self,
         *,
         positions: _abc.Iterable[_builtins.int] | None = ...,
         confirmations: _abc.Iterable[Global___Share] | None = ...,
+        opened: Global___OpenedRounds | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["opened", b"opened"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["confirmations", b"confirmations", "positions", b"positions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["confirmations", b"confirmations", "opened", b"opened", "positions", b"positions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Contributors: _TypeAlias = Contributors  # noqa: Y015
+
+@_typing.final
+class OpenedRounds(_message.Message):
+    """Consecutive rounds whose masked sums had the same contributors."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FIRST_FIELD_NUMBER: _builtins.int
+    LAST_FIELD_NUMBER: _builtins.int
+    CONTRIBUTORS_FIELD_NUMBER: _builtins.int
+    first: _builtins.int
+    last: _builtins.int
+    @_builtins.property
+    def contributors(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Their aliases (metisfl.secure_aggregation.roster)."""
+
+    def __init__(
+        self,
+        *,
+        first: _builtins.int = ...,
+        last: _builtins.int = ...,
+        contributors: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["contributors", b"contributors", "first", b"first", "last", b"last"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___OpenedRounds: _TypeAlias = OpenedRounds  # noqa: Y015
 
 @_typing.final
 class Ready(_message.Message):
@@ -1360,6 +1396,7 @@ class Ready(_message.Message):
     USABLE_ROWS_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
     ROWS_WITHOUT_TARGET_FIELD_NUMBER: _builtins.int
+    OPENED_FIELD_NUMBER: _builtins.int
     FINGERPRINTS_FIELD_NUMBER: _builtins.int
     lease_id: _builtins.str
     train_examples: _builtins.int
@@ -1397,6 +1434,10 @@ class Ready(_message.Message):
         """A learner is refused if one of these differs from the federation's list of the same kind."""
 
     @_builtins.property
+    def opened(self) -> _containers.RepeatedCompositeFieldContainer[Global___OpenedRounds]:
+        """The sums that this site has helped to open. A controller that was restored from a backup repeats these rounds."""
+
+    @_builtins.property
     def fingerprints(self) -> _containers.RepeatedCompositeFieldContainer[Global___SourceFingerprint]:
         """One for each source of which the learner uses only a partition."""
 
@@ -1415,11 +1456,12 @@ class Ready(_message.Message):
         usable_rows: _builtins.int = ...,
         partitions: _builtins.int = ...,
         rows_without_target: _builtins.int = ...,
+        opened: _abc.Iterable[Global___OpenedRounds] | None = ...,
         fingerprints: _abc.Iterable[Global___SourceFingerprint] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["layout", b"layout", "unsent", b"unsent"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["fingerprints", b"fingerprints", "held_tasks", b"held_tasks", "input_names", b"input_names", "layout", b"layout", "lease_id", b"lease_id", "offers_earlier_layout", b"offers_earlier_layout", "partitions", b"partitions", "rows_without_target", b"rows_without_target", "running_task", b"running_task", "test_examples", b"test_examples", "train_examples", b"train_examples", "unsent", b"unsent", "usable_rows", b"usable_rows"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["fingerprints", b"fingerprints", "held_tasks", b"held_tasks", "input_names", b"input_names", "layout", b"layout", "lease_id", b"lease_id", "offers_earlier_layout", b"offers_earlier_layout", "opened", b"opened", "partitions", b"partitions", "rows_without_target", b"rows_without_target", "running_task", b"running_task", "test_examples", b"test_examples", "train_examples", b"train_examples", "unsent", b"unsent", "usable_rows", b"usable_rows"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1836,7 +1878,7 @@ class RunResult(_message.Message):
     MAXIMISE_FIELD_NUMBER: _builtins.int
     version: _builtins.int
     metric: _builtins.str
-    """The metric of spec.evaluation.best; empty if there is none."""
+    """What the baseline's best round is chosen by (metisfl.local_baseline)."""
     maximise: _builtins.bool
     def __init__(
         self,

@@ -10,6 +10,7 @@ from typing import Any
 
 from metisfl.archive.manifest import MODELS
 from metisfl.host.disks import check_room
+from metisfl.sites.outcome import CODE_FILE
 from metisfl.wire.model_files import PERSONAL_FILE, PUBLISHED_FOLDER
 from metisfl_driver.local.folder.certificates import CertificateFolder
 from metisfl_driver.local.folder.changes import SettingChanges
@@ -134,7 +135,7 @@ class RunFolder:
     @property
     def kept_code(self) -> Path:
         """The copies of the learners' code in a folder that was downloaded from a cluster, which has no history."""
-        return self.root / "kept-code.json"
+        return self.root / CODE_FILE
 
     @property
     def report(self) -> Path:

@@ -17,7 +17,7 @@ from metisfl_site.offers import OfferError, confining, journal, limits, records,
 from metisfl_site.offers.daemon.attempts import Attempts
 from metisfl_site.offers.daemon.problems import Problems
 from metisfl_site.offers.folder import SiteFolder
-from metisfl_site.offers.serving import changed_columns, notices
+from metisfl_site.offers.serving import changed_columns, model_use, notices
 from metisfl_site.offers.serving.data_watch import DataWatch
 from metisfl_site.offers.serving.learners import JoinEnding, JoinProcess, Plan
 from metisfl_site.offers.settings import ApprovalMode, Site
@@ -70,6 +70,8 @@ class Service:
         self._attempts = Attempts()
         self._reviewed: set[tuple[str, int]] = set()
         self._compared: object = None
+        self._usable: dict[str, Site] = {}
+        """The settings with which each ended study's model was prepared for prediction."""
         file, fingerprint = folder.publish(self._site)
         _log.info("serving %s; the coordinator needs %s, key %s", self._site.metadata.name, file, fingerprint)
 
@@ -121,6 +123,13 @@ class Service:
                 if study.key not in self._learners:
                     self._start_if_due(study, now)
                     self._save(study.key)
+            if study.state(now) is State.ENDED and self._usable.get(study.key) is not self._site:
+                self._prepare_model(study, is_new=False)
+
+    def _prepare_model(self, study: Study, *, is_new: bool) -> None:
+        with self._problems.reporting(f"the model of {study.key}"):
+            model_use.prepare(self._folder, self._site, study, has_new_model=is_new)
+            self._usable[study.key] = self._site
 
     def _start_order(self, study: Study) -> tuple[float, datetime]:
         """Return the sort key that decides the order in which studies are started.
@@ -338,6 +347,8 @@ class Service:
         running = self._learners.pop(key)
         study = running.study
         self._attempts.has_run(_attempt_key(study), since=running.at)
+        if ending.state is State.ENDED:
+            self._prepare_model(study, is_new=True)
 
         # If the service has stopped the learner, its end only counts if it has finished its work.
         if not running.learner.is_stopping or ending.state is State.ENDED or ending.has_told:

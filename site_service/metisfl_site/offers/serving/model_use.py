@@ -1,0 +1,36 @@
+"""Prepares the folder of a study that has ended for `metisfl predict` and `metisfl evaluate`."""
+
+from __future__ import annotations
+
+from metisfl.project.model_code import keep_code
+from metisfl.sites.outcome import CODE_FILE, CONFINEMENT_FILE, MODEL_FILE
+from metisfl.user_code.code_digest import digest_of
+from metisfl.user_code.kept_code import CodeFiles
+from metisfl_site.offers import confining
+from metisfl_site.offers.folder import SiteFolder
+from metisfl_site.offers.settings import Dataset, Site
+from metisfl_site.offers.studies import Study
+
+
+def prepare(folder: SiteFolder, site: Site, study: Study, *, has_new_model: bool) -> None:
+    """Store the approved code and the site's confinement beside a study's model. Raises OfferError and OSError.
+
+    Without `has_new_model`, only missing files are written, such as those of a study from an earlier release.
+    """
+    place = folder.workplace(study.key)
+    if not (place / MODEL_FILE).exists():
+        return
+    terms = study.offer.terms
+    dataset = site.spec.datasets.get(terms.dataset, Dataset())
+    if site.spec.confines and not (place / CONFINEMENT_FILE).exists():
+        confining.of_study(folder, site, dataset, place, has_copy=True).keep_for_model(place)
+    if has_new_model or not (place / CODE_FILE).exists():
+        files = study.offer.files
+        modules = {name: files[name] for name in files if name.endswith(".py")}
+        code = CodeFiles(
+            sha256=digest_of(terms.entrypoint, modules) if modules else "",
+            files=modules,
+            settings={name: files[name] for name in files.keys() - modules.keys()},
+            script=terms.script.file if terms.script else "",
+        )
+        keep_code(place, terms.entrypoint, terms.parameters | folder.parameters(dataset), code)
