@@ -14,7 +14,7 @@ import torch
 from torch import nn
 
 from tests.unit.prediction.conftest import in_empty_folder, patients
-from tests.unit.prediction.stored_runs import command, edit, inputs, project, table, train
+from tests.unit.prediction.stored_runs import TEMPLATES, command, edit, inputs, project, table, train
 
 __all__ = ["in_empty_folder", "patients"]
 
@@ -82,6 +82,17 @@ def test_the_graph_of_a_table_takes_its_raw_columns(patients):
     np.testing.assert_allclose(probabilities[:, 1], expected, atol=1e-6)
     assert prediction.tolist() == (expected > 0.5).int().tolist()
     assert np.flatnonzero(unknown).tolist() == [2]
+
+
+def test_the_network_of_the_table_template_is_exported(patients):
+    shutil.copy(TEMPLATES / "table/learner.py", project())
+    torch.manual_seed(0)
+    model = runpy.run_path("project/learner.py")["Network"](["age", "weight", "ward=a", "ward=b"], 2)
+    for parameter in model.requires_grad_(False).eval().parameters():
+        parameter.normal_(0, 0.2)
+    train(model, table=table(["no", "yes"]))
+    _, probabilities, _ = served(age=patients.age, weight=patients.weight, ward=patients.ward.fillna("").tolist())
+    np.testing.assert_allclose(probabilities, model(inputs(patients)).softmax(dim=1), atol=1e-5)
 
 
 def test_the_graph_of_the_image_template_takes_pixels():

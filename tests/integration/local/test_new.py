@@ -12,6 +12,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from tests.support.growing_table import MONTHS, held_out_loss, write_month
 from tests.support.waiting import HANG_SECONDS
 
 
@@ -155,3 +156,50 @@ def test_time_stamps_are_learned_about_as_well_as_by_boosting_and_the_run_ends_a
     reference = HistGradientBoostingRegressor().fit(parts[:2000], rentals[:2000]).predict(parts[2000:])
     assert np.linalg.norm(predicted - rentals[2000:]) < 1.15 * np.linalg.norm(reference - rentals[2000:])
     assert json.loads((tmp_path / "mine/trained/summary.json").read_text())["document"]["reason"] == "Plateau"
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("resumes", [False, True], ids=["from the result", "resumed"])
+def test_no_month_is_worse_than_the_one_before(tmp_path: Path, resumes: bool) -> None:
+    file, project, earlier = tmp_path / "rows.csv", tmp_path / "mine", tmp_path / "earlier.safetensors"
+    write_month(file, MONTHS["january"])
+    run(tmp_path, "-m", "metisfl", "new", "mine", "--data", "rows.csv", "--target", "relapse")
+    for number, (month, rows) in enumerate(MONTHS.items()):
+        write_month(file, rows)
+        output = tmp_path / "metisfl-runs" / f"mine-{0 if resumes else number}"
+        options = ["--output", str(output), "--set", "learnerGroups.0.replicas=2"]
+        if number and resumes:
+            options += ["--resume", "--set", f"termination.plateau.rounds={10 + number}"]
+        elif number:
+            options += ["--set", "initialModel={from: Federation, federation: mine, version: Result}"]
+        summary = json.loads(run(tmp_path, "-m", "metisfl", "run", "mine", "--json", *options))
+        assert summary["warnings"] == []
+        loss = held_out_loss(output, project, file)
+        assert loss == pytest.approx(summary["result"]["metrics"]["loss"], abs=1e-3)
+        if number:
+            before = held_out_loss(earlier, project, file)
+            print(f"{month}: {loss:.4f}, and the earlier result has {before:.4f}")
+            assert loss <= before + 1e-5
+        earlier.write_bytes((output / "best.safetensors").read_bytes())
+
+
+@pytest.mark.slow
+def test_private_training_with_masks_and_an_evaluator_learns_with_the_plain_network(tmp_path: Path) -> None:
+    import yaml
+    from safetensors.numpy import load_file
+
+    write_month(tmp_path / "rows.csv", MONTHS["march"])
+    run(tmp_path, "-m", "metisfl", "new", "mine", "--data", "rows.csv", "--target", "relapse")
+    document = yaml.safe_load((tmp_path / "mine/federation.yaml").read_text())
+    spec = document["spec"]
+    spec["table"] |= {"statistics": "Disabled", "scaling": "None"}
+    spec["privacy"] = {"differentialPrivacy": {"epsilon": "8"}, "secureAggregation": {"type": "Masks"}}
+    spec["termination"]["maxRounds"] = 3
+    spec["learnerGroups"].append({"name": "judge", "role": "Evaluator"})
+    (tmp_path / "mine/federation.yaml").write_text(yaml.safe_dump(document))
+
+    summary = json.loads(run(tmp_path, "-m", "metisfl", "run", "mine", "--output", "out", "--json"))
+    assert [each for each in summary["warnings"] if each["learner"] != "judge-0"] == []
+    assert summary["evaluatorMetrics"]["accuracy"] > 0.62
+    assert not load_file(tmp_path / "out/model.safetensors")["second.weight"].any()

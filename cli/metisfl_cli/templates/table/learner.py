@@ -38,7 +38,9 @@ class Network(nn.Module):
         hidden = torch.relu(self.first(x * self.factors) + self.from_curves(curves))
         return self.last(hidden + nn.functional.gelu(self.second(hidden)))
 
-    def freeze_additions(self):
+    def keep_plain(self):
+        """Train neither the additions nor with dropout. The model keeps all of its tensors."""
+        self.last[0].p = 0
         for part in (self.factors, self.slopes, self.from_curves, self.second):
             part.requires_grad_(False)
 
@@ -89,12 +91,14 @@ class MyLearner(TorchLearner):
         # Learners that are given the same file divide its rows. A site with its own file uses all of them.
         table = context.table(context.parameters["data"], held_out=0.2, divide=True)
         model = build_model(table)
-        # The noise of differential privacy outweighs the additions. Sites of release 0.7.0 lack the first attribute.
-        if getattr(context, "learners_add_noise", context.private_training):
-            model.freeze_additions()
         # The fewer rows all sites have, the simpler the model has to stay.
         rows = max(1, len(table.train.y)) * max(1, context.partition.count)
         weight_decay = (4 if table.classes else 0.6) / rows
+        scheduler = falling_rate
+        # With differential privacy, only a plain network is trained. Sites of release 0.7.0 lack the first attribute.
+        if getattr(context, "learners_add_noise", context.private_training):
+            model.keep_plain()
+            weight_decay, scheduler = 0, None
         super().__init__(
             context,
             model,
@@ -102,7 +106,7 @@ class MyLearner(TorchLearner):
             test=table.test,
             loss=None if table.classes else model.loss,  # The default is cross-entropy.
             optimizer=partial(torch.optim.Adam, weight_decay=weight_decay, fused=True),
-            scheduler=falling_rate,
+            scheduler=scheduler,
             pooled_metrics=choose_metrics(table, context),
         )
 
