@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import product
 from typing import NamedTuple
+
+import numpy as np
 
 from metisfl.spec.table import TableSpec
 from metisfl_learner.tables.errors import TableError
@@ -20,22 +21,32 @@ class Division(NamedTuple):
     """The number of learners that read each file."""
 
     held_out: float
+    min_count: int
+    """The value of `table.minCount`. A learner with fewer training persons would send no statistics for the scaling."""
 
 
 def choose_division(table: TableSpec, files: Sequence[TableRows], learners: int) -> Division | None:
-    """Return the first division that gives every learner training rows and holds out somebody, or None if none does.
+    """Return a division that gives every learner training rows and holds out somebody, or None if there is none.
 
     `learners` is the preferred number for each file. A person's side and partition follow from the identifier alone, so
     with a few persons, the usual division can fail by chance.
     """
-    candidates = [Division(*pair) for pair in product(range(learners, 0, -1), _SHARES)]
-    return next((each for each in candidates if table.person is None or _works(each, table, files)), None)
+    if table.person is None:
+        return Division(learners, _SHARES[0], table.min_count)
+    divisions = filter(None, (_division_among(count, table, files) for count in range(learners, 0, -1)))
+    return max(divisions, key=lambda division: (division.learners > 1, division.min_count), default=None)
 
 
-def _works(division: Division, table: TableSpec, files: Sequence[TableRows]) -> bool:
-    parts = [rows.partition(index, division.learners) for rows in files for index in range(division.learners)]
-    try:
-        splits = [TableSplit.of(part, table, Share(0, division.held_out)) for part in parts]
-    except TableError:  # A part has no rows.
-        return False
-    return all(len(split.train) for split in splits) and any(len(split.test) for split in splits)
+def _division_among(learners: int, table: TableSpec, files: Sequence[TableRows]) -> Division | None:
+    parts = [rows.partition(index, learners) for rows in files for index in range(learners)]
+    for share in _SHARES:
+        try:
+            splits = [TableSplit.of(part, table, Share(0, share)) for part in parts]
+        except TableError:  # A part has no rows.
+            return None
+        persons = [len(np.unique(split.names[split.train])) for split in splits]
+        if all(persons) and any(len(split.test) for split in splits):
+            # One small site is no reason to protect the persons of the others less.
+            has_large_site = len(files) > 1 and max(persons) >= table.min_count
+            return Division(learners, share, table.min_count if has_large_site else min(table.min_count, *persons))
+    return None

@@ -93,9 +93,20 @@ def draft_for_sites(
 
 def _with_division(table: Json, files: Sequence[TableRows], learners: int, notes: Notes) -> tuple[Json, Division]:
     """Return the table and the division of its rows. The table loses `person` if whole persons cannot be held out."""
-    if division := choose_division(TableSpec.model_validate(table), files, learners):
-        return table, division
-    return _with_division(_without_person(table, "there are too few to hold any out", notes), files, learners, notes)
+    spec = TableSpec.model_validate(table)
+    division = choose_division(spec, files, learners)
+    if division is None:
+        return _with_division(
+            _without_person(table, "there are too few to hold any out", notes), files, learners, notes
+        )
+    if division.min_count < spec.min_count:
+        text = (
+            f"table.minCount is {division.min_count} instead of {spec.min_count}, because a learner trains on no more "
+            "persons than that. The table's statistics can describe that few persons: check them before you share them"
+        )
+        notes.add(Note(text))
+        table = {**table, "minCount": division.min_count}
+    return table, division
 
 
 def _without_person(table: Json, reason: str, notes: Notes) -> Json:

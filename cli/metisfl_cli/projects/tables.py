@@ -73,7 +73,7 @@ def table_yaml(drafted: Mapping[str, Any]) -> str:
     for column in drafted["columns"]:
         fields = ", ".join(_field_yaml(key, value) for key, value in column.items())
         lines.append(f"      - {{{fields}}}")
-    lines += [f"    {role}: {quoted(drafted[role])}" for role in ("target", "person") if role in drafted]
+    lines += [f"    {key}: {quoted(drafted[key])}" for key in ("target", "person", "minCount") if key in drafted]
     return "\n".join(lines)
 
 

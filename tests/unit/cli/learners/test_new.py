@@ -204,7 +204,7 @@ def test_the_rows_of_a_person_stay_at_one_learner_and_on_one_side(heading: str) 
     assert all(len(table.train.y) % 3 == len(table.test.y) % 3 == 0 for table in tables)
 
 
-@pytest.mark.parametrize("count", [4, 7, 18])
+@pytest.mark.parametrize("count", [4, 7, 18, 32])
 def test_a_few_persons_are_held_out_whole_without_a_warning(count: int) -> None:
     assert new_from("subject", (row // 20 for row in range(20 * count))).exit_code == 0
     held_out = float(Path("mine/learner.py").read_text().partition("held_out=")[2][:3])
@@ -214,6 +214,8 @@ def test_a_few_persons_are_held_out_whole_without_a_warning(count: int) -> None:
     tables = [context.table("rows.csv", held_out=held_out, divide=True) for context in contexts]
     assert all(len(table.train.y) > 0 == len(table.train.y) % 20 == len(table.test.y) % 20 for table in tables)
     assert any(len(table.test.y) for table in tables)
+    min_count = FederationFile.read(Path("mine/federation.yaml")).checked().spec.table.min_count
+    assert min_count == min(11, *(len(table.train.y) // 20 for table in tables))
     assert not any(context.warnings.latest for context in contexts)
 
 
