@@ -58,6 +58,7 @@ def check(transcripts):
         by_dataset[transcript.start.policy.get("dataset")].append(transcript)
         for always in (_planted_cell_stays, _ledger_is_complete, _refusal_ends_the_site, _updates_are_as_noted):
             always(transcript)
+        _own_estimates_need_consent(transcript)
         assert transcript.start.policy.get("analyses") or not transcript.of_kind("sums"), "analyses are not allowed"
     for starts in by_dataset.values():
         _masked_metrics_leave_only_in_totals(starts)
@@ -156,6 +157,30 @@ def _updates_are_as_noted(start):
             assert any(np.allclose(values, each, 1e-6, 1e-6 * np.abs(each).max()) for each in (mean, *noted))
 
 
+def _own_estimates_need_consent(start):
+    slots = own_estimates(start)
+    assert set(slots) <= ({0, 1} if start.start.policy.get("showOwnSums") else {0}), f"{slots} slots have estimates"
+    assert not any(slots) or _has_entry(start, ["estimates"], {}), "estimates that are not in the ledger"
+
+
+def own_estimates(start):
+    """The number of sites' slots with estimates in each unmasked answer that has such slots."""
+    found = []
+    for answer in start.of_kind("sums"):
+        parts = answer.question.get("parts", {})
+        if "own:estimates" not in parts or "secureAggregation" in answer.terms:
+            continue
+        # The wide numbers of all parts come in their order, and the counts after them.
+        words = {
+            name: int(np.prod(part["shape"])) * (1 if part["counts"] else _WIDE_WORDS) for name, part in parts.items()
+        }
+        order = sorted(parts, key=lambda name: parts[name]["counts"])
+        from_end = sum(words[name] for name in order[order.index("own:estimates") :])
+        values = np.frombuffer(answer.content, "<i4")[-from_end:][: words["own:estimates"]]
+        found.append(int(values.reshape(parts["own:estimates"]["shape"][0], -1).any(axis=1).sum()))
+    return found
+
+
 def _masked_metrics_leave_only_in_totals(starts):
     """A version is opened for one set of sites, and so are the pooled metrics of all versions."""
     masked_in, sites_of = set(), {}
@@ -205,8 +230,8 @@ def _only_listed_columns_are_read(allowed, starts):
             assert set(entry["columns"]) <= set(allowed), f"the class got {entry['columns']}"
         for sent in start.results:
             table = json.loads(sent.terms.get("table", "{}"))
-            declared = {column["name"] for column in table.get("columns", ())} | {table.get("person", "row")}
-            declared -= {_value(start.start.policy, "table.person")}
+            declared = {column["name"] for column in table.get("columns", ())} | {table.get("person")}
+            declared -= {None, _value(start.start.policy, "table.person")}
             assert declared <= set(allowed), f"{sent.kind} for a table with {declared}"
             for name, value in sent.terms.get("parameters", {}).items():
                 listed = start.start.policy.get("parameters", {}).get(name, ())
@@ -241,6 +266,8 @@ def _all_figures(starts):
 def _only_listed_metrics_are_sent(allowed, starts):
     names = {"calibration" if name == "calibration_at_most" else name for _, name, _ in _all_figures(starts)}
     assert names <= set(allowed), f"{names} were sent"
+    if any(entry.get("performance") or "validation" in entry for entry in _entries(starts)):
+        assert {"auc", "calibration"} <= set(allowed), "the performance of a model was sent"
     in_totals = _masked_names(starts) - set(starts[0].start.policy.get("maskedMetrics", ()))
     assert in_totals <= set(allowed), f"{in_totals} were offered for a total"
     return bool(_each(starts, "evaluation"))  # The class always reports `largest`, which no policy lists.

@@ -31,9 +31,9 @@ note("journal.jsonl", "imported", module=__name__)
 """
 
 
-async def run(starts, folder, *, confined=False, reusable=False):
+async def run(starts, folder, *, confined=False, reusable=False, csv=None):
     """The transcript of each start. All files of the site are in `folder`. An aggregator is never confined."""
-    (folder / "data.csv").write_text(data.as_csv())
+    (folder / "data.csv").write_text(csv or data.as_csv())
     for module in _MODULES:
         (folder / f"{module}.py").write_text(_MODULE.format(learner="ReusableHospital" if reusable else "Hospital"))
     (key := ModelKey.new()).write(folder / "model.key")

@@ -13,7 +13,7 @@ from pydantic import BaseModel
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.policy import PolicySpec
-from tests.promises import oracle
+from tests.promises import model_reports, oracle
 from tests.promises.analyses import POLICY as POLICY_OF_ANALYSES
 from tests.promises.analyses import draw_analyses
 from tests.promises.draws import PERSON_SEEDS, STUDY_SEEDS, draw
@@ -126,6 +126,17 @@ async def test_masked_metrics_leave_only_in_totals_that_cannot_be_subtracted(tmp
         assert oracle.opened_totals(first)
         assert any("already opened for other sites" in sent.text for sent in restarted.sent)
         assert not unmasked.results
+
+
+async def test_the_reports_of_a_model_keep_to_the_policy(tmp_path):
+    csv = model_reports.ROWS.to_csv(index=False)
+    _, stories = await check_seeds(range(4), tmp_path, model_reports.draw_model_reports, csv=csv)
+    consenting, withholding, masking, limited = zip(*stories, strict=True)
+    for start in (*consenting, *masking):
+        assert len(start.of_kind("sums")) == len(start.start.offers[0].questions), [sent.text for sent in start.sent]
+    assert [start.refused("metrics") for start in withholding] == [False, True, True, False]
+    assert limited[0].refused("table.columns")
+    assert (max(oracle.own_estimates(consenting[3])), max(oracle.own_estimates(withholding[3]))) == (1, 0)
 
 
 async def test_no_study_leaves_out_a_few_rows(tmp_path):

@@ -38,7 +38,7 @@ class _Record:
 
     first_sites: list[str] = field(default_factory=list)
     opened: dict[str, str] = field(default_factory=dict)
-    """The digest of the sites for which each of `_Sum.subjects` was opened."""
+    """The scope for which each of `_Sum.subjects` was opened."""
 
 
 @dataclass
@@ -49,12 +49,13 @@ class _Sum:
     question: MetricsQuestion
     words: NDArray[np.uint32]
     statement: str
+    examples: int
     sites_digest: str = ""
 
-    @property
-    def subjects(self) -> list[str]:
-        version = f"version {self.question.version}"
-        return [version, "counts"] if self.question.allows_counts else [version]
+    def subjects(self, sites_digest: str) -> dict[str, str]:
+        """Return what this total opens, each with the one scope for which it may be opened."""
+        subjects = {f"version {self.question.version}": f"{sites_digest} {self.examples}"}
+        return subjects | {"counts": sites_digest} if self.question.allows_counts else subjects
 
 
 class MetricTotals:
@@ -143,7 +144,9 @@ class MetricTotals:
             raise ValueError("the query is about another version, or about other learners")
         words = question.answer(metrics, evaluation.examples).words()
         self._ledger.total(question)
-        return _Sum(task.task_id, question, words, statement=f"{model_digest} {task.question}")
+        return _Sum(
+            task.task_id, question, words, statement=f"{model_digest} {task.question}", examples=evaluation.examples
+        )
 
     def _check_step(self, task: pb.SumTask) -> _Sum:
         """Check that a step leads to a total over exactly the question's sites, and return it. Raises ValueError."""
@@ -159,9 +162,9 @@ class MetricTotals:
             # The controller chooses the names, but cannot choose identity keys.
             identities = sorted(member.identity.hex() for member in step.roster.members)
             digest = hashlib.sha256(json.dumps([sites, identities]).encode()).hexdigest()[:32]
-            for subject in current.subjects:
-                if self._record.opened.get(subject, digest) != digest:
-                    raise ValueError(f"a total of {subject} was already opened for other sites")
+            for subject, scope in current.subjects(digest).items():
+                if self._record.opened.get(subject, scope) != scope:
+                    raise ValueError(f"a total of {subject} was already opened for other sites or examples")
             current.sites_digest = digest
         elif step.HasField("contributors"):
             if not current.sites_digest or len(set(step.contributors.positions)) != len(sites):
@@ -171,7 +174,7 @@ class MetricTotals:
 
     def _record_opening(self, current: _Sum) -> None:
         self._record.first_sites = self._record.first_sites or list(current.question.first_sites)
-        self._record.opened |= dict.fromkeys(current.subjects, current.sites_digest)
+        self._record.opened |= current.subjects(current.sites_digest)
         if self._file is None:
             return
         try:

@@ -108,7 +108,10 @@ class Reader:
 
     def start(self, party, arguments, log):
         home = {"XDG_STATE_HOME": str(self.root / party / "state")}
-        process = commands.start(arguments, self.root / party, self.root / f"{log}.log", environment=home)
+        # A forked child of these commands would inherit their redirected `sys.stdout`.
+        forked = arguments[0] not in ("predict", "evaluate")
+        file = self.root / f"{log}.log"
+        process = commands.start(arguments, self.root / party, file, environment=home, forked=forked)
         self.stack.callback(stop, process)
         return process
 
