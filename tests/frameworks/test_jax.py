@@ -327,6 +327,14 @@ def test_metrics_with_weights_are_exact_over_batches(make_context: Context, monk
     assert mine.evaluate(mine.initial_weights()).metrics["mean"] == pytest.approx(X[Y == 1, 0].mean())
 
 
+def test_batches_with_an_undefined_metric_are_left_out(make_context: Context, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("metisfl_learner.adapters.evaluation_size.EVALUATION_BATCH", 1)
+    mine = learner(make_context(), metrics=lambda params, x, y: {"mean": x[:, 0].mean(where=y == 1)})
+    evaluation = mine.evaluate(mine.initial_weights())
+    assert evaluation.metrics["mean"] == pytest.approx(X[Y == 1, 0].mean())
+    assert evaluation.metric_examples == {"mean": (Y == 1).sum()}
+
+
 def test_metric_for_each_example_is_refused(make_context: Context) -> None:
     with pytest.raises(ValueError, match="metric 'right' must be the mean over a batch"):
         learner(make_context(), metrics=lambda params, x, y: {"right": y == 1}).check_one_batch()

@@ -482,6 +482,23 @@ def test_pooled_metrics_equal_scikit_learns(make_context: Context, case: str) ->
     assert values_of(learner.evaluate(learner.initial_weights()).sums) == {name: pytest.approx(expected, rel=1e-5)}
 
 
+def test_dice_is_the_mean_f1_of_the_cases(make_context: Context) -> None:
+    images = np.random.default_rng(0).normal(size=(3, 5, 4, 2)).astype(np.float32)
+    masks = (images[..., :1] > 0).astype(np.float32)
+    model = keras.Sequential([keras.Input((5, 4, 2)), keras.layers.Dense(1, "sigmoid", kernel_initializer="ones")])
+    model.compile("sgd", "dice")
+    learner = KerasLearner(make_context(), model, (images, masks), (images, masks), pooled_metrics=["dice"])
+    expected = f1_score(masks.reshape(3, -1), images.sum(-1).reshape(3, -1) > 0, average="samples")
+    assert values_of(learner.evaluate(learner.initial_weights()).sums) == {"dice": pytest.approx(expected)}
+
+
+def test_the_draws_of_a_sampler_are_not_the_sites_examples(make_context: Context) -> None:
+    data = pytest.importorskip("torch.utils.data")
+    rows = list(zip(X, Y, strict=True))
+    loader = data.DataLoader(rows, 50, sampler=data.RandomSampler(rows, True, 250))
+    assert KerasLearner(make_context(), compiled(), loader, ()).train_examples == len(X)
+
+
 def test_calibration_and_c_index_follow_their_definitions(make_context: Context) -> None:
     def of(name, activation, loss, y):
         model = keras.Sequential([keras.Input(X.shape[1:]), keras.layers.Dense(1, activation)])

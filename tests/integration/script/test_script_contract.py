@@ -57,6 +57,17 @@ def test_names_in_another_form_are_refused(tmp_path):
         two_rounds(context(tmp_path), lambda: list(script.rounds({}, examples=1, input_names=["age"])))
 
 
+def test_an_unknown_trainer_is_refused_with_the_alternative(tmp_path):
+    with pytest.raises(ScriptRefusedError, match=r"not a SupervisedTrainer; .*script\.rounds"):
+        two_rounds(context(tmp_path), lambda: script.federate(type("SupervisedTrainer", (), {})()))
+
+
+def test_the_length_of_a_stream_is_used_with_a_warning(tmp_path):
+    stream = type("Stream", (torch.utils.data.IterableDataset,), {"__len__": lambda _: 14, "__iter__": X.__iter__})()
+    two_rounds(site := context(tmp_path), lambda: list(script.rounds(torch.nn.Linear(3, 2), examples=stream)))
+    assert "ExamplesNotCounted" in str(site.warnings.messages)
+
+
 def test_a_trainer_declares_its_labels_and_its_vocabulary(tmp_path):
     transformers = pytest.importorskip("transformers")
 
