@@ -70,6 +70,9 @@ class Submission:
             selection = Project.for_sites(definition.beside, definition.federation, {}, include).selection
             files = {name: path.read_bytes() for name, path in selection.sent.items()}
             left_out = [name for name, reason in selection.left_out.items() if reason is not Reason.NOT_NEEDED]
+            if spec.initial_model.file:  # It is copied separately, and the sites get it from the controller.
+                model = Path(spec.initial_model.file).resolve()
+                left_out = [name for name in left_out if (definition.beside / name).resolve() != model]
         _check_local_paths(definition, files)
         files[FEDERATION] = definition.file.read_bytes()
         return cls(definition, files, left_out, overrides, include, key_file)
