@@ -38,6 +38,7 @@ def fetch_network(source: str, classes: int) -> tuple[dict[str, str], bytes]:
         "MEAN = []": f"MEAN = {network.mean!r}",
         "STD = []": f"STD = {network.std!r}",
         "SIZE = 224": f"SIZE = {_DINOV2_SIZE if network.config['model_type'] == 'dinov2' else repr(network.size)}",
+        'learningRate: "0.001"': f'learningRate: "{network.learning_rate}"',
         "HEAD = []": f"HEAD = {quoted(network.head)}",
         "FINE_TUNED = []": f"FINE_TUNED = {quoted(network.last_block)}",
     }

@@ -25,6 +25,7 @@ class Pretrained:
     """The height and width in pixels of the images on which it was pretrained."""
     mean: list[float]
     std: list[float]
+    learning_rate: float
     head: list[str]
     """The beginnings of the names of the new parameters."""
     last_block: list[str]
@@ -68,6 +69,8 @@ def load_pretrained(source: str, classes: int) -> Pretrained:
         size=_image_size(processor, config),
         mean=processor["image_mean"] if is_normalised else [0.0] * 3,
         std=processor["image_std"] if is_normalised else [1.0] * 3,
+        # The pooled features of a network without LayerNorm are small, so its head needs larger steps.
+        learning_rate=0.001 if any(isinstance(layer, nn.LayerNorm) for layer in model.modules()) else 0.005,
         head=head,
         last_block=[name for name in _from_last_block(model) if not name.startswith(tuple(head))],
         weights=safetensors.torch.save(tensors),
@@ -94,6 +97,7 @@ def _has_weights(layer: nn.Module) -> bool:
 def _from_last_block(model: nn.Module) -> list[str]:
     """Return the names of the last of several equal blocks and of the layers after it, each with a final dot."""
     names: list[str] = []
+    stack = ""
     for path, layer in model.named_modules():
         children = dict(layer.named_children())
         is_stack = isinstance(layer, nn.ModuleList | nn.Sequential) and len(set(map(type, children.values()))) == 1
