@@ -403,7 +403,7 @@ def _slice_rows(batch: Any, rows: slice) -> Any:
     if isinstance(batch, tuple | list) and any(isinstance(value, Tensor | Mapping | tuple | list) for value in batch):
         return tuple(_slice_rows(value, rows) for value in batch)
     # Also a list of texts, one for each example.
-    return batch[rows]
+    return None if batch is None else batch[rows]
 
 
 def moved(batch: Any, device: torch.device) -> Any:

@@ -48,7 +48,7 @@ class Collected:
     def add(self, outputs: Any, targets: Any, ignored_label: int, *, are_lists: bool) -> None:
         """Keep a batch. `are_lists` says that its lists have an entry for each example, as those of a detector do."""
         self._ignored_label = ignored_label
-        self._are_lists |= are_lists
+        self._are_lists |= are_lists and isinstance(targets, tuple | list)
         if self._metrics:
             self._batches.append(mapped(_on_cpu, (scores_of(outputs), targets)))
 
@@ -89,12 +89,13 @@ class Collected:
         return mean_over_examples(name, partial(_call, metric), self._batches)
 
     def _join(self, margin: int = 0) -> Pair:
+        outputs, targets = zip(*self._batches, strict=True)
+
         def join(parts: Sequence[Any], integer_fill: int, float_fill: float) -> Any:
-            if self._are_lists and isinstance(parts[0], tuple):
+            if self._are_lists and isinstance(parts[0], tuple) and list(map(len, parts)) == list(map(len, targets)):
                 return [example for part in parts for example in part]
             return _joined(parts, integer_fill, float_fill, margin)
 
-        outputs, targets = zip(*self._batches, strict=True)
         return join(outputs, 0, 0.0), join(targets, self._ignored_label, math.nan)
 
 

@@ -86,7 +86,7 @@ def lists_targets(batch: Any) -> bool:
         return False
     # The stacked tensors of a model with several inputs and outputs all have the same length.
     are_stacked = all(map(_is_tensor, targets)) and set(map(batch_size, targets)) == {batch_size(inputs)}
-    return not are_stacked
+    return not are_stacked and len(set(map(type, targets))) == 1
 
 
 def _has_table_of_boxes(batch: Any) -> bool:

@@ -131,6 +131,16 @@ def test_an_own_metric_counts_neither_padding_nor_undefined_cases(evaluate, opti
     assert evaluation.metric_examples == ({"dice": 3} if cases == 4 else {})
 
 
+def test_padding_does_not_count_if_batches_end_with_the_names_of_their_files(make_context):
+    class Named(TorchLearner):
+        def outputs_and_targets(self, batch):
+            return batch[:2]
+
+    cases = [(mask * 2 - 1, mask, "scan.nii") for mask in MASKS[:3]]
+    learner = Named(make_context(), nn.Identity(), cases, cases, any_loss, metrics={"dice": own_dice})
+    assert learner.evaluate({}).metrics["dice"] == 1
+
+
 def test_an_undefined_loss_is_not_hidden(evaluate):
     assert np.isnan(evaluate([each[:1] for each in SCORES], MASKS, learner=Measuring).metrics["dice_loss"])
 
