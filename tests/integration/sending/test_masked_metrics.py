@@ -15,6 +15,7 @@ from metisfl_learner.exits import FatalError
 from metisfl_learner.pooling import PooledMetrics
 from tests.support.controller_rest import plain_client
 from tests.support.in_process import controller, federation, learn
+from tests.support.masking_sessions import identities
 from tests.support.site_policies import entries, policy
 
 MASKED = {"secureAggregation": {"metrics": "Masked"}}
@@ -57,13 +58,15 @@ class Steepening(Learner):
         return Evaluation(len(self.y), {"loss": mean_loss, "secret": 1.0}, sums=pooled.sums)
 
 
-async def run(folder, policies, learner=Steepening, rounds=8, **spec):
+async def run(folder, policies, learner=Steepening, rounds=8, keys=None, **spec):
     """Return the final status, and the stored metrics by name and version."""
     async with controller(folder, federation(len(policies), rounds, **{"privacy": MASKED, **spec})) as addresses:
         async with asyncio.TaskGroup() as group:
             for site, fields in enumerate(policies):
                 gate = policy(folder / str(site), **fields)
-                group.create_task(learn(addresses["grpc"], site, learner, folder, gate=gate))
+                group.create_task(
+                    learn(addresses["grpc"], site, learner, folder, gate=gate, identities=keys and keys[site])
+                )
         async with plain_client(trust_env=False) as client:
             status = (await client.get(f"http://{addresses['http']}/v1/federation")).json()
     metrics = {}
@@ -84,7 +87,9 @@ async def test_totals_choose_the_best_version_and_end_the_run_and_no_value_of_a_
     take = LearnerCalls._evaluated
     monkeypatch.setattr(LearnerCalls, "_evaluated", lambda *given: (received.append(given[2]), take(*given)))
     termination = {"maxRounds": 20, "plateau": {**BY_LOSS, "rounds": 2}}
-    status, metrics = await run(tmp_path, [ALLOWING] * 3, termination=termination, evaluation={"localBaseline": True})
+    status, metrics = await run(
+        tmp_path, [ALLOWING] * 3, keys=identities(3), termination=termination, evaluation={"localBaseline": True}
+    )
 
     assert not status["warnings"], warnings_of(status)
     best = int(np.argmin([loss(version, 0, 1, 2) for version in range(20)]))
