@@ -78,9 +78,9 @@ def fields(
             # The effect is the term's coefficient plus that of its interaction, which the reference subgroup lacks.
             contrast = np.zeros(len(coding.terms))
             contrast[[other for other in fitted if fitted[other] in (parts, parts | {spec.by: level})]] = 1
-            contrasts.append(contrast)
             values: dict[str, Any] = {}
             if _is_estimable(contrast, model, stage, estimates):
+                contrasts.append(contrast)
                 error = math.sqrt(max(float(contrast @ estimates.covariance @ contrast), 0))
                 values = effect_fields(
                     float(contrast @ estimates.beta), error, estimates.freedom, has_ratio=model.has_events
@@ -90,8 +90,7 @@ def fields(
             effects.append(effect.model_copy(update=values))
         differences += [contrast - contrasts[0] for contrast in contrasts[1:]]
 
-    can_test = differences and all(_is_estimable(difference, model, stage, estimates) for difference in differences)
-    return {"subgroups": effects, "interaction": _joint_test(np.array(differences), estimates) if can_test else None}
+    return {"subgroups": effects, "interaction": _joint_test(np.array(differences), estimates) if differences else None}
 
 
 def of_small_cells(

@@ -291,12 +291,12 @@ def _subgroup_blocks(result: RegressionResult) -> Iterator[Block]:
         otherwise = "withheld" if effect.withheld else "not estimable"
         rows.append(_forest_row(result, effect, label, otherwise, indented=True, counts=counts))
 
-    verdict = "no test of interaction, because an effect has no estimate"
+    verdict = "no test of interaction, because too few subgroups have an estimate"
     if (test := result.interaction) is not None:
         statistic = f"chi-square = {digits.statistic(test.chi_square)}, df = {test.degrees_of_freedom}"
         if test.residual_freedom is not None:
             statistic = f"F test, df = {test.degrees_of_freedom} and {test.residual_freedom}"
-        scope = " without the withheld subgroups" if any(effect.withheld for effect in result.subgroups) else ""
+        scope = " among the shown effects" if any(effect.estimate is None for effect in result.subgroups) else ""
         verdict = f"test of interaction{scope}: {statistic}, {digits.p_clause(test.p)}"
     titles = ["subgroups", f"{_effect_name(result)} (95 % CI)"]
     counts_title = ""
@@ -382,7 +382,7 @@ def _count_cells(
     """Return the cells with the numbers of rows and events of one value of a category."""
 
     def cell(count: int | None) -> str:
-        return "" if count is None else digits_of(result).marked(str(count), term.counts_rounded)
+        return "" if count is None else digits_of(result).marked(str(count), count > 0 and term.counts_rounded)
 
     return [cell(rows), cell(events)]
 

@@ -298,7 +298,7 @@ class SubgroupEffect(Effect):
 
 
 class InteractionTest(_Document):
-    """Wald's test of whether all subgroups that are not withheld have the same effects."""
+    """Wald's test of whether all subgroups with an estimate have the same effects."""
 
     chi_square: Estimate
     degrees_of_freedom: Setting
@@ -373,7 +373,7 @@ class RegressionResult(_ResultOfEvents):
     site_effects: list[SiteEffect] = []
     subgroups: list[SubgroupEffect] = []
     interaction: InteractionTest | None = Field(
-        default=None, description="Of subgroups; null if a term lacks its estimate"
+        default=None, description="Of subgroups; null unless two of them have an estimate"
     )
     performance: Performance | None = None
     small_cells: list[str] | None = Field(
@@ -387,7 +387,8 @@ class RegressionResult(_ResultOfEvents):
 
     @property
     def has_estimates(self) -> bool:
-        return self.performance is not None or any(term.estimate is not None for term in self.terms)
+        effects: list[Term | SubgroupEffect] = [*self.terms, *self.subgroups]
+        return self.performance is not None or any(effect.estimate is not None for effect in effects)
 
 
 class Group(_Document):

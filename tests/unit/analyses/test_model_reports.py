@@ -176,7 +176,8 @@ def test_a_subgroup_without_a_comparison_does_not_take_the_effect_of_another(sta
     if lacks == "controls":
         expected[stage] = None
     assert {each.subgroup: each.estimate for each in result.subgroups} == pytest.approx(expected)
-    assert (result.interaction is None) == (lacks == "controls")
+    assert result.interaction.degrees_of_freedom == 1
+    assert ("among the shown effects" in text_of(result)) == (lacks == "controls")
 
 
 def sums_of(bins):

@@ -65,6 +65,7 @@ def assert_other_subgroups(result, fit, small):
 
     (withheld,) = (each for each in result.subgroups if each.withheld)
     assert (withheld.subgroup, withheld.estimate, withheld.rows, result.rows, result.events) == (small, *[None] * 4)
+    assert result.has_estimates
     assert all(each.counts_rounded for each in shown)
     assert f"stage={small}" in reasons(result)["SmallGroup"]
     assert not {"Separation", "Collinear"} & reasons(result).keys()
@@ -110,6 +111,16 @@ def test_a_cox_model_keeps_the_effects_that_it_has_without_the_rules(small):
     expected = [None if each.subgroup == small else each.ratio for each in run(frame, 1, **entry).subgroups]
     assert [each.ratio for each in run(frame, min_sites=3, **entry).subgroups] == pytest.approx(expected)
     assert expected.count(None) == 1
+
+
+@pytest.mark.parametrize("stage", ["I", "III"])
+def test_a_subgroup_with_an_arm_without_events_leaves_the_test_of_the_others(stage):
+    frame = patients()
+    frame = with_events(frame, (frame.stage == stage) & (frame.arm == "drug"), 0)
+    result = run(frame, **LOGISTIC | BY_STAGE | {"terms": ["arm"]})
+    fit = smf.logit("ill ~ stage * arm", frame[frame.stage != stage].astype({"stage": str})).fit(disp=0)
+    assert [each.subgroup for each in result.subgroups if each.estimate is None] == [stage]
+    assert result.interaction.p == pytest.approx(fit.pvalues.iloc[-1], rel=1e-5)
 
 
 def test_there_is_no_model_if_all_subgroups_are_small():
