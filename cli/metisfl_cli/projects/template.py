@@ -26,7 +26,7 @@ DEFAULT_NAME = "my-federation"
 """The name of the federation in the templates."""
 
 _TEMPLATES = Path(__file__).parent.parent / "templates"
-_EXPORT_RESULT = "metisfl model export . trained --version result"
+_EXPORT_RESULT = "metisfl model export trained"
 _DIVIDING_LEARNERS = 3
 _LEAST_BATCHES = 8
 _MANY_ROWS = 5000

@@ -278,6 +278,8 @@ def read_weights(result: StoredResult, notify: Notify) -> model_files.Model:
                 notify(f"warning: {result.name} is of a mock run on invented rows, so its predictions mean nothing")
         if model_files.is_untrained_model(result.model) or result.provenance.is_untrained:
             notify(f"warning: {result.name} is untrained: it has the initial weights, so its predictions mean nothing")
+        elif result.provenance.version == 0:
+            notify(f"note: {result.name} is the run's initial model, which has learned nothing from the run's data")
     except (OSError, ValueError) as error:
         raise PredictionError(str(error)) from error
     return weights

@@ -9,6 +9,7 @@ from pathlib import Path
 import numpy as np
 import pandas as pd
 import pytest
+from PIL import Image
 
 from metisfl_learner.tables import read_inputs
 from tests.support import commands, kept_script
@@ -75,3 +76,17 @@ def test_the_held_out_rows_give_the_metrics_of_the_table_template(tmp_path: Path
 def test_a_run_warns_if_only_the_constructor_transforms_the_inputs(tmp_path: Path) -> None:
     write_table(tmp_path, has_classes=True)
     assert "CodeDiffers" in train(tmp_path, "rows.csv --target y", "test[0].tanh_().numpy()")
+
+
+@pytest.mark.slow
+def test_the_held_out_images_give_the_metrics_of_the_image_template(tmp_path: Path) -> None:
+    for number, pixels in enumerate(np.random.default_rng(0).integers(200, size=(80, 8, 8, 3), dtype=np.uint8)):
+        file = tmp_path / "images" / ["dark", "light"][number % 2] / f"{number}.png"
+        file.parent.mkdir(parents=True, exist_ok=True)
+        Image.fromarray(pixels + 20 * (number % 2)).save(file)
+    assert "CodeDiffers" not in train(tmp_path, "images", "[file.name for file in test.files]")
+    held_out = np.load(tmp_path / "held-out.npy")
+    for file in list(tmp_path.glob("images/*/*.png")):
+        if file.name not in held_out:
+            file.unlink()
+    assert_reproduced(tmp_path, "images", {"loss", "accuracy"})

@@ -179,4 +179,5 @@ def test_an_untrained_result_is_named(origin):
     own_run(OWN)
     metadata = {"metisfl.version": "0", "metisfl.origin": origin.value}
     save_file({"weight": torch.ones(1)}, "run/best.safetensors", metadata)
-    assert ("is untrained" in command("predict", "run", "points.txt").stderr) == (origin is ModelOrigin.UNTRAINED)
+    remark = "is untrained" if origin is ModelOrigin.UNTRAINED else "is the run's initial model"
+    assert remark in command("predict", "run", "points.txt").stderr

@@ -14,7 +14,7 @@ spec:
     batchSize: 16
     learningRate: "0.001"
   # Later rounds can overfit, so the result is the version with the lowest held-out loss. predict.py uses it, and so
-  # does `metisfl model export . trained --version result`.
+  # does `metisfl model export trained`.
   evaluation:
     best: {metric: loss, goal: Minimise}
   termination:
