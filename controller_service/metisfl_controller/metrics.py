@@ -87,7 +87,7 @@ class ControllerMetrics:
         )
         self._absent = gauge(
             "metisfl_learner_absent",
-            "1 for each learner that has a pod or has joined, and is not connected; only in federations of up to "
+            "1 for each learner that is expected or has joined, and is not there; only in federations of up to "
             f"{MAX_WORK_SERIES} learners",
             "learner",
             "group",
@@ -190,7 +190,7 @@ class ControllerMetrics:
             self._awaited_sites.labels(self._federation, group).set(count)
 
     def absent_learners(self, learners: Iterable[str]) -> None:
-        """Export the learners that are not connected. Others lose their series."""
+        """Export the learners that are not there. Others lose their series."""
         self._absent.clear()
         for learner in learners:
             self._absent.labels(self._federation, learner, learner.rpartition("-")[0]).set(1)

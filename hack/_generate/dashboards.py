@@ -184,7 +184,7 @@ def _work(title: str, empty: str, *matchers: str) -> Json:
         return f"max by (learner, activity) ({ONE.controller(name, *matchers)})"
 
     states = f"2 * {of_each('work_stalled')} or on (learner) {of_each('learner_absent')}"
-    # A site that has never joined is only known by its group.
+    # Large federations and earlier controllers only name the groups of absent sites.
     groups = f"group by (group) ({ONE.controller('awaited_sites', *matchers)} > 0)"
     unjoined = _labelled(f"{groups} unless on (group) {ONE.controller('learner_absent')}", "learner", "$1", "group")
     columns = [
@@ -203,13 +203,13 @@ def _federation() -> Json:
     model = table(
         "Model",
         "The metrics of the run's result, which may be an earlier and better version, and of the newest version that "
-        "Prometheus has seen. A noisy result has the noise of private metrics, and a partial one lacks some of "
-        "the held-out examples.",
+        "Prometheus has seen. ± is the standard error from the noise of private metrics, and a partial result "
+        "lacks some of the held-out examples.",
         [
             Column("Metric"),
             Column("Source", width=90),
             Column("Result", f"max by (metric, source, note) ({ONE.operator('result_metric')})", 80, METRIC_CELL),
-            Column("Note", width=70),
+            Column("Note", width=80),
             Column(
                 "Last seen", _last_known(f"max by (metric, source) ({ONE.controller('model_metric')})"), 90, METRIC_CELL
             ),
@@ -281,7 +281,7 @@ def _federation() -> Json:
         "MetisFL / Federation",
         [*CHOICES, choice("metric", names, several=True)],
         _headline(),
-        row(8, model, waiting, warnings, widths=(8, 12, 4)),
+        row(10, model, waiting, warnings, widths=(9, 11, 4)),
         row(7, metrics),
         row(7, duration, learners),
         row(7, in_controller, network, uploads),

@@ -93,7 +93,9 @@ def bar(title: str, description: str, query: str) -> Json:
 def graph(title: str, description: str, queries: Mapping[str, str], empty: str, unit: str = "none") -> Json:
     """Return a panel with values over time, whose axis begins at 0. It shows the text `empty` if there are none."""
     custom = {"lineInterpolation": "stepAfter", "lineWidth": 2, "showPoints": "auto", "axisSoftMin": 0}
-    settings = {"unit": unit, "noValue": empty, "custom": custom, "color": {"mode": "palette-classic"}}
+    settings: Json = {"unit": unit, "noValue": empty, "custom": custom, "color": {"mode": "palette-classic"}}
+    if unit == "none":
+        settings["decimals"] = 0
     return _panel("timeseries", title, description, queries, {}, **settings)
 
 
@@ -101,6 +103,7 @@ def graph_of_each(variable: str, description: str, queries: Mapping[str, str], e
     """Return a graph that is repeated for each value of a variable, with an axis that fits its values."""
     panel = graph(f"${variable}", description, queries, empty)
     del panel["fieldConfig"]["defaults"]["custom"]["axisSoftMin"]
+    del panel["fieldConfig"]["defaults"]["decimals"]
     return panel | {"repeat": variable, "repeatDirection": "h", "maxPerRow": 3}
 
 

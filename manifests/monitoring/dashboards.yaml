@@ -165,16 +165,16 @@ data:
     \ privacy\",\n     \"instant\": true,\n     \"range\": false,\n     \"interval\": \"30s\"\n    }\n   ],\n   \"gridPos\"\
     : {\n    \"x\": 20,\n    \"w\": 4,\n    \"h\": 4,\n    \"y\": 0\n   }\n  },\n  {\n   \"id\": 6,\n   \"type\": \"table\"\
     ,\n   \"title\": \"Model\",\n   \"description\": \"The metrics of the run's result, which may be an earlier and better\
-    \ version, and of the newest version that Prometheus has seen. A noisy result has the noise of private metrics, and a\
-    \ partial one lacks some of the held-out examples.\",\n   \"datasource\": {\n    \"type\": \"prometheus\",\n    \"uid\"\
-    : \"${datasource}\"\n   },\n   \"fieldConfig\": {\n    \"defaults\": {\n     \"unit\": \"none\",\n     \"color\": {\n\
-    \      \"mode\": \"fixed\",\n      \"fixedColor\": \"text\"\n     },\n     \"noValue\": \"No model has been evaluated\"\
-    ,\n     \"custom\": {\n      \"minWidth\": 70\n     }\n    },\n    \"overrides\": [\n     {\n      \"matcher\": {\n  \
-    \     \"id\": \"byName\",\n       \"options\": \"Metric\"\n      },\n      \"properties\": [\n       {\n        \"id\"\
-    : \"noValue\",\n        \"value\": \"-\"\n       }\n      ]\n     },\n     {\n      \"matcher\": {\n       \"id\": \"\
-    byName\",\n       \"options\": \"Source\"\n      },\n      \"properties\": [\n       {\n        \"id\": \"noValue\",\n\
-    \        \"value\": \"-\"\n       },\n       {\n        \"id\": \"custom.width\",\n        \"value\": 90\n       }\n \
-    \     ]\n     },\n     {\n      \"matcher\": {\n       \"id\": \"byName\",\n       \"options\": \"Result\"\n      },\n\
+    \ version, and of the newest version that Prometheus has seen. \\u00b1 is the standard error from the noise of private\
+    \ metrics, and a partial result lacks some of the held-out examples.\",\n   \"datasource\": {\n    \"type\": \"prometheus\"\
+    ,\n    \"uid\": \"${datasource}\"\n   },\n   \"fieldConfig\": {\n    \"defaults\": {\n     \"unit\": \"none\",\n     \"\
+    color\": {\n      \"mode\": \"fixed\",\n      \"fixedColor\": \"text\"\n     },\n     \"noValue\": \"No model has been\
+    \ evaluated\",\n     \"custom\": {\n      \"minWidth\": 70\n     }\n    },\n    \"overrides\": [\n     {\n      \"matcher\"\
+    : {\n       \"id\": \"byName\",\n       \"options\": \"Metric\"\n      },\n      \"properties\": [\n       {\n       \
+    \ \"id\": \"noValue\",\n        \"value\": \"-\"\n       }\n      ]\n     },\n     {\n      \"matcher\": {\n       \"\
+    id\": \"byName\",\n       \"options\": \"Source\"\n      },\n      \"properties\": [\n       {\n        \"id\": \"noValue\"\
+    ,\n        \"value\": \"-\"\n       },\n       {\n        \"id\": \"custom.width\",\n        \"value\": 90\n       }\n\
+    \      ]\n     },\n     {\n      \"matcher\": {\n       \"id\": \"byName\",\n       \"options\": \"Result\"\n      },\n\
     \      \"properties\": [\n       {\n        \"id\": \"noValue\",\n        \"value\": \"-\"\n       },\n       {\n    \
     \    \"id\": \"custom.width\",\n        \"value\": 80\n       },\n       {\n        \"id\": \"mappings\",\n        \"\
     value\": [\n         {\n          \"type\": \"special\",\n          \"options\": {\n           \"match\": \"nan\",\n \
@@ -182,7 +182,7 @@ data:
     \         }\n        ]\n       },\n       {\n        \"id\": \"custom.cellOptions\",\n        \"value\": {\n         \"\
     type\": \"color-text\"\n        }\n       }\n      ]\n     },\n     {\n      \"matcher\": {\n       \"id\": \"byName\"\
     ,\n       \"options\": \"Note\"\n      },\n      \"properties\": [\n       {\n        \"id\": \"noValue\",\n        \"\
-    value\": \"-\"\n       },\n       {\n        \"id\": \"custom.width\",\n        \"value\": 70\n       }\n      ]\n   \
+    value\": \"-\"\n       },\n       {\n        \"id\": \"custom.width\",\n        \"value\": 80\n       }\n      ]\n   \
     \  },\n     {\n      \"matcher\": {\n       \"id\": \"byName\",\n       \"options\": \"Last seen\"\n      },\n      \"\
     properties\": [\n       {\n        \"id\": \"noValue\",\n        \"value\": \"-\"\n       },\n       {\n        \"id\"\
     : \"custom.width\",\n        \"value\": 90\n       },\n       {\n        \"id\": \"mappings\",\n        \"value\": [\n\
@@ -210,8 +210,8 @@ data:
     \ #B\": \"Last seen\"\n      }\n     }\n    },\n    {\n     \"id\": \"sortBy\",\n     \"options\": {\n      \"sort\":\
     \ [\n       {\n        \"field\": \"Source\",\n        \"desc\": false\n       }\n      ]\n     }\n    },\n    {\n   \
     \  \"id\": \"sortBy\",\n     \"options\": {\n      \"sort\": [\n       {\n        \"field\": \"Metric\",\n        \"desc\"\
-    : false\n       }\n      ]\n     }\n    }\n   ],\n   \"gridPos\": {\n    \"x\": 0,\n    \"w\": 8,\n    \"h\": 8,\n   \
-    \ \"y\": 4\n   }\n  },\n  {\n   \"id\": 7,\n   \"type\": \"table\",\n   \"title\": \"Waiting for\",\n   \"description\"\
+    : false\n       }\n      ]\n     }\n    }\n   ],\n   \"gridPos\": {\n    \"x\": 0,\n    \"w\": 9,\n    \"h\": 10,\n  \
+    \  \"y\": 4\n   }\n  },\n  {\n   \"id\": 7,\n   \"type\": \"table\",\n   \"title\": \"Waiting for\",\n   \"description\"\
     : \"Absent learners, and work that has lasted a minute. A round with a quorum need not wait for all. Not available if\
     \ participants are secret.\",\n   \"datasource\": {\n    \"type\": \"prometheus\",\n    \"uid\": \"${datasource}\"\n \
     \  },\n   \"fieldConfig\": {\n    \"defaults\": {\n     \"unit\": \"none\",\n     \"color\": {\n      \"mode\": \"fixed\"\
@@ -271,21 +271,21 @@ data:
     ,\n       \"Value #C\": \"So far\",\n       \"Value #D\": \"Left\"\n      }\n     }\n    },\n    {\n     \"id\": \"sortBy\"\
     ,\n     \"options\": {\n      \"sort\": [\n       {\n        \"field\": \"Left\",\n        \"desc\": true\n       }\n\
     \      ]\n     }\n    },\n    {\n     \"id\": \"sortBy\",\n     \"options\": {\n      \"sort\": [\n       {\n        \"\
-    field\": \"State\",\n        \"desc\": true\n       }\n      ]\n     }\n    }\n   ],\n   \"gridPos\": {\n    \"x\": 8,\n\
-    \    \"w\": 12,\n    \"h\": 8,\n    \"y\": 4\n   }\n  },\n  {\n   \"id\": 8,\n   \"type\": \"table\",\n   \"title\": \"\
-    Warnings\",\n   \"description\": \"The kinds of warnings in the federation's status. `metisfl describe` shows their messages.\"\
-    ,\n   \"datasource\": {\n    \"type\": \"prometheus\",\n    \"uid\": \"${datasource}\"\n   },\n   \"fieldConfig\": {\n\
-    \    \"defaults\": {\n     \"unit\": \"none\",\n     \"color\": {\n      \"mode\": \"fixed\",\n      \"fixedColor\": \"\
-    text\"\n     },\n     \"noValue\": \"None reported\",\n     \"custom\": {\n      \"minWidth\": 70\n     }\n    },\n  \
-    \  \"overrides\": [\n     {\n      \"matcher\": {\n       \"id\": \"byName\",\n       \"options\": \"Reason\"\n      },\n\
-    \      \"properties\": [\n       {\n        \"id\": \"noValue\",\n        \"value\": \"-\"\n       },\n       {\n    \
-    \    \"id\": \"color\",\n        \"value\": {\n         \"mode\": \"fixed\",\n         \"fixedColor\": \"orange\"\n  \
-    \      }\n       },\n       {\n        \"id\": \"custom.cellOptions\",\n        \"value\": {\n         \"type\": \"color-text\"\
-    \n        }\n       }\n      ]\n     },\n     {\n      \"matcher\": {\n       \"id\": \"byName\",\n       \"options\"\
-    : \"hidden\"\n      },\n      \"properties\": [\n       {\n        \"id\": \"noValue\",\n        \"value\": \"-\"\n  \
-    \     }\n      ]\n     }\n    ]\n   },\n   \"options\": {\n    \"cellHeight\": \"sm\"\n   },\n   \"targets\": [\n    {\n\
-    \     \"refId\": \"A\",\n     \"datasource\": {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\n \
-    \    },\n     \"expr\": \"group by (reason) (label_replace(metisfl_operator_federation_warning{federation_namespace=\\\
+    field\": \"State\",\n        \"desc\": true\n       }\n      ]\n     }\n    }\n   ],\n   \"gridPos\": {\n    \"x\": 9,\n\
+    \    \"w\": 11,\n    \"h\": 10,\n    \"y\": 4\n   }\n  },\n  {\n   \"id\": 8,\n   \"type\": \"table\",\n   \"title\":\
+    \ \"Warnings\",\n   \"description\": \"The kinds of warnings in the federation's status. `metisfl describe` shows their\
+    \ messages.\",\n   \"datasource\": {\n    \"type\": \"prometheus\",\n    \"uid\": \"${datasource}\"\n   },\n   \"fieldConfig\"\
+    : {\n    \"defaults\": {\n     \"unit\": \"none\",\n     \"color\": {\n      \"mode\": \"fixed\",\n      \"fixedColor\"\
+    : \"text\"\n     },\n     \"noValue\": \"None reported\",\n     \"custom\": {\n      \"minWidth\": 70\n     }\n    },\n\
+    \    \"overrides\": [\n     {\n      \"matcher\": {\n       \"id\": \"byName\",\n       \"options\": \"Reason\"\n    \
+    \  },\n      \"properties\": [\n       {\n        \"id\": \"noValue\",\n        \"value\": \"-\"\n       },\n       {\n\
+    \        \"id\": \"color\",\n        \"value\": {\n         \"mode\": \"fixed\",\n         \"fixedColor\": \"orange\"\n\
+    \        }\n       },\n       {\n        \"id\": \"custom.cellOptions\",\n        \"value\": {\n         \"type\": \"\
+    color-text\"\n        }\n       }\n      ]\n     },\n     {\n      \"matcher\": {\n       \"id\": \"byName\",\n      \
+    \ \"options\": \"hidden\"\n      },\n      \"properties\": [\n       {\n        \"id\": \"noValue\",\n        \"value\"\
+    : \"-\"\n       }\n      ]\n     }\n    ]\n   },\n   \"options\": {\n    \"cellHeight\": \"sm\"\n   },\n   \"targets\"\
+    : [\n    {\n     \"refId\": \"A\",\n     \"datasource\": {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\
+    \n     },\n     \"expr\": \"group by (reason) (label_replace(metisfl_operator_federation_warning{federation_namespace=\\\
     \"$namespace\\\", federation=\\\"$federation\\\"}, \\\"namespace\\\", \\\"$1\\\", \\\"federation_namespace\\\", \\\"(.*)\\\
     \"))\",\n     \"legendFormat\": \"hidden\",\n     \"instant\": true,\n     \"range\": false,\n     \"interval\": \"30s\"\
     ,\n     \"format\": \"table\"\n    }\n   ],\n   \"transformations\": [\n    {\n     \"id\": \"merge\",\n     \"options\"\
@@ -293,7 +293,7 @@ data:
     \       \"Value\": true\n      },\n      \"indexByName\": {\n       \"reason\": 0,\n       \"Value\": 1\n      },\n  \
     \    \"renameByName\": {\n       \"reason\": \"Reason\",\n       \"Value\": \"hidden\"\n      }\n     }\n    },\n    {\n\
     \     \"id\": \"sortBy\",\n     \"options\": {\n      \"sort\": [\n       {\n        \"field\": \"Reason\",\n        \"\
-    desc\": false\n       }\n      ]\n     }\n    }\n   ],\n   \"gridPos\": {\n    \"x\": 20,\n    \"w\": 4,\n    \"h\": 8,\n\
+    desc\": false\n       }\n      ]\n     }\n    }\n   ],\n   \"gridPos\": {\n    \"x\": 20,\n    \"w\": 4,\n    \"h\": 10,\n\
     \    \"y\": 4\n   }\n  },\n  {\n   \"id\": 9,\n   \"type\": \"timeseries\",\n   \"title\": \"$metric\",\n   \"description\"\
     : \"The newest evaluated version on held-out examples or, without a controller, the result. NaN leaves a gap.\",\n   \"\
     datasource\": {\n    \"type\": \"prometheus\",\n    \"uid\": \"${datasource}\"\n   },\n   \"fieldConfig\": {\n    \"defaults\"\
@@ -309,7 +309,7 @@ data:
     \", \\\"(.*)\\\")) unless max by (source) (metisfl_model_metric{namespace=\\\"$namespace\\\", federation=\\\"$federation\\\
     \", metric=~\\\"$metric\\\"})\",\n     \"legendFormat\": \"{{source}}, result\",\n     \"instant\": false,\n     \"range\"\
     : true,\n     \"interval\": \"30s\"\n    }\n   ],\n   \"repeat\": \"metric\",\n   \"repeatDirection\": \"h\",\n   \"maxPerRow\"\
-    : 3,\n   \"gridPos\": {\n    \"x\": 0,\n    \"w\": 24,\n    \"h\": 7,\n    \"y\": 12\n   }\n  },\n  {\n   \"id\": 10,\n\
+    : 3,\n   \"gridPos\": {\n    \"x\": 0,\n    \"w\": 24,\n    \"h\": 7,\n    \"y\": 14\n   }\n  },\n  {\n   \"id\": 10,\n\
     \   \"type\": \"timeseries\",\n   \"title\": \"Duration of a round\",\n   \"description\": \"The time from first task\
     \ to commit: of rounds that have just ended, and the mean since the controller started. Not available if participants\
     \ are secret.\",\n   \"datasource\": {\n    \"type\": \"prometheus\",\n    \"uid\": \"${datasource}\"\n   },\n   \"fieldConfig\"\
@@ -328,52 +328,52 @@ data:
     \    \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"max(metisfl_work_seconds{namespace=\\\
     \"$namespace\\\", federation=\\\"$federation\\\"})\",\n     \"legendFormat\": \"longest work in progress\",\n     \"instant\"\
     : false,\n     \"range\": true,\n     \"interval\": \"30s\"\n    }\n   ],\n   \"gridPos\": {\n    \"x\": 0,\n    \"w\"\
-    : 12,\n    \"h\": 7,\n    \"y\": 19\n   }\n  },\n  {\n   \"id\": 11,\n   \"type\": \"timeseries\",\n   \"title\": \"Learners\"\
+    : 12,\n    \"h\": 7,\n    \"y\": 21\n   }\n  },\n  {\n   \"id\": 11,\n   \"type\": \"timeseries\",\n   \"title\": \"Learners\"\
     ,\n   \"description\": \"Learners that the spec asks for, that are connected, that can take tasks, and that are in the\
     \ round.\",\n   \"datasource\": {\n    \"type\": \"prometheus\",\n    \"uid\": \"${datasource}\"\n   },\n   \"fieldConfig\"\
     : {\n    \"defaults\": {\n     \"unit\": \"none\",\n     \"color\": {\n      \"mode\": \"palette-classic\"\n     },\n\
     \     \"noValue\": \"No controller has reported this in the chosen period\",\n     \"custom\": {\n      \"lineInterpolation\"\
+    : \"stepAfter\",\n      \"lineWidth\": 2,\n      \"showPoints\": \"auto\",\n      \"axisSoftMin\": 0\n     },\n     \"\
+    decimals\": 0\n    },\n    \"overrides\": []\n   },\n   \"options\": {},\n   \"targets\": [\n    {\n     \"refId\": \"\
+    A\",\n     \"datasource\": {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\"\
+    : \"max by (state) (metisfl_learners{namespace=\\\"$namespace\\\", federation=\\\"$federation\\\"})\",\n     \"legendFormat\"\
+    : \"{{state}}\",\n     \"instant\": false,\n     \"range\": true,\n     \"interval\": \"30s\"\n    }\n   ],\n   \"gridPos\"\
+    : {\n    \"x\": 12,\n    \"w\": 12,\n    \"h\": 7,\n    \"y\": 21\n   }\n  },\n  {\n   \"id\": 12,\n   \"type\": \"timeseries\"\
+    ,\n   \"title\": \"Total time in the controller\",\n   \"description\": \"The time since the controller started. Aggregation\
+    \ includes the work while updates arrive. Not available if participants are secret.\",\n   \"datasource\": {\n    \"type\"\
+    : \"prometheus\",\n    \"uid\": \"${datasource}\"\n   },\n   \"fieldConfig\": {\n    \"defaults\": {\n     \"unit\": \"\
+    s\",\n     \"color\": {\n      \"mode\": \"palette-classic\"\n     },\n     \"noValue\": \"No controller has reported\
+    \ this in the chosen period\",\n     \"custom\": {\n      \"lineInterpolation\": \"stepAfter\",\n      \"lineWidth\":\
+    \ 2,\n      \"showPoints\": \"auto\",\n      \"axisSoftMin\": 0\n     }\n    },\n    \"overrides\": []\n   },\n   \"options\"\
+    : {},\n   \"targets\": [\n    {\n     \"refId\": \"A\",\n     \"datasource\": {\n      \"type\": \"prometheus\",\n   \
+    \   \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"max(metisfl_aggregation_seconds_sum{namespace=\\\"$namespace\\\
+    \", federation=\\\"$federation\\\"})\",\n     \"legendFormat\": \"aggregation\",\n     \"instant\": false,\n     \"range\"\
+    : true,\n     \"interval\": \"30s\"\n    },\n    {\n     \"refId\": \"B\",\n     \"datasource\": {\n      \"type\": \"\
+    prometheus\",\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"max(metisfl_commit_seconds_sum{namespace=\\\
+    \"$namespace\\\", federation=\\\"$federation\\\"})\",\n     \"legendFormat\": \"commit\",\n     \"instant\": false,\n\
+    \     \"range\": true,\n     \"interval\": \"30s\"\n    }\n   ],\n   \"gridPos\": {\n    \"x\": 0,\n    \"w\": 8,\n  \
+    \  \"h\": 7,\n    \"y\": 28\n   }\n  },\n  {\n   \"id\": 13,\n   \"type\": \"timeseries\",\n   \"title\": \"Network\"\
+    ,\n   \"description\": \"The models that the controller sends and receives, after encoding and compression. Not available\
+    \ if participants are secret.\",\n   \"datasource\": {\n    \"type\": \"prometheus\",\n    \"uid\": \"${datasource}\"\n\
+    \   },\n   \"fieldConfig\": {\n    \"defaults\": {\n     \"unit\": \"Bps\",\n     \"color\": {\n      \"mode\": \"palette-classic\"\
+    \n     },\n     \"noValue\": \"No controller has reported this in the chosen period\",\n     \"custom\": {\n      \"lineInterpolation\"\
     : \"stepAfter\",\n      \"lineWidth\": 2,\n      \"showPoints\": \"auto\",\n      \"axisSoftMin\": 0\n     }\n    },\n\
     \    \"overrides\": []\n   },\n   \"options\": {},\n   \"targets\": [\n    {\n     \"refId\": \"A\",\n     \"datasource\"\
-    : {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"max by (state) (metisfl_learners{namespace=\\\
-    \"$namespace\\\", federation=\\\"$federation\\\"})\",\n     \"legendFormat\": \"{{state}}\",\n     \"instant\": false,\n\
-    \     \"range\": true,\n     \"interval\": \"30s\"\n    }\n   ],\n   \"gridPos\": {\n    \"x\": 12,\n    \"w\": 12,\n\
-    \    \"h\": 7,\n    \"y\": 19\n   }\n  },\n  {\n   \"id\": 12,\n   \"type\": \"timeseries\",\n   \"title\": \"Total time\
-    \ in the controller\",\n   \"description\": \"The time since the controller started. Aggregation includes the work while\
-    \ updates arrive. Not available if participants are secret.\",\n   \"datasource\": {\n    \"type\": \"prometheus\",\n\
-    \    \"uid\": \"${datasource}\"\n   },\n   \"fieldConfig\": {\n    \"defaults\": {\n     \"unit\": \"s\",\n     \"color\"\
-    : {\n      \"mode\": \"palette-classic\"\n     },\n     \"noValue\": \"No controller has reported this in the chosen period\"\
-    ,\n     \"custom\": {\n      \"lineInterpolation\": \"stepAfter\",\n      \"lineWidth\": 2,\n      \"showPoints\": \"\
-    auto\",\n      \"axisSoftMin\": 0\n     }\n    },\n    \"overrides\": []\n   },\n   \"options\": {},\n   \"targets\":\
-    \ [\n    {\n     \"refId\": \"A\",\n     \"datasource\": {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\
-    \n     },\n     \"expr\": \"max(metisfl_aggregation_seconds_sum{namespace=\\\"$namespace\\\", federation=\\\"$federation\\\
-    \"})\",\n     \"legendFormat\": \"aggregation\",\n     \"instant\": false,\n     \"range\": true,\n     \"interval\":\
-    \ \"30s\"\n    },\n    {\n     \"refId\": \"B\",\n     \"datasource\": {\n      \"type\": \"prometheus\",\n      \"uid\"\
-    : \"${datasource}\"\n     },\n     \"expr\": \"max(metisfl_commit_seconds_sum{namespace=\\\"$namespace\\\", federation=\\\
-    \"$federation\\\"})\",\n     \"legendFormat\": \"commit\",\n     \"instant\": false,\n     \"range\": true,\n     \"interval\"\
-    : \"30s\"\n    }\n   ],\n   \"gridPos\": {\n    \"x\": 0,\n    \"w\": 8,\n    \"h\": 7,\n    \"y\": 26\n   }\n  },\n \
-    \ {\n   \"id\": 13,\n   \"type\": \"timeseries\",\n   \"title\": \"Network\",\n   \"description\": \"The models that the\
-    \ controller sends and receives, after encoding and compression. Not available if participants are secret.\",\n   \"datasource\"\
-    : {\n    \"type\": \"prometheus\",\n    \"uid\": \"${datasource}\"\n   },\n   \"fieldConfig\": {\n    \"defaults\": {\n\
-    \     \"unit\": \"Bps\",\n     \"color\": {\n      \"mode\": \"palette-classic\"\n     },\n     \"noValue\": \"No controller\
-    \ has reported this in the chosen period\",\n     \"custom\": {\n      \"lineInterpolation\": \"stepAfter\",\n      \"\
-    lineWidth\": 2,\n      \"showPoints\": \"auto\",\n      \"axisSoftMin\": 0\n     }\n    },\n    \"overrides\": []\n  \
-    \ },\n   \"options\": {},\n   \"targets\": [\n    {\n     \"refId\": \"A\",\n     \"datasource\": {\n      \"type\": \"\
-    prometheus\",\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"sum by (direction) (rate(metisfl_transfer_bytes_total{namespace=\\\
+    : {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"sum by (direction) (rate(metisfl_transfer_bytes_total{namespace=\\\
     \"$namespace\\\", federation=\\\"$federation\\\"}[$__rate_interval]))\",\n     \"legendFormat\": \"{{direction}}\",\n\
     \     \"instant\": false,\n     \"range\": true,\n     \"interval\": \"30s\"\n    }\n   ],\n   \"gridPos\": {\n    \"\
-    x\": 8,\n    \"w\": 8,\n    \"h\": 7,\n    \"y\": 26\n   }\n  },\n  {\n   \"id\": 14,\n   \"type\": \"timeseries\",\n\
+    x\": 8,\n    \"w\": 8,\n    \"h\": 7,\n    \"y\": 28\n   }\n  },\n  {\n   \"id\": 14,\n   \"type\": \"timeseries\",\n\
     \   \"title\": \"Uploads\",\n   \"description\": \"The number of uploads since the controller started, including the initial\
     \ model. Not available if participants are secret.\",\n   \"datasource\": {\n    \"type\": \"prometheus\",\n    \"uid\"\
     : \"${datasource}\"\n   },\n   \"fieldConfig\": {\n    \"defaults\": {\n     \"unit\": \"none\",\n     \"color\": {\n\
     \      \"mode\": \"palette-classic\"\n     },\n     \"noValue\": \"No controller has reported this in the chosen period\"\
     ,\n     \"custom\": {\n      \"lineInterpolation\": \"stepAfter\",\n      \"lineWidth\": 2,\n      \"showPoints\": \"\
-    auto\",\n      \"axisSoftMin\": 0\n     }\n    },\n    \"overrides\": []\n   },\n   \"options\": {},\n   \"targets\":\
-    \ [\n    {\n     \"refId\": \"A\",\n     \"datasource\": {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\
-    \n     },\n     \"expr\": \"max by (outcome) (metisfl_uploads_total{namespace=\\\"$namespace\\\", federation=\\\"$federation\\\
-    \"})\",\n     \"legendFormat\": \"{{outcome}}\",\n     \"instant\": false,\n     \"range\": true,\n     \"interval\":\
-    \ \"30s\"\n    }\n   ],\n   \"gridPos\": {\n    \"x\": 16,\n    \"w\": 8,\n    \"h\": 7,\n    \"y\": 26\n   }\n  }\n ]\n\
-    }\n"
+    auto\",\n      \"axisSoftMin\": 0\n     },\n     \"decimals\": 0\n    },\n    \"overrides\": []\n   },\n   \"options\"\
+    : {},\n   \"targets\": [\n    {\n     \"refId\": \"A\",\n     \"datasource\": {\n      \"type\": \"prometheus\",\n   \
+    \   \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"max by (outcome) (metisfl_uploads_total{namespace=\\\"$namespace\\\
+    \", federation=\\\"$federation\\\"})\",\n     \"legendFormat\": \"{{outcome}}\",\n     \"instant\": false,\n     \"range\"\
+    : true,\n     \"interval\": \"30s\"\n    }\n   ],\n   \"gridPos\": {\n    \"x\": 16,\n    \"w\": 8,\n    \"h\": 7,\n \
+    \   \"y\": 28\n   }\n  }\n ]\n}\n"
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -685,14 +685,14 @@ data:
     uid\": \"${datasource}\"\n   },\n   \"fieldConfig\": {\n    \"defaults\": {\n     \"unit\": \"none\",\n     \"color\"\
     : {\n      \"mode\": \"palette-classic\"\n     },\n     \"noValue\": \"No controller has reported this in the chosen period\"\
     ,\n     \"custom\": {\n      \"lineInterpolation\": \"stepAfter\",\n      \"lineWidth\": 2,\n      \"showPoints\": \"\
-    auto\",\n      \"axisSoftMin\": 0\n     }\n    },\n    \"overrides\": []\n   },\n   \"options\": {},\n   \"targets\":\
-    \ [\n    {\n     \"refId\": \"A\",\n     \"datasource\": {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\
-    \n     },\n     \"expr\": \"max by (namespace, federation) (metisfl_round{namespace!=\\\"\\\", federation!=\\\"\\\"})\
-    \ or max by (namespace, federation) (label_replace(metisfl_operator_federation_rounds{federation_namespace!=\\\"\\\",\
-    \ federation!=\\\"\\\", kind=\\\"current\\\"}, \\\"namespace\\\", \\\"$1\\\", \\\"federation_namespace\\\", \\\"(.*)\\\
-    \"))\",\n     \"legendFormat\": \"{{namespace}}/{{federation}}\",\n     \"instant\": false,\n     \"range\": true,\n \
-    \    \"interval\": \"30s\"\n    }\n   ],\n   \"gridPos\": {\n    \"x\": 0,\n    \"w\": 12,\n    \"h\": 8,\n    \"y\":\
-    \ 16\n   }\n  },\n  {\n   \"id\": 5,\n   \"type\": \"timeseries\",\n   \"title\": \"Learners ready\",\n   \"description\"\
+    auto\",\n      \"axisSoftMin\": 0\n     },\n     \"decimals\": 0\n    },\n    \"overrides\": []\n   },\n   \"options\"\
+    : {},\n   \"targets\": [\n    {\n     \"refId\": \"A\",\n     \"datasource\": {\n      \"type\": \"prometheus\",\n   \
+    \   \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"max by (namespace, federation) (metisfl_round{namespace!=\\\"\
+    \\\", federation!=\\\"\\\"}) or max by (namespace, federation) (label_replace(metisfl_operator_federation_rounds{federation_namespace!=\\\
+    \"\\\", federation!=\\\"\\\", kind=\\\"current\\\"}, \\\"namespace\\\", \\\"$1\\\", \\\"federation_namespace\\\", \\\"\
+    (.*)\\\"))\",\n     \"legendFormat\": \"{{namespace}}/{{federation}}\",\n     \"instant\": false,\n     \"range\": true,\n\
+    \     \"interval\": \"30s\"\n    }\n   ],\n   \"gridPos\": {\n    \"x\": 0,\n    \"w\": 12,\n    \"h\": 8,\n    \"y\"\
+    : 16\n   }\n  },\n  {\n   \"id\": 5,\n   \"type\": \"timeseries\",\n   \"title\": \"Learners ready\",\n   \"description\"\
     : \"The learners that can take tasks, as a share of those in the spec.\",\n   \"datasource\": {\n    \"type\": \"prometheus\"\
     ,\n    \"uid\": \"${datasource}\"\n   },\n   \"fieldConfig\": {\n    \"defaults\": {\n     \"unit\": \"percentunit\",\n\
     \     \"color\": {\n      \"mode\": \"palette-classic\"\n     },\n     \"noValue\": \"No controller has reported this\
@@ -708,32 +708,33 @@ data:
     \ Not available if participants are secret.\",\n   \"datasource\": {\n    \"type\": \"prometheus\",\n    \"uid\": \"${datasource}\"\
     \n   },\n   \"fieldConfig\": {\n    \"defaults\": {\n     \"unit\": \"none\",\n     \"color\": {\n      \"mode\": \"palette-classic\"\
     \n     },\n     \"noValue\": \"No controller has reported this in the chosen period\",\n     \"custom\": {\n      \"lineInterpolation\"\
-    : \"stepAfter\",\n      \"lineWidth\": 2,\n      \"showPoints\": \"auto\",\n      \"axisSoftMin\": 0\n     }\n    },\n\
-    \    \"overrides\": []\n   },\n   \"options\": {},\n   \"targets\": [\n    {\n     \"refId\": \"A\",\n     \"datasource\"\
-    : {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"max by (namespace, federation)\
-    \ (metisfl_uploads_total{outcome=\\\"rejected\\\"})\",\n     \"legendFormat\": \"{{namespace}}/{{federation}}\",\n   \
-    \  \"instant\": false,\n     \"range\": true,\n     \"interval\": \"30s\"\n    }\n   ],\n   \"gridPos\": {\n    \"x\"\
-    : 0,\n    \"w\": 8,\n    \"h\": 8,\n    \"y\": 24\n   }\n  },\n  {\n   \"id\": 7,\n   \"type\": \"timeseries\",\n   \"\
-    title\": \"Network\",\n   \"description\": \"The models that each controller sends and receives, in both directions together.\
-    \ Not available if participants are secret.\",\n   \"datasource\": {\n    \"type\": \"prometheus\",\n    \"uid\": \"${datasource}\"\
-    \n   },\n   \"fieldConfig\": {\n    \"defaults\": {\n     \"unit\": \"Bps\",\n     \"color\": {\n      \"mode\": \"palette-classic\"\
-    \n     },\n     \"noValue\": \"No controller has reported this in the chosen period\",\n     \"custom\": {\n      \"lineInterpolation\"\
-    : \"stepAfter\",\n      \"lineWidth\": 2,\n      \"showPoints\": \"auto\",\n      \"axisSoftMin\": 0\n     }\n    },\n\
-    \    \"overrides\": []\n   },\n   \"options\": {},\n   \"targets\": [\n    {\n     \"refId\": \"A\",\n     \"datasource\"\
-    : {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"sum by (namespace, federation)\
-    \ (rate(metisfl_transfer_bytes_total[$__rate_interval]))\",\n     \"legendFormat\": \"{{namespace}}/{{federation}}\",\n\
-    \     \"instant\": false,\n     \"range\": true,\n     \"interval\": \"30s\"\n    }\n   ],\n   \"gridPos\": {\n    \"\
-    x\": 8,\n    \"w\": 8,\n    \"h\": 8,\n    \"y\": 24\n   }\n  },\n  {\n   \"id\": 8,\n   \"type\": \"timeseries\",\n \
-    \  \"title\": \"Model versions not yet in spec.output\",\n   \"description\": \"The committed versions that still have\
-    \ to be copied to their destination.\",\n   \"datasource\": {\n    \"type\": \"prometheus\",\n    \"uid\": \"${datasource}\"\
-    \n   },\n   \"fieldConfig\": {\n    \"defaults\": {\n     \"unit\": \"none\",\n     \"color\": {\n      \"mode\": \"palette-classic\"\
-    \n     },\n     \"noValue\": \"No controller has reported this in the chosen period\",\n     \"custom\": {\n      \"lineInterpolation\"\
-    : \"stepAfter\",\n      \"lineWidth\": 2,\n      \"showPoints\": \"auto\",\n      \"axisSoftMin\": 0\n     }\n    },\n\
-    \    \"overrides\": []\n   },\n   \"options\": {},\n   \"targets\": [\n    {\n     \"refId\": \"A\",\n     \"datasource\"\
-    : {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"max by (namespace, federation)\
-    \ (metisfl_output_pending)\",\n     \"legendFormat\": \"{{namespace}}/{{federation}}\",\n     \"instant\": false,\n  \
-    \   \"range\": true,\n     \"interval\": \"30s\"\n    }\n   ],\n   \"gridPos\": {\n    \"x\": 16,\n    \"w\": 8,\n   \
-    \ \"h\": 8,\n    \"y\": 24\n   }\n  }\n ]\n}\n"
+    : \"stepAfter\",\n      \"lineWidth\": 2,\n      \"showPoints\": \"auto\",\n      \"axisSoftMin\": 0\n     },\n     \"\
+    decimals\": 0\n    },\n    \"overrides\": []\n   },\n   \"options\": {},\n   \"targets\": [\n    {\n     \"refId\": \"\
+    A\",\n     \"datasource\": {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\"\
+    : \"max by (namespace, federation) (metisfl_uploads_total{outcome=\\\"rejected\\\"})\",\n     \"legendFormat\": \"{{namespace}}/{{federation}}\"\
+    ,\n     \"instant\": false,\n     \"range\": true,\n     \"interval\": \"30s\"\n    }\n   ],\n   \"gridPos\": {\n    \"\
+    x\": 0,\n    \"w\": 8,\n    \"h\": 8,\n    \"y\": 24\n   }\n  },\n  {\n   \"id\": 7,\n   \"type\": \"timeseries\",\n \
+    \  \"title\": \"Network\",\n   \"description\": \"The models that each controller sends and receives, in both directions\
+    \ together. Not available if participants are secret.\",\n   \"datasource\": {\n    \"type\": \"prometheus\",\n    \"\
+    uid\": \"${datasource}\"\n   },\n   \"fieldConfig\": {\n    \"defaults\": {\n     \"unit\": \"Bps\",\n     \"color\":\
+    \ {\n      \"mode\": \"palette-classic\"\n     },\n     \"noValue\": \"No controller has reported this in the chosen period\"\
+    ,\n     \"custom\": {\n      \"lineInterpolation\": \"stepAfter\",\n      \"lineWidth\": 2,\n      \"showPoints\": \"\
+    auto\",\n      \"axisSoftMin\": 0\n     }\n    },\n    \"overrides\": []\n   },\n   \"options\": {},\n   \"targets\":\
+    \ [\n    {\n     \"refId\": \"A\",\n     \"datasource\": {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\
+    \n     },\n     \"expr\": \"sum by (namespace, federation) (rate(metisfl_transfer_bytes_total[$__rate_interval]))\",\n\
+    \     \"legendFormat\": \"{{namespace}}/{{federation}}\",\n     \"instant\": false,\n     \"range\": true,\n     \"interval\"\
+    : \"30s\"\n    }\n   ],\n   \"gridPos\": {\n    \"x\": 8,\n    \"w\": 8,\n    \"h\": 8,\n    \"y\": 24\n   }\n  },\n \
+    \ {\n   \"id\": 8,\n   \"type\": \"timeseries\",\n   \"title\": \"Model versions not yet in spec.output\",\n   \"description\"\
+    : \"The committed versions that still have to be copied to their destination.\",\n   \"datasource\": {\n    \"type\":\
+    \ \"prometheus\",\n    \"uid\": \"${datasource}\"\n   },\n   \"fieldConfig\": {\n    \"defaults\": {\n     \"unit\": \"\
+    none\",\n     \"color\": {\n      \"mode\": \"palette-classic\"\n     },\n     \"noValue\": \"No controller has reported\
+    \ this in the chosen period\",\n     \"custom\": {\n      \"lineInterpolation\": \"stepAfter\",\n      \"lineWidth\":\
+    \ 2,\n      \"showPoints\": \"auto\",\n      \"axisSoftMin\": 0\n     },\n     \"decimals\": 0\n    },\n    \"overrides\"\
+    : []\n   },\n   \"options\": {},\n   \"targets\": [\n    {\n     \"refId\": \"A\",\n     \"datasource\": {\n      \"type\"\
+    : \"prometheus\",\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"max by (namespace, federation) (metisfl_output_pending)\"\
+    ,\n     \"legendFormat\": \"{{namespace}}/{{federation}}\",\n     \"instant\": false,\n     \"range\": true,\n     \"\
+    interval\": \"30s\"\n    }\n   ],\n   \"gridPos\": {\n    \"x\": 16,\n    \"w\": 8,\n    \"h\": 8,\n    \"y\": 24\n  \
+    \ }\n  }\n ]\n}\n"
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -934,41 +935,42 @@ data:
     \ has.\",\n   \"datasource\": {\n    \"type\": \"prometheus\",\n    \"uid\": \"${datasource}\"\n   },\n   \"fieldConfig\"\
     : {\n    \"defaults\": {\n     \"unit\": \"none\",\n     \"color\": {\n      \"mode\": \"palette-classic\"\n     },\n\
     \     \"noValue\": \"Prometheus has found no operator in the chosen period\",\n     \"custom\": {\n      \"lineInterpolation\"\
+    : \"stepAfter\",\n      \"lineWidth\": 2,\n      \"showPoints\": \"auto\",\n      \"axisSoftMin\": 0\n     },\n     \"\
+    decimals\": 0\n    },\n    \"overrides\": []\n   },\n   \"options\": {},\n   \"targets\": [\n    {\n     \"refId\": \"\
+    A\",\n     \"datasource\": {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\"\
+    : \"sum by (state) (max by (namespace, job, state) (metisfl_operator_federations))\",\n     \"legendFormat\": \"{{state}}\"\
+    ,\n     \"instant\": false,\n     \"range\": true,\n     \"interval\": \"30s\"\n    }\n   ],\n   \"gridPos\": {\n    \"\
+    x\": 0,\n    \"w\": 12,\n    \"h\": 8,\n    \"y\": 4\n   }\n  },\n  {\n   \"id\": 4,\n   \"type\": \"timeseries\",\n \
+    \  \"title\": \"Reconciliations\",\n   \"description\": \"Reconciliations per second. An invalid spec waits for an edit,\
+    \ and an error is retried.\",\n   \"datasource\": {\n    \"type\": \"prometheus\",\n    \"uid\": \"${datasource}\"\n \
+    \  },\n   \"fieldConfig\": {\n    \"defaults\": {\n     \"unit\": \"ops\",\n     \"color\": {\n      \"mode\": \"palette-classic\"\
+    \n     },\n     \"noValue\": \"Prometheus has found no operator in the chosen period\",\n     \"custom\": {\n      \"\
+    lineInterpolation\": \"stepAfter\",\n      \"lineWidth\": 2,\n      \"showPoints\": \"auto\",\n      \"axisSoftMin\":\
+    \ 0\n     }\n    },\n    \"overrides\": []\n   },\n   \"options\": {},\n   \"targets\": [\n    {\n     \"refId\": \"A\"\
+    ,\n     \"datasource\": {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\":\
+    \ \"sum by (result) (rate(metisfl_operator_reconciles_total[$__rate_interval]))\",\n     \"legendFormat\": \"{{result}}\"\
+    ,\n     \"instant\": false,\n     \"range\": true,\n     \"interval\": \"30s\"\n    }\n   ],\n   \"gridPos\": {\n    \"\
+    x\": 12,\n    \"w\": 12,\n    \"h\": 8,\n    \"y\": 4\n   }\n  },\n  {\n   \"id\": 5,\n   \"type\": \"timeseries\",\n\
+    \   \"title\": \"Duration of a reconciliation\",\n   \"description\": \"The mean time that the operator needs to reconcile\
+    \ one federation.\",\n   \"datasource\": {\n    \"type\": \"prometheus\",\n    \"uid\": \"${datasource}\"\n   },\n   \"\
+    fieldConfig\": {\n    \"defaults\": {\n     \"unit\": \"s\",\n     \"color\": {\n      \"mode\": \"palette-classic\"\n\
+    \     },\n     \"noValue\": \"No reconciliation in the chosen period\",\n     \"custom\": {\n      \"lineInterpolation\"\
     : \"stepAfter\",\n      \"lineWidth\": 2,\n      \"showPoints\": \"auto\",\n      \"axisSoftMin\": 0\n     }\n    },\n\
     \    \"overrides\": []\n   },\n   \"options\": {},\n   \"targets\": [\n    {\n     \"refId\": \"A\",\n     \"datasource\"\
-    : {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"sum by (state) (max\
-    \ by (namespace, job, state) (metisfl_operator_federations))\",\n     \"legendFormat\": \"{{state}}\",\n     \"instant\"\
-    : false,\n     \"range\": true,\n     \"interval\": \"30s\"\n    }\n   ],\n   \"gridPos\": {\n    \"x\": 0,\n    \"w\"\
-    : 12,\n    \"h\": 8,\n    \"y\": 4\n   }\n  },\n  {\n   \"id\": 4,\n   \"type\": \"timeseries\",\n   \"title\": \"Reconciliations\"\
-    ,\n   \"description\": \"Reconciliations per second. An invalid spec waits for an edit, and an error is retried.\",\n\
-    \   \"datasource\": {\n    \"type\": \"prometheus\",\n    \"uid\": \"${datasource}\"\n   },\n   \"fieldConfig\": {\n \
-    \   \"defaults\": {\n     \"unit\": \"ops\",\n     \"color\": {\n      \"mode\": \"palette-classic\"\n     },\n     \"\
-    noValue\": \"Prometheus has found no operator in the chosen period\",\n     \"custom\": {\n      \"lineInterpolation\"\
-    : \"stepAfter\",\n      \"lineWidth\": 2,\n      \"showPoints\": \"auto\",\n      \"axisSoftMin\": 0\n     }\n    },\n\
-    \    \"overrides\": []\n   },\n   \"options\": {},\n   \"targets\": [\n    {\n     \"refId\": \"A\",\n     \"datasource\"\
-    : {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"sum by (result) (rate(metisfl_operator_reconciles_total[$__rate_interval]))\"\
-    ,\n     \"legendFormat\": \"{{result}}\",\n     \"instant\": false,\n     \"range\": true,\n     \"interval\": \"30s\"\
-    \n    }\n   ],\n   \"gridPos\": {\n    \"x\": 12,\n    \"w\": 12,\n    \"h\": 8,\n    \"y\": 4\n   }\n  },\n  {\n   \"\
-    id\": 5,\n   \"type\": \"timeseries\",\n   \"title\": \"Duration of a reconciliation\",\n   \"description\": \"The mean\
-    \ time that the operator needs to reconcile one federation.\",\n   \"datasource\": {\n    \"type\": \"prometheus\",\n\
-    \    \"uid\": \"${datasource}\"\n   },\n   \"fieldConfig\": {\n    \"defaults\": {\n     \"unit\": \"s\",\n     \"color\"\
-    : {\n      \"mode\": \"palette-classic\"\n     },\n     \"noValue\": \"No reconciliation in the chosen period\",\n   \
-    \  \"custom\": {\n      \"lineInterpolation\": \"stepAfter\",\n      \"lineWidth\": 2,\n      \"showPoints\": \"auto\"\
-    ,\n      \"axisSoftMin\": 0\n     }\n    },\n    \"overrides\": []\n   },\n   \"options\": {},\n   \"targets\": [\n  \
-    \  {\n     \"refId\": \"A\",\n     \"datasource\": {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\
-    \n     },\n     \"expr\": \"sum(rate(metisfl_operator_reconcile_seconds_sum[$__rate_interval])) / (sum(rate(metisfl_operator_reconcile_seconds_count[$__rate_interval]))\
-    \ > 0)\",\n     \"legendFormat\": \"mean\",\n     \"instant\": false,\n     \"range\": true,\n     \"interval\": \"30s\"\
-    \n    }\n   ],\n   \"gridPos\": {\n    \"x\": 0,\n    \"w\": 12,\n    \"h\": 8,\n    \"y\": 12\n   }\n  },\n  {\n   \"\
-    id\": 6,\n   \"type\": \"timeseries\",\n   \"title\": \"Watch behind the API server\",\n   \"description\": \"How long\
-    \ the operator has been missing changes. At 180 seconds, its liveness probe restarts it.\",\n   \"datasource\": {\n  \
-    \  \"type\": \"prometheus\",\n    \"uid\": \"${datasource}\"\n   },\n   \"fieldConfig\": {\n    \"defaults\": {\n    \
-    \ \"unit\": \"s\",\n     \"color\": {\n      \"mode\": \"palette-classic\"\n     },\n     \"noValue\": \"Prometheus has\
-    \ found no operator in the chosen period\",\n     \"custom\": {\n      \"lineInterpolation\": \"stepAfter\",\n      \"\
-    lineWidth\": 2,\n      \"showPoints\": \"auto\",\n      \"axisSoftMin\": 0\n     }\n    },\n    \"overrides\": []\n  \
-    \ },\n   \"options\": {},\n   \"targets\": [\n    {\n     \"refId\": \"A\",\n     \"datasource\": {\n      \"type\": \"\
-    prometheus\",\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"max(metisfl_operator_watch_lag_seconds)\",\n\
-    \     \"legendFormat\": \"behind\",\n     \"instant\": false,\n     \"range\": true,\n     \"interval\": \"30s\"\n   \
-    \ }\n   ],\n   \"gridPos\": {\n    \"x\": 12,\n    \"w\": 12,\n    \"h\": 8,\n    \"y\": 12\n   }\n  }\n ]\n}\n"
+    : {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"sum(rate(metisfl_operator_reconcile_seconds_sum[$__rate_interval]))\
+    \ / (sum(rate(metisfl_operator_reconcile_seconds_count[$__rate_interval])) > 0)\",\n     \"legendFormat\": \"mean\",\n\
+    \     \"instant\": false,\n     \"range\": true,\n     \"interval\": \"30s\"\n    }\n   ],\n   \"gridPos\": {\n    \"\
+    x\": 0,\n    \"w\": 12,\n    \"h\": 8,\n    \"y\": 12\n   }\n  },\n  {\n   \"id\": 6,\n   \"type\": \"timeseries\",\n\
+    \   \"title\": \"Watch behind the API server\",\n   \"description\": \"How long the operator has been missing changes.\
+    \ At 180 seconds, its liveness probe restarts it.\",\n   \"datasource\": {\n    \"type\": \"prometheus\",\n    \"uid\"\
+    : \"${datasource}\"\n   },\n   \"fieldConfig\": {\n    \"defaults\": {\n     \"unit\": \"s\",\n     \"color\": {\n   \
+    \   \"mode\": \"palette-classic\"\n     },\n     \"noValue\": \"Prometheus has found no operator in the chosen period\"\
+    ,\n     \"custom\": {\n      \"lineInterpolation\": \"stepAfter\",\n      \"lineWidth\": 2,\n      \"showPoints\": \"\
+    auto\",\n      \"axisSoftMin\": 0\n     }\n    },\n    \"overrides\": []\n   },\n   \"options\": {},\n   \"targets\":\
+    \ [\n    {\n     \"refId\": \"A\",\n     \"datasource\": {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\
+    \n     },\n     \"expr\": \"max(metisfl_operator_watch_lag_seconds)\",\n     \"legendFormat\": \"behind\",\n     \"instant\"\
+    : false,\n     \"range\": true,\n     \"interval\": \"30s\"\n    }\n   ],\n   \"gridPos\": {\n    \"x\": 12,\n    \"w\"\
+    : 12,\n    \"h\": 8,\n    \"y\": 12\n   }\n  }\n ]\n}\n"
 ---
 apiVersion: v1
 kind: ConfigMap

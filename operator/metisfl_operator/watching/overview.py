@@ -41,7 +41,7 @@ GAUGES = {
     "rounds": (("kind",), "Rounds by kind: current, committed, limit, result (the round that made the result)"),
     "result_metric": (
         ("metric", "source", "note"),
-        "Metrics of the run's result, as in status.result; the note says if one is noisy or lacks some examples",
+        "Metrics of the run's result, as in status.result; the note has the error from noise, or says `partial`",
     ),
     "epsilon": (
         ("kind",),
@@ -116,5 +116,7 @@ def _result_metrics(result: ResultStatus) -> Iterator[Figure]:
     by_source = {MetricSource.LEARNERS: result.metrics, MetricSource.EVALUATORS: result.evaluator_metrics}
     for source, metrics in by_source.items():
         for metric in metrics:
-            notes = [note for note, applies in (("noisy", metric.error), ("partial", metric.coverage)) if applies]
+            notes = [f"± {float(metric.error):.2g}"] if metric.error else []
+            if metric.coverage:
+                notes.append("partial")
             yield Figure("result_metric", (metric.name, source, ", ".join(notes)), float(metric.value))

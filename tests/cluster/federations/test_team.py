@@ -84,10 +84,10 @@ def submit(name, rounds, **controller):
         "learnerGroups": [group("a"), group("b")],
     }
     document = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": name}, "spec": spec}
-    Path(name).mkdir()
-    Path(name, "mean.py").write_text(LEARNER)
-    Path(name, "federation.yaml").write_text(json.dumps(document))
-    metisfl("submit", name)
+    Path("project").mkdir(exist_ok=True)
+    Path("project", "mean.py").write_text(LEARNER)
+    Path("project", "federation.yaml").write_text(json.dumps(document))
+    metisfl("submit", "project")
 
 
 def test_a_member_puts_data_trains_exports_and_restores(team, operator, monkeypatch):

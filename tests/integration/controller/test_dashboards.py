@@ -314,10 +314,17 @@ def test_a_long_round_shows_whom_it_waits_for_and_the_result_outlasts_the_contro
     assert after["federation: Waiting for"] == {}
 
 
-async def test_a_learner_whose_pod_has_not_connected_is_named(served):
-    async with served(learnerGroups=[{"name": "a", "replicas": 2}]) as table:
-        text = await scrape(table, "metisfl_learner_absent.* 1.0")
-    assert sorted(re.findall(r'metisfl_learner_absent.*learner="(.*)"', text)) == ["a-0", "a-1"]
+async def test_a_learner_is_absent_until_it_has_joined(served, monkeypatch):
+    monkeypatch.setattr("metisfl_controller.conductor.monitoring.long_work.WATCH_SECONDS", 0)
+    groups = [{"name": "a", "replicas": 2}, {"name": "coast", "external": True, "maxLearners": 3}]
+    async with served(learnerGroups=groups) as table:
+
+        async def absent():
+            return set(re.findall(r'metisfl_learner_absent.*learner="(.*)"', await scrape(table)))
+
+        assert await until(absent) == {"a-0", "a-1", "coast-0"}
+        await table.player("a-0").join()
+        assert await until(absent, accept=lambda names: "a-0" not in names) == {"a-1", "coast-0"}
 
 
 async def test_epsilon_is_that_of_the_status_and_a_lower_bound_is_marked(tmp_path, training):

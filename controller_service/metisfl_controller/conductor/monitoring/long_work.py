@@ -59,13 +59,18 @@ class LongWork:
         self._end_if_loading_hangs(now)
 
     def _absent(self) -> list[str]:
-        """Return the learners that have a pod or have joined, and are not connected. Large federations name none."""
+        """Return the learners that are expected or have joined, and are not there. Large federations name none."""
         registry = self.connections.registry
         if max(registry.desired, len(registry.learners)) > MAX_WORK_SERIES:
             return []
         groups = registry.sources.spec.learner_groups
         with_pods = {f"{group.name}-{ordinal}" for group in groups for ordinal in range(group.pods)}
-        return [name for name in with_pods | registry.learners.keys() if not self.connections.has_stream(name)]
+        unjoined = (with_pods - registry.learners.keys()) | self.machine.plan.unjoined_sites(registry.learners)
+        # A learner has no stream of tasks while it loads its data or answers queries about its table.
+        present = {
+            each.id for each in registry.present() if self.connections.is_connected(each) or not each.has_been_ready
+        }
+        return [*unjoined, *(registry.learners.keys() - present)]
 
     def update_warnings(self) -> None:
         """Warn of each learner that has stalled, and withdraw the warnings of those that have recovered."""
