@@ -52,6 +52,11 @@ _TIME_SCALES = {
     "Pieces": "time is the rank of the baseline's piece, so p differs from R's cox.zph",
 }
 
+_WITHHELD_SITES = (
+    "a site is withheld if it has not consented or has a small count, and so are further sites if its estimate could "
+    "otherwise be solved from theirs"
+)
+
 _BINNINGS = {
     "Deciles": "the bins are the deciles of the predicted risks",
     "Histogram": "the bins and their predicted risks only approximate the deciles, and there is no Brier score, "
@@ -265,6 +270,9 @@ def _site_blocks(result: RegressionResult) -> Iterator[Block]:
             f"I² = {fixed(pooled.i_squared, 1)} %, τ² = {digits.coefficient(pooled.tau_squared)}, "
             f"{digits.p_clause(pooled.p)}."
         )
+        if others:
+            yield Note(text=_WITHHELD_SITES, replaces_figure=True)
+            caption += f" {_WITHHELD_SITES.capitalize()}."
         yield _forest_plot(
             result, [ForestRow(label=title), *rows], part=f"sites_{number}", counts_title="Weight", caption=caption
         )

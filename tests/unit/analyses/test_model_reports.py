@@ -97,6 +97,7 @@ def test_a_consenting_site_is_shown_beside_four_that_object():
     result = run(patients(sites=5), min_sites=3, consenting=[2], **entry)
     assert [each.site for each in result.site_effects] == ["site-2"]
     assert "4 other sites withheld" in text_of(result)
+    assert "a site is withheld if it has not consented" in text_of(result)
 
 
 @pytest.mark.parametrize("entry", [LOGISTIC, LINEAR], ids=["logistic", "linear"])
