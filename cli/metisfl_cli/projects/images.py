@@ -15,6 +15,7 @@ from metisfl.text import listed, plural
 _TRAINING_PART = re.compile(r"(?<![a-z])train", re.IGNORECASE)
 _OTHER_PART = re.compile(r"(?<![a-z])(test(ing)?|val(id|idation)?)(set|data)?(?![a-z])", re.IGNORECASE)
 _LARGE_PIXELS = 64
+_TRIED_FILES = 10
 
 
 def folder_of_classes(folder: Path) -> Path:
@@ -59,8 +60,10 @@ def _classes_of_site(folder: Path, person: str | None) -> list[str]:
     except OSError as error:
         raise click.UsageError(f"{error.filename} cannot be read: {error.strerror}") from error
     click.echo(f"{folder}: {plural(sum(map(len, images_of_class.values())), 'image')}")
-    if person and images_of_class:
-        _show_persons([file for images in images_of_class.values() for file in images], folder, person)
+    files = [file for images in images_of_class.values() for file in images]
+    if person and files:
+        _show_persons(files, folder, person)
+    _show_unreadable(files[:: len(files) // _TRIED_FILES + 1])
     if skipped:
         reason = "Pillow cannot read them, or they are not in the folder of a class"
         click.echo(f"Note: skipped {describe_files(skipped)}: {reason}", err=True)
@@ -82,8 +85,28 @@ def _show_persons(files: Sequence[Path], folder: Path, pattern: str) -> None:
         raise click.UsageError(str(error)) from error
     count = len(set(persons.values()))
     click.echo(f"  of {plural(count, 'person')}, such as '{persons[files[0]]}' in {files[0].relative_to(folder)}")
+    if count == 1:
+        raise click.UsageError(
+            "--person finds the same person in all images, so they cannot be split. It takes a regular expression, "
+            "such as 'patient[0-9]+', and not a pattern of the shell"
+        )
     if count == len(files):
         click.echo("Note: no two images have the same person; check that --person matches only the person", err=True)
+
+
+def _show_unreadable(files: Sequence[Path]) -> None:
+    """Print a note if some of these files cannot be read. The project is still of use, with another `load_image`."""
+    from metisfl_learner.images import read_image
+
+    problems = []
+    for file in files:
+        try:
+            read_image(file)
+        except ValueError as error:
+            problems.append(error)
+    if problems:
+        found = f"load_image in learner.py cannot read {len(problems)} of the {len(files)} images that were tried"
+        click.echo(f"Note: {found}. For example, {problems[0]}", err=True)
 
 
 def has_large_images(folder: Path) -> bool:

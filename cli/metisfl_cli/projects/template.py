@@ -74,6 +74,8 @@ def for_images(folders: Sequence[Path], person: str | None, pretrained: str | No
     class_folders = [folder_of_classes(folder) for folder in folders]
     classes = classes_in(class_folders, person)
     click.echo(f"classes: {listed(classes)}")
+    if not person:
+        click.echo("split: by image; if a person has several images, use --person, or the metrics will be too good")
     class_lines = "".join(f"    {quoted(name)},\n" for name in classes)
     replacements = {
         "CLASSES = []": f"CLASSES = [\n{class_lines}]",

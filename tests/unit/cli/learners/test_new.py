@@ -120,8 +120,15 @@ def test_the_pattern_of_persons_is_tried_and_becomes_a_parameter() -> None:
     assert "of 2 persons, such as 'p1' in ill/p1/1.pgm" in new("mine", "--data", "photos", "--person", r"p\d").output
     assert FederationFile.read(Path("mine/federation.yaml")).checked().spec.learner.parameters["person"] == r"p\d"
     assert "finds no person in ill/p2/1.pgm" in new("other", "--data", "photos", "--person", "p1").output
+    assert "the same person in all images" in new("other", "--data", "photos", "--person", "/p*").output
     assert "not a regular expression" in new("other", "--data", "photos", "--person", "*").output
     assert "need a folder of images" in new("other", "--pretrained").output
+
+
+def test_images_of_16_bits_are_noticed_before_the_first_run() -> None:
+    add_images("ill well")
+    Path("photos/ill/1.pgm").write_bytes(b"P5 1 1 65535\n\0\0")
+    assert "load_image in learner.py cannot read 1 of the 2 images" in new("mine", "--data", "photos").output
 
 
 def test_a_pretrained_network_is_recommended_only_for_large_images() -> None:
