@@ -6,12 +6,17 @@ first round, and could not be compared with what follows.
 
 from __future__ import annotations
 
+import math
+
 from metisfl.api.statistics import ColumnStatistics, StatisticsDocument
 from metisfl.spec.table import Scaling, TableSpec
 from metisfl.tables.preparation import NumberPreparation, Preparation
 
-_MOST_CHANGE = 3
-"""A column is scaled anew if its mean has moved by more deviations, or its deviation has changed by a larger factor."""
+_MOST_SHIFT = 3
+"""A column is scaled anew if its mean has moved by more deviations than this."""
+
+_MOST_FACTOR = 8
+"""The same holds if its deviation has changed by a larger factor, as with another unit."""
 
 
 def with_scaling_of(trained: Preparation, table: TableSpec, statistics: StatisticsDocument) -> StatisticsDocument:
@@ -33,7 +38,12 @@ def _kept(column: ColumnStatistics, trained: NumberPreparation | None) -> Column
     if trained is None or column.mean is None:
         return column
     scales = (column.deviation or trained.scale, trained.scale)
-    has_moved = abs(column.mean - trained.offset) > _MOST_CHANGE * trained.scale
-    if has_moved or max(scales) > _MOST_CHANGE * min(scales):
+    shift = abs(column.mean - trained.offset)
+    # A column that is constant, or has only a few exceptions, gets a power of ten. One more exception can change that.
+    if any(math.log10(scale).is_integer() for scale in scales):
+        has_changed = shift > _MOST_SHIFT * max(scales)
+    else:
+        has_changed = shift > _MOST_SHIFT * trained.scale or max(scales) > _MOST_FACTOR * min(scales)
+    if has_changed:
         return column
     return column.model_copy(update={"mean": trained.offset, "deviation": trained.scale})

@@ -14,6 +14,7 @@ from metisfl.api.statistics import ColumnStatistics, StatisticsDocument
 from metisfl.spec.derived import recipe_of, table_from
 from metisfl.spec.table import ColumnSpec, Scaling, TableSpec
 from metisfl.tables.threads import in_threads
+from metisfl.text import listed
 from metisfl.wire.input_names import NameList
 
 Columns: TypeAlias = Mapping[str, NDArray[Any]]
@@ -181,17 +182,17 @@ def change_of(trained: str, now: str) -> str | None:
     table_now = Preparation.model_validate_json(now).table
     if formula := trained_preparation.other_formula(table_now):
         return f"was trained with {formula}, and has to adapt to another expression"
-    if not is_similar(trained, now):
-        return "was trained with another scaling of the table, and has to adapt to this one"
+    if columns := rescaled_columns(trained, now):
+        return f"was trained with another scaling of {listed(map(repr, columns))}, and has to adapt; check the units"
     return None
 
 
-def is_similar(one: str, other: str) -> bool:
-    """Whether two preparations in JSON scale each number alike, up to a tenth of its scale. Raises ValueError."""
+def rescaled_columns(one: str, other: str) -> list[str]:
+    """Return the numbers whose scaling in two JSON preparations differs by more than a tenth. Raises ValueError."""
     first = Preparation.model_validate_json(one).numbers
     second = Preparation.model_validate_json(other).numbers
-    pairs = [(first[name], second[name]) for name in first.keys() & second.keys()]
-    return all(max(abs(a.offset - b.offset), abs(a.scale - b.scale)) <= 0.1 * a.scale for a, b in pairs)
+    pairs = [(name, first[name], second[name]) for name in first if name in second]
+    return [name for name, a, b in pairs if max(abs(a.offset - b.offset), abs(a.scale - b.scale)) > 0.1 * a.scale]
 
 
 def _target_preparation(column: ColumnSpec | None, statistics: ColumnStatistics | None) -> NumberPreparation | None:

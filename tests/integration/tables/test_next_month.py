@@ -33,10 +33,12 @@ class Site(IdleLearner):
 
 
 async def month(folder, rows, unit=1, **spec):
-    """Train on a table in which every tenth row has no target, and one has snow. Returns the spec and the status."""
+    """Train on a table in which every tenth row has no target, and few have snow. Returns the spec and the status."""
     folder.mkdir()
     x = np.arange(rows)
-    table = pd.DataFrame({"x": x * unit, "snow": (x == 7) * 1.0, "y": np.where(x % 10, x, np.nan)})
+    table = pd.DataFrame(
+        {"x": x * unit, "snow": (x == 7) + 500.0 * (x % 20 == 1) * (x > 300), "y": np.where(x % 10, x, np.nan)}
+    )
     table.to_csv(folder / "rows.csv", index=False)
     groups = [{"name": "site", "replicas": 2, "parameters": {"data": str(folder / "rows.csv")}}]
     made = federation(2, 2, learnerGroups=groups, table=TABLE, evaluation=BEST, **spec)

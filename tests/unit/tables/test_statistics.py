@@ -14,7 +14,7 @@ from metisfl import logs
 from metisfl.disclosure.persons import histogram, least_rows
 from metisfl.spec.table import MAX_COLUMNS, TableSpec
 from metisfl.tables.counted import Counted
-from metisfl.tables.preparation import Preparation, is_similar
+from metisfl.tables.preparation import Preparation, rescaled_columns
 from metisfl.tables.questions import Grid, Histograms, Moments, Ranges
 from metisfl.wire.limits import MAX_MESSAGE_BYTES
 from metisfl.wire.sums import MAX_COUNT, MAX_WIDE, Shape, SumError, Summands, signed_words
@@ -196,7 +196,7 @@ def test_a_learner_with_few_values_adds_nothing() -> None:
 def test_preparations_are_similar_unless_their_scaling_differs() -> None:
     sites = (np.arange(100.0), np.arange(101.0), np.arange(100.0) + 20)
     one, near, far = (Preparation.of(NUMBER, statistics(NUMBER, site)).to_json() for site in sites)
-    assert (is_similar(one, near), is_similar(one, far)) == (True, False)
+    assert (len(rescaled_columns(one, near)), len(rescaled_columns(one, far))) == (0, 1)
 
 
 @pytest.mark.parametrize("factor", [1, 10, 0.1])

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import shlex
+
 from metisfl.api import FederationState
+from metisfl.api.reasons import RunReason
 from metisfl.federation.fixed_fields import FixedFieldsError, check_resumed
 from metisfl.spec import Federation
 from metisfl_driver.local.folder import budget, stored_fields
@@ -58,6 +61,11 @@ def _check_more_to_do(folder: RunFolder, federation: Federation) -> None:
             "fixed, and a new run on the same rows would add to the ε that they have spent"
         )
     if needed_edit := ending.obstacle(federation):
+        if ending.document.reason == RunReason.PLATEAU and folder.best.is_file():
+            needed_edit += (
+                ". With more data, it is better to start a run in another folder from this result: "
+                f"--set initialModel.from=File --set {shlex.quote(f'initialModel.file={folder.best}')}"
+            )
         raise RunFolderError(
             f"{prefix} ({ending.document.message}), so there is nothing to resume; to continue it, {needed_edit}"
         )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from metisfl.api.changes import TrivialBaseline
 from metisfl.api.statistics import StatisticsDocument
@@ -38,19 +38,34 @@ def _beats(baseline: TrivialBaseline, metrics: Mapping[str, float], record: RunR
     value = metrics[baseline.metric]
     if baseline.metric == "rmse":
         return value < baseline.value
-    has_two_classes = any(len(matrix.counts) == 2 for matrix in record.result.partial_confusion_matrices)
-    if not (has_two_classes and {"recall", "precision"} <= metrics.keys()):
-        return value > baseline.value + _ROUNDING
-
-    # The shown baseline is that of the training rows, but the held-out share of each class follows from the metrics.
-    recall, precision = metrics["recall"], metrics["precision"]
-    if not (recall and precision):
+    if _has_two_hidden_classes(record) and metrics.get("recall") == 0:
         return False
+    # The shown baseline may be that of the training rows.
+    share = _positive_share(record)
+    return value > (baseline.value if share is None else max(share, 1 - share)) + _ROUNDING
+
+
+def _has_two_hidden_classes(record: RunRecord) -> bool:
+    return any(len(matrix.counts) == 2 for matrix in record.result.partial_confusion_matrices)
+
+
+def _positive_share(record: RunRecord) -> float | None:
+    """Return the held-out share of the second of two classes, if accuracy, recall and precision determine it."""
+    metrics = {metric.name: metric.value for metric in record.result.metrics}
+    accuracy, recall, precision = map(metrics.get, ("accuracy", "recall", "precision"))
+    if not (_has_two_hidden_classes(record) and accuracy and recall and precision):
+        return None
     errors_per_positive = (1 - recall) + recall * (1 / precision - 1)
-    if not errors_per_positive:
-        return True
-    positive_share = (1 - value) / errors_per_positive
-    return value > max(positive_share, 1 - positive_share) + _ROUNDING
+    return (1 - accuracy) / errors_per_positive if errors_per_positive else None
+
+
+def _implied_majority_baseline(record: RunRecord, classes: Sequence[str], min_count: int) -> TrivialBaseline | None:
+    """Return the held-out share of the larger of two classes, unless it would show a count below `min_count`."""
+    share = _positive_share(record)
+    if share is None or round(min(share, 1 - share) * record.result.metrics[0].examples) < min_count:
+        return None
+    majority = classes[1] if share > 0.5 else classes[0]
+    return TrivialBaseline(metric="accuracy", value=max(share, 1 - share), method=f"always answering {majority!r}")
 
 
 def _baseline(record: RunRecord) -> TrivialBaseline | None:
@@ -64,7 +79,8 @@ def _baseline(record: RunRecord) -> TrivialBaseline | None:
         return None
     # A learner may predict something other than the target's classes, such as groups of them.
     if any(matrix.classes == target.values for matrix in record.result.partial_confusion_matrices):
-        return _training_majority_baseline(record.statistics, target)
+        implied = _implied_majority_baseline(record, target.values or (), record.statistics.min_count)
+        return implied or _training_majority_baseline(record.statistics, target)
     return None
 
 

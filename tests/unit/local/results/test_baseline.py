@@ -77,7 +77,9 @@ def test_a_result_is_judged_by_the_held_out_classes_even_if_their_counts_are_hid
     matrix = PartialConfusionMatrix(version=1, source="Learners", counts=[[None] * 2] * 2, classes=["no", "yes"])
     target = {"type": "Category", "values": ["no", "yes"]}
     baseline = trivial_baseline(run_with(target, statistics, partial_confusion_matrices=[matrix], metrics=metrics))
-    assert ("no better" in baseline.verdict) == (values["accuracy"] <= DummyClassifier().fit(y, y).score(y, y))
+    expected = DummyClassifier().fit(y, y).score(y, y)
+    assert ("no better" in baseline.verdict) == (values["accuracy"] <= expected)
+    assert baseline.value == pytest.approx(expected if values["recall"] else 0.94)
 
 
 @pytest.mark.parametrize("r2", [-0.1, 0.1])
