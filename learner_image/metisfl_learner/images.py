@@ -150,7 +150,8 @@ def read_image(file: Path) -> Image.Image:
 
 def image_reader(load: Callable[[Path], Any]) -> Callable[[Path], Iterator[NewExample]]:
     """Return a function for `Predictor.read` that reads an image, or all images in a folder. `load` turns a file into
-    the model's input. The class of an image is the name of its subfolder. Skipped files are counted in a warning."""
+    the model's input. The class of an image is the name of its subfolder. Skipped files are counted in a warning,
+    and each image of a folder that `read_image` refuses is named in one."""
 
     def read(path: Path) -> Iterator[NewExample]:
         if not path.is_dir():
@@ -160,7 +161,12 @@ def image_reader(load: Callable[[Path], Any]) -> Callable[[Path], Iterator[NewEx
             logs.logger(__name__).warning("%s: skipped %s", path, describe_files(skipped))
         for file in find_images(path):
             subfolder, *below = file.relative_to(path).parts
-            yield NewExample(str(file), load(file), unicodedata.normalize("NFC", subfolder) if below else None)
+            try:
+                image = load(file)
+            except DataError as error:
+                logs.logger(__name__).warning("skipped: %s", error)
+                continue
+            yield NewExample(str(file), image, unicodedata.normalize("NFC", subfolder) if below else None)
 
     return read
 

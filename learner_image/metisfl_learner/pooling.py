@@ -289,6 +289,11 @@ def _dice_sums(target: NDArray[Any], predicted: NDArray[Any], classes: int | Non
     """Return the sums of `dice` for the label maps of one case or, without `classes`, for its masks."""
     if classes is None:
         return np.hstack([_dice_sums(*channel, 2) for channel in zip(target, predicted, strict=True)])
+    if (target >= classes).any():
+        raise ValueError(
+            f"the targets of dice have values above {classes - 1}. Divide masks of 0 and 255 by 255, and set a label "
+            "that is to be ignored to -1"
+        )
     counted = target >= 0
     true, found = (_class_numbers(labels[counted], classes) for labels in (target, predicted))
     both, in_true, in_found = (np.bincount(each, minlength=classes)[1:] for each in (true[true == found], true, found))

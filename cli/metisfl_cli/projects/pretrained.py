@@ -30,7 +30,7 @@ def fetch_network(source: str, classes: int) -> tuple[dict[str, str], bytes]:
             f"{source} cannot be used: {reason}. --pretrained takes the name of an image classifier on Hugging Face, "
             f"such as {DEFAULT_NETWORK} or microsoft/resnet-50, or a folder with its files"
         ) from error
-    click.echo(f"network: {size(len(network.weights))}, of which the last block and a new head are trained")
+    click.echo(f"network: {size(len(network.weights))}, of which the last layers and a new head are trained")
 
     settings = "".join(f"    {quoted(name)}: {value!r},\n" for name, value in network.config.items())
     replacements = {

@@ -15,7 +15,7 @@ from metisfl_learner.adapters.torch import TorchLearner
 from metisfl_learner.checks.example_sets.description import ExampleSet
 from metisfl_learner.exits import shareable_text
 from metisfl_learner.image_sets import ImageFiles, split_images
-from metisfl_learner.images import read_image
+from metisfl_learner.images import image_reader, read_image
 from tests.support.torch_samples import task
 
 CLASSES = ["0", "1"]
@@ -99,6 +99,12 @@ def test_unreadable_files_are_left_out_and_named_only_at_the_site(make_context, 
     with pytest.raises(ValueError, match="finds no person in 0/miller") as refusal:
         split_images(context, folder, CLASSES, load, person=r"p\d+")
     assert "miller" not in shareable_text(refusal.value, share_text=True)
+
+
+def test_a_damaged_file_does_not_end_the_predictions_for_a_folder(folder, caplog):
+    (folder / "0/miller.jpg").touch()
+    assert len(list(image_reader(load)(folder))) == 60
+    assert "miller.jpg is damaged" in caplog.text
 
 
 def test_a_folder_of_mostly_unreadable_files_is_refused(make_context, folder):

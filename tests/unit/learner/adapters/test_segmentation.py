@@ -77,6 +77,11 @@ def test_a_policy_counts_the_cases_of_the_rarest_class(evaluate, minimum, sent):
     assert [sums.name for sums in message.sums] == sent
 
 
+def test_masks_with_the_value_255_are_refused_with_advice():
+    with pytest.raises(ValueError, match="Divide masks of 0 and 255"):
+        PooledMetrics(["dice"]).add_segmentation(MASKS[0] * 255, MASKS[0], classes=2)
+
+
 def test_small_logits_are_not_taken_for_probabilities(evaluate):
     logits = [mask / 4 for mask in MASKS]
     sums = evaluate(logits, MASKS, lambda out, y: (out.sigmoid() * y).mean(), pooled_metrics=["dice"]).sums
