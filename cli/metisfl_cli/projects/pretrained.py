@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import click
 
-from metisfl.display.formatting import size
 from metisfl_cli.extras import require
 from metisfl_cli.projects.tables import quoted
 
@@ -20,6 +19,7 @@ def fetch_network(source: str, classes: int) -> tuple[dict[str, str], bytes]:
     """Return the template's replacements for a network, and the file of its weights. Raises click.ClickException."""
     require("pretrained", "torch", "PIL", "transformers")
     click.echo(f"loading {source}")
+    from metisfl.display.formatting import size
     from metisfl_learner.adapters.transformers.pretrained import load_pretrained
 
     try:
