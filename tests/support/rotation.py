@@ -56,10 +56,11 @@ def share_of(tests: Sequence[Test], commit: str) -> list[Test]:
 
 def pytest_addoption(parser):
     parser.addoption("--commit", default="", help="the hash that chooses the share of the slow tests")
+    parser.addoption("--start-within", type=int, default=START_SECONDS, help="fewer seconds in which tests may start")
 
 
 def pytest_configure(config):
-    config.stash[_LAST_START] = time.monotonic() + START_SECONDS
+    config.stash[_LAST_START] = time.monotonic() + min(config.getoption("start_within"), START_SECONDS)
 
 
 def pytest_ignore_collect(collection_path, config):
