@@ -4,6 +4,7 @@ Extremes are single persons' values, so no model has them. Correct values of a s
 to 40 deviations from its mean, whereas a temperature in the wrong unit lies at 25. The limit for one value therefore
 grows with the column's deviation relative to its mean, as the tail of a log-normal distribution does. A second rule
 holds for any distribution: by Chebyshev's inequality, at most 4 % of the training rows are beyond 5 deviations.
+Neither rule finds a unit that moves all values towards zero, so a third compares their size with the mean.
 """
 
 from __future__ import annotations
@@ -30,6 +31,10 @@ _LOG_NORMAL_LIMIT = 5.5
 # A column is named if at least this many of its values, and this share of them, are shifted.
 _SHIFTED_VALUES = 10
 _SHIFTED_SHARE = 0.25
+
+# It is also named if it has this many values other than zero, and their mean size is below this share of its mean.
+_SMALL_VALUES = 20
+_SMALL_SHARE = 1 / 8
 
 
 class Moments(NamedTuple):
@@ -66,6 +71,8 @@ class FarInputs:
         self._present: Counter[str] = Counter()
         self._shifted: Counter[str] = Counter()
         self._far: Counter[str] = Counter()
+        self._nonzero: Counter[str] = Counter()
+        self._sizes = dict.fromkeys(moments, 0.0)
         self._first: dict[tuple[str, bool], str] = {}
         """A description of the first value, by its column and by whether it is far or only shifted."""
 
@@ -77,6 +84,8 @@ class FarInputs:
                 distances[(values == 0) | (values == 1)] = 0  # The column can be the indicator of something rare.
             below, above = moments.limits
             self._present[name] += int(np.count_nonzero(~np.isnan(values)))
+            self._nonzero[name] += int(np.count_nonzero(np.abs(values) > 0))
+            self._sizes[name] += float(np.nansum(np.abs(values)))
             for is_far, counts, chosen in (
                 (False, self._shifted, np.abs(distances) > _SHIFTED),
                 (True, self._far, (distances < -below) | (distances > above)),
@@ -95,4 +104,12 @@ class FarInputs:
                     f"{self._first[name, not is_shifted]} (training had a mean of {number(mean)} and a deviation of "
                     f"{number(deviation)}); these predictions are unreliable, so check the unit and the codes for "
                     "missing values"
+                )
+            elif (count := self._nonzero[name]) >= _SMALL_VALUES and self._sizes[name] / count < _SMALL_SHARE * abs(
+                mean
+            ):
+                yield (
+                    f"column '{name}' is far smaller than in the training data: its mean size is "
+                    f"{number(self._sizes[name] / count)} in {count} rows, and training had a mean of {number(mean)}; "
+                    "check the unit"
                 )

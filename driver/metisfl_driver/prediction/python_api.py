@@ -101,6 +101,12 @@ def evaluate(
     ):
         scores = score_classes(batches, model.classes) if model.classes else score_numbers(batches)
         held_out = model.held_out
+        errors = [metrics["rmse"] for metrics in (scores.metrics, held_out) if "rmse" in metrics]
+        if errors and max(errors) > 10 * min(errors):
+            _notifier()(
+                "note: this rmse and the run's differ more than tenfold; they are not comparable if the learner "
+                "transforms its target, or if this data has another unit"
+            )
         if threshold not in (None, 0.5):
             held_out = {name: held_out[name] for name in ("auc", "loss", "log_loss") if name in held_out}
         return replace(scores, held_out=held_out, threshold=threshold)

@@ -105,7 +105,7 @@ class TableReader:
                 rows, counts = clip(piece, tolerant)
                 clipped.update(counts)
                 unknown = {**piece.unknown, **unknown}
-                empty = [name for name in empty if is_missing(rows.columns[name]).all()]
+                empty = [name for name in empty if name not in unknown and is_missing(rows.columns[name]).all()]
                 rows_read += len(rows.numbers)
                 derivation = Derivation(rows, recipe, clips=True)
                 invalid = invalid or derivation.replaced(names)

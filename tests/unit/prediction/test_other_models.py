@@ -100,6 +100,11 @@ def test_boosted_trees_predict_as_xgboost_does(family):
     name, score = ("auc", metrics.roc_auc_score) if family == "Binomial" else ("r2", metrics.r2_score)
     assert scores.metrics[name] == pytest.approx(score(new.y[new.a > 0], expected[new.a > 0]), rel=1e-4)
     assert f"(held out in the run: {result.metrics[name]:.4g})" in str(scores)
+    if family == "Gaussian":
+        for factor in (1, 100):
+            new.assign(y=new.y * factor).to_parquet("new.parquet")
+            said = command("evaluate", "run", "new.parquet", "--analysis", "risk").stderr
+            assert ("not comparable" in said) == (factor == 100)
 
 
 OWN = """

@@ -268,6 +268,10 @@ def test_codes_and_other_units_are_named_with_their_rows(regression, patients, m
     said = command("predict", "run", "coded.csv").stderr
     assert "column 'weight' is far outside the training data in 2 rows, such as 999 in row 5 " in said
     assert said.count("warning") == 1
+    patients.assign(age=patients.age / 100, ward="c").to_csv("small.csv", index=False)
+    said = command("predict", "run", "small.csv").stderr
+    assert "column 'age' is far smaller than in the training data" in said
+    assert "has no value" not in said
     pounds = patients.weight * 2.2
     patients.assign(weight=pounds).to_csv("pounds.csv", index=False)
     assert f"training data in {(pounds > 75 + 5 * 12).sum()} rows" in command("predict", "run", "pounds.csv").stderr
