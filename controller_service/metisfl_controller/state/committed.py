@@ -300,7 +300,9 @@ class CommittedState:
         task.without_ties = self.without_ties
         task.frozen_sha256 = bytes.fromhex(self.unsent.frozen_sha256)
 
-    async def commit_initial(self, layout: Layout, model: Buffer, unsent: UnsentTensors, origin: str) -> StoredVersion:
+    async def commit_initial(
+        self, layout: Layout, model: Buffer, unsent: UnsentTensors, origin: str = ""
+    ) -> StoredVersion:
         return await self.in_store(lambda: self.store.commit_initial(layout, model, unsent, self.input_names, origin))
 
     async def replace_frozen(self, file: BinaryIO) -> None:

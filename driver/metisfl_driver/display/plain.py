@@ -246,7 +246,7 @@ def _state_line(document: FederationDocument) -> str:
         case FederationState.TRAINING:
             text = _TRAINING
         case FederationState.EVALUATING:
-            text = "evaluating the last version"
+            text = "evaluating the model"
         case FederationState.DELIVERING:
             text = "delivering the model"
         case _:

@@ -198,6 +198,13 @@ def _verdicts(outcome: Outcome) -> list[str]:
     verdicts = []
     if outcome.result_version == 0 and outcome.rounds:
         verdicts.append(UNIMPROVED)
+    elif outcome.has_earlier_result and outcome.trained_on and outcome.rows:
+        examples_now = sum(source.train_examples for source in outcome.rows.sources)
+        if outcome.trained_on.examples < examples_now:
+            verdicts.append(
+                f"the result was trained on {outcome.trained_on.examples:,} of today's {examples_now:,} training "
+                "examples, and no later version has beaten it; a new run with it as initialModel may do better"
+            )
     if outcome.baseline and outcome.baseline.verdict:
         verdicts.append(outcome.baseline.verdict)
     return verdicts

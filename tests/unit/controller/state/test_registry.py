@@ -260,6 +260,8 @@ def test_a_plan_from_everything() -> None:
         evaluate_every=2,
         max_duration=60,
         keeps_best=True,
+        evaluates_earlier_results=True,
+        criteria={"termination.targetMetric": "loss"},
         target=Target("loss", at_most=-0.5),
         group_sizes=GROUP_SIZES,
         merging=Merging(deadline=600, waits_for_work=True),

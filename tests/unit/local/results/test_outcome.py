@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 
 from metisfl import find_model
-from metisfl.api import MetricValue, PrivacyDocument, WarningDocument
+from metisfl.api import MetricValue, PrivacyDocument, TrainedOn, WarningDocument
 from metisfl.display.warnings import NewWarnings
+from metisfl.spec.status import RowsStatus, SourceStatus
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.results.comparison import compare
 from metisfl_driver.local.results.outcome import Outcome, result_lines
@@ -67,6 +68,14 @@ def test_a_run_whose_tracker_failed_says_how_to_send_its_metrics(tmp_path: Path)
 def test_a_result_on_which_no_round_has_improved_is_named(tmp_path: Path, is_untrained: bool, told: str) -> None:
     outcome = Outcome(True, True, "", "", 3, 1.0, result_version=0, is_untrained=is_untrained)
     assert f"the result {told}" in result_lines(outcome, RunFolder(tmp_path), "")[1]
+
+
+@pytest.mark.parametrize("examples", [400, 900])
+def test_a_result_from_before_the_data_grew_is_named(tmp_path: Path, examples: int) -> None:
+    rows = RowsStatus(sources=[SourceStatus(learners="a-0", train_examples=examples, test_examples=100)])
+    trained_on = TrainedOn(examples=400, learners=1, members=1)
+    outcome = Outcome(True, True, "", "", 9, 1.0, model_version=9, result_version=3, trained_on=trained_on, rows=rows)
+    assert ("on 400 of today's" in result_lines(outcome, RunFolder(tmp_path), "")[1]) == (examples > 400)
 
 
 def test_an_asynchronous_run_counts_versions(tmp_path: Path) -> None:
