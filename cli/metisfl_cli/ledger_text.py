@@ -69,7 +69,11 @@ def _action_and_details(entry: Entry) -> tuple[str, list[str]]:
         case "maskedMetrics":
             return "sent masked sums", [size(entry["bytes"]), f"sha256 {entry['sha256'][:12]}"]
         case "evaluation" if "held" in entry:
-            return "sent metric names", [*_fields(entry, "examples"), "no values"]
+            return "sent metric names", [
+                *_fields(entry, "examples"),
+                *sorted(entry["held"].get("sizes", ())),
+                "no values",
+            ]
         case "evaluation":
             sums = _listed("sums for", entry.get("sums", []), "name")
             return "sent metrics", [*_fields(entry, "examples"), *_metric_details(entry), sums]

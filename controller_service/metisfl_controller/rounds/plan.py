@@ -184,6 +184,8 @@ class Plan:
         if private_evaluations:
             evaluate_every = max(evaluate_every, math.ceil(termination.max_rounds / private_evaluations))
 
+        # Masked metrics keep to the sites of the first evaluation.
+        prefers_all_sites = isinstance(protocol, AsynchronousSpec) or spec.masks_metrics
         protects_metrics = bool(private_evaluations) or spec.masks_metrics
         plan = cls(
             expected_learners=len(awaited_learners),
@@ -219,7 +221,7 @@ class Plan:
             revoked=frozenset(spec.security.revoked),
             external_groups=frozenset(group.name for group in spec.training_groups if group.external),
             # The first site to join would otherwise create all versions alone.
-            starts_with_all_sites=isinstance(protocol, AsynchronousSpec) and spec.selection.min_learners is None,
+            starts_with_all_sites=prefers_all_sites and spec.selection.min_learners is None,
             departed=departed,
             max_duration=termination.max_duration_seconds,
             max_active=termination.max_active_seconds,

@@ -16,6 +16,7 @@ from metisfl.spec.fields import MetricName, SpecModel
 from metisfl.wire.limits import MAX_COUNT, MAX_METRICS
 
 _MAX_BYTES = 1 << 16
+_FEW_EXAMPLES = 100
 _Count = Annotated[int, Field(ge=0, le=MAX_COUNT)]
 _Metrics = Annotated[dict[MetricName, FiniteFloat], Field(max_length=MAX_METRICS)]
 
@@ -25,6 +26,9 @@ class OwnEvaluation(SpecModel):
 
     version: _Count
     examples: _Count = 0
+    rarest_class: _Count | None = None
+    """How many of the examples are in the rarest class, if pooled metrics show that."""
+
     together: _Metrics = {}
     alone: _Metrics = {}
 
@@ -43,11 +47,12 @@ class Comparison(OwnEvaluation):
         comparable = (each for each in evaluations if each.alone and each.examples == own.examples)
         rounds = [BaselineRound(each.version, each.alone) for each in comparable]
         if not rounds:
-            return cls(version=result, examples=own.examples, together=own.together)
+            return cls(version=result, examples=own.examples, rarest_class=own.rarest_class, together=own.together)
         best = best_round(rounds, criterion)
         return cls(
             version=result,
             examples=own.examples,
+            rarest_class=own.rarest_class,
             together=own.together,
             alone=dict(best.metrics),
             round=best.number,
@@ -72,6 +77,8 @@ class Comparison(OwnEvaluation):
         leading = self._values(first, f" (version {self.version})", f" (round {self.round})")
         yield f"on your {self.examples} held-out examples: {leading}"
         yield from (f"  {self._values(name)}" for name in others)
+        if caveat := self._caveat():
+            yield caveat
         if not self.alone:
             return
         if self.chosen_by not in self.alone:
@@ -80,6 +87,13 @@ class Comparison(OwnEvaluation):
             yield f"the model trained alone still improved its {self.chosen_by} at the end, so it could become better"
         else:
             yield f"the model trained alone is shown at its best {self.chosen_by} here, which favours it slightly"
+
+    def _caveat(self) -> str:
+        if self.rarest_class == 0:
+            return "one class has no example here, so these figures favour a model that never predicts it"
+        if self.rarest_class is not None and self.rarest_class < _FEW_EXAMPLES:
+            return f"the rarest class has only {self.rarest_class} of these examples, so differences can be chance"
+        return "with so few examples, differences can be chance" if self.examples < _FEW_EXAMPLES else ""
 
     def _values(self, name: str, version: str = "", round: str = "") -> str:
         together = f"{name} {number(self.together[name], 3)} together{version}"

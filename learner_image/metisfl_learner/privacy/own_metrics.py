@@ -10,11 +10,35 @@ from pathlib import Path
 from metisfl.host.files import PRIVATE, write_private
 from metisfl.local_baseline import Criterion
 from metisfl.logs import logger
+from metisfl.metrics.pooled import AUC, CONFUSION_MATRIX, sums_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.outcome import COMPARISON_FILE
 from metisfl_learner.user_code.checks import own_metrics
 
 _log = logger(__name__)
+_OF_CLASSES = ("precision", "recall", "f1")
+
+
+def _class_sizes(evaluation: pb.Evaluation) -> list[int]:
+    """Return the number of examples in each class, or nothing if no pooled metric shows it.
+
+    Of two classes, the positive one is the second.
+    """
+    for metric in evaluation.sums:
+        sums = sums_of(metric.name, metric.values)
+        if metric.name == CONFUSION_MATRIX:
+            sizes = sums.sum(axis=1)
+        elif metric.name == AUC:
+            sizes = sums[len(sums) // 2 :].sum(axis=0)
+        elif metric.name in _OF_CLASSES:
+            sizes = sums[1]
+        else:
+            continue
+        examples = metric.examples or evaluation.examples
+        if (sizes <= examples).all():  # Otherwise, they are numbers of tokens or pixels.
+            counts = [round(size) for size in sizes]
+            return counts if len(counts) > 1 else [examples - counts[0], *counts]
+    return []
 
 
 class OwnMetrics:
@@ -26,9 +50,13 @@ class OwnMetrics:
     def add(self, federation_uid: str, evaluation: pb.Evaluation) -> None:
         if self._file is None or not (together := own_metrics(evaluation)):
             return
+        sizes = _class_sizes(evaluation)
+        if sizes[1:] == [0]:  # Without a positive example, these metrics are 0 for any model.
+            together = {name: together[name] for name in together if name not in _OF_CLASSES} or together
         entry = {
             "version": evaluation.model_version,
             "examples": evaluation.examples,
+            "rarestClass": min(sizes, default=None),
             "together": together,
             "alone": {metric.name: metric.value for metric in evaluation.local_baseline},
         }

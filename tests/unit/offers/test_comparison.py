@@ -3,7 +3,10 @@
 import pytest
 
 from metisfl.local_baseline import Criterion
+from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.comparison import Comparison, OwnEvaluation
+from metisfl_learner.pooling import PooledMetrics
+from metisfl_learner.privacy.own_metrics import OwnMetrics
 
 EVALUATIONS = [
     OwnEvaluation(
@@ -42,3 +45,19 @@ def test_a_result_that_the_site_has_missed_is_not_replaced_by_another_version():
 def test_an_invalid_file_is_not_shown(tmp_path, together):
     (tmp_path / "comparison.json").write_text(f'{{"version": 1, "together": {together}}}')
     assert Comparison.read(tmp_path) is None
+
+
+@pytest.mark.parametrize("names", [["recall"], ["auc"], ["confusion_matrix", "recall"]])
+@pytest.mark.parametrize(("events", "caveat"), [(0, "one class has no example"), (2, "has only 2 of these examples")])
+def test_a_rare_outcome_is_counted(tmp_path, names, events, caveat):
+    pooled = PooledMetrics(names)
+    targets = [1] * events + [0] * (200 - events)
+    pooled.add_logits(targets, [-1.0] * 200)
+    pooled.add_classes(targets, [0] * 200, 2)
+    sums = [{"name": name, "values": values.ravel()} for name, values in pooled.sums.items()]
+    own = OwnMetrics(tmp_path)
+    own.add("uid", pb.Evaluation(examples=200, metrics=[{"name": "loss", "value": 0.1}], sums=sums))
+    own.report(["uid"], pb.RunResult(metric="loss"), tmp_path)
+    text = "\n".join(Comparison.read(tmp_path).lines())
+    assert caveat in text
+    assert (names[-1] in text) == bool(events)

@@ -19,8 +19,8 @@ from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationRe
 from metisfl_controller.rounds.values.panels import LASTING_ABSENCE
 
 _LATE = (
-    "its held-out examples are not in the masked metrics, which keep to the sites of the first evaluation; set "
-    "selection.minLearners to start with all sites"
+    "its held-out examples are not in the masked metrics, which keep to the sites of the first evaluation; without "
+    "selection.minLearners, a new federation starts only when a site of each external group has joined"
 )
 _WITHHELD = "its held-out examples are not in the masked metrics; see maskedMetrics and minExamples in its policy"
 _BRIEFLY_ABSENT = "versions that it did not evaluate have no metrics, because the others' total would show its own"

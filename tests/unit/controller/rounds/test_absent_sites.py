@@ -154,6 +154,16 @@ def test_min_learners_lets_asynchronous_training_start_without_some_sites(select
     assert Plan.of(parse_federation(document).spec).starts_with_all_sites is waits
 
 
+def test_masked_metrics_start_with_all_sites_whatever_the_quorum(script):
+    document = federation(3, 1, privacy={"secureAggregation": {"metrics": "Masked"}})
+    assert Plan.of(parse_federation(document).spec).starts_with_all_sites
+    f = script(3, min_learners=2, external_groups=EXTERNAL, starts_with_all_sites=True)
+    f.ready("north-0", "south-0")
+    passes(f, 9)
+    assert (f.end, f.dispatched, list(f.machine.awaited)) == (None, [], ["west-0"])
+    assert "north-0 initialises" in f.ready("west-0")
+
+
 @pytest.mark.parametrize(("present", "text"), [(1, "1 of at least 2"), (2, "2 of 3"), (4, "4 of 4")])
 def test_the_status_does_not_ask_for_fewer_learners_than_are_there(present, text):
     document = federation(3, 1, selection={"minLearners": 2})
