@@ -31,7 +31,6 @@ def draw_totals(seed):
         question = {
             "version": mostly(version, version + 1),
             "sites": sites,
-            "first_sites": chance.choice([SITES, sites]),
             "sizes": sizes | mostly({}, {"largest": 0}, {"subgroup": 0}, {"calibration": 30}, {"rmse": 0}),
         }
         roster = _roster(mostly(len(sites), 4, 5), mostly(len(sites), 4), mostly(4, 3))

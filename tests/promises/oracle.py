@@ -182,7 +182,7 @@ def own_estimates(start):
 
 
 def _masked_metrics_leave_only_in_totals(starts):
-    """A version is opened for one set of sites, and so are the pooled metrics of all versions."""
+    """All totals of a federation cover the same sites."""
     masked_in, sites_of = set(), {}
     for start in starts:
         for sent in start.of_kind("upload", "evaluation"):
@@ -193,9 +193,8 @@ def _masked_metrics_leave_only_in_totals(starts):
             question, roster = sent.question, sent.request.roster
             assert roster["members"] == roster["contributors"] == len(question["sites"]), "a total of other sites"
             assert roster["contributors"] >= sent.terms["secureAggregation"]["minContributors"]
-            for subject in (question["version"], *["pooled"] * any(question["sizes"].values())):
-                key = start.start.state_dir, sent.terms["federationUid"], subject
-                assert sites_of.setdefault(key, question["sites"]) == question["sites"], f"two totals of {subject}"
+            key = start.start.state_dir, sent.terms["federationUid"]
+            assert sites_of.setdefault(key, question["sites"]) == question["sites"], "totals of two sets of sites"
 
 
 def opened_totals(start):

@@ -28,11 +28,16 @@ from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.progress import Progress
 from metisfl_controller.rounds.evaluation.masked import TotalChoice, choose_total
 from metisfl_controller.rounds.machine import Machine
+from metisfl_controller.rounds.phases import Phase
 from metisfl_controller.rounds.training.masked.key_exchange import STEP_SECONDS
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, HeldMetrics
 
 _MAX_ATTEMPTS = 3
 _POLL_SECONDS = 0.25
+_LAST_VERSIONS_UNJUDGED = (
+    "the last versions have no metrics because it was absent, so they may be better than the result; continue the run "
+    "when it is back, or start a new federation without it"
+)
 
 
 class _TaskStreams(SumStreams):
@@ -58,7 +63,6 @@ class MaskedMetrics:
         self._warnings = connections.committed.warnings
         self._streams = _TaskStreams(connections)
         self._summing: asyncio.Task[None] | None = None
-        self._absences = 0
 
     def observe(self, event: m.Event) -> None:
         """Note which learners are connected. It gets every event of the machine."""
@@ -86,7 +90,7 @@ class MaskedMetrics:
         total = EvaluationReport(sum(report.examples for report in reports.values()), {}, only_for_means=True)
         if held:
             choice, metrics = await self._open_total(command.version, held)
-            self._absences = self._absences + 1 if choice.lacks_a_site else 0
+            self._warn_about_result(choice)
             for site, gap in choice.gaps.items():
                 self._warnings.add(WarningReason.POOLED_METRICS_INCOMPLETE, gap, learner=site, round=command.version)
             if choice.question is not None:
@@ -94,6 +98,14 @@ class MaskedMetrics:
                 min_count = max(self._tables.min_count, *(held[site].min_count for site in sites))
                 total = self._report(choice.question, metrics, sites, min_count)
         self._connections.handle(m.MetricsSummed(total))
+
+    def _warn_about_result(self, choice: TotalChoice) -> None:
+        """Name the sites because of which the final version cannot be compared with the best one."""
+        for site in choice.sites:
+            self._warnings.withdraw(WarningReason.BEST_VERSION_MISSING, site)
+        if self._machine.phase is Phase.EVALUATING and self._connections.committed.best is not None:
+            for site in sorted(choice.absent):
+                self._warnings.add(WarningReason.BEST_VERSION_MISSING, _LAST_VERSIONS_UNJUDGED, learner=site)
 
     async def _open_total(
         self, version: int, held: Mapping[str, HeldMetrics]
@@ -107,14 +119,7 @@ class MaskedMetrics:
         for _ in range(_MAX_ATTEMPTS):
             await self._wait_for_connections(held.keys() - refusing)
             present = {site: held[site] for site in held.keys() - refusing if site in self._streams.open}
-            choice = choose_total(
-                version,
-                present,
-                plan.names_by_alias,
-                least=least,
-                needed=plan.criteria.values(),
-                earlier_absences=self._absences,
-            )
+            choice = choose_total(version, present, plan.names_by_alias, least=least, needed=plan.criteria.values())
             if (question := choice.question) is None:
                 break
 
@@ -130,7 +135,7 @@ class MaskedMetrics:
                 if not attempt.lost_a_connection:
                     refusing |= attempt.problems.keys()
 
-        if problem:
+        if problem and (refusing or not choice.absent):  # An absence has its own warning.
             choice.gaps[""] = f"the masked metrics of version {version} could not be added up: {problem}"
         return replace(choice, question=None), {}
 

@@ -62,15 +62,16 @@ class WarningReason(StrEnum):
     version, or when the run ends."""
     POOLED_METRICS_INCOMPLETE = "PooledMetricsIncomplete"
     """A metric that is computed from sums over all sites, such as auc, leaves out a learner that withheld its sums, or
-    whose sums were not finite. Masked metrics leave out a site that is absent, has joined late or does not allow
-    them."""
+    whose sums were not finite. Masked metrics leave out a site that has joined late or does not allow them, and
+    are missing while a site is absent."""
     MODEL_UNCHANGED = "ModelUnchanged"
     """After a round, the model is exactly the same as before it."""
     TARGET_REACHED_UNTRAINED = "TargetReachedUntrained"
     """The initial model met termination.targetMetric before any training."""
     BEST_VERSION_MISSING = "BestVersionMissing"
     """No model version has the metric of evaluation.best, or the best version was deleted before that field was set.
-    Or the model had already peaked when the evaluating sites changed, and that version was not evaluated again."""
+    Or the model had already peaked when the evaluating sites changed, and that version was not evaluated again.
+    Or the last versions have no masked metrics, because a site was absent."""
     VALUES_CLIPPED = "ValuesClipped"
     """Secure aggregation: a learner's update exceeded clippingRange."""
     DOMINANT_WEIGHT = "DominantWeight"

@@ -54,9 +54,6 @@ class MetricsQuestion:
 
     version: int
     sites: Sequence[str]
-    first_sites: Sequence[str]
-    """The sites of the federation's first total."""
-
     sizes: Mapping[str, int]
     """The number of each metric's sums, or MEAN, in the order of the sum."""
 
@@ -64,21 +61,12 @@ class MetricsQuestion:
     def from_json(cls, text: str) -> MetricsQuestion:
         """The inverse of `to_json`. Raises ValueError."""
         match json.loads(text):
-            case {"version": int(version), "sites": list(sites), "first_sites": list(first), "sizes": dict(sizes)}:
-                return cls(version, sorted(map(str, sites)), sorted(map(str, first)), sizes)
+            case {"version": int(version), "sites": list(sites), "sizes": dict(sizes)}:
+                return cls(version, sorted(map(str, sites)), sizes)
         raise ValueError("this is not a query for metrics")
 
     def to_json(self) -> str:
         return json.dumps(asdict(self))
-
-    @property
-    def allows_counts(self) -> bool:
-        """Whether the total may have pooled metrics, and each metric's own number of examples.
-
-        Many counts, such as the size of a class, are the same for every version. Their totals over two different sets
-        of sites could therefore be subtracted exactly.
-        """
-        return set(self.sites) == set(self.first_sites)
 
     @property
     def shape(self) -> Shape:
@@ -87,17 +75,15 @@ class MetricsQuestion:
         # Each metric also has its number of examples, and the number of sites at which it is undefined.
         return Shape(wide=numbers + 2 * len(self.sizes), counts=len(_UNITS) * counts)
 
-    def answer(self, metrics: Mapping[str, Measured], examples: int) -> Summands:
-        """Return the part of a site with `examples` held-out examples. Raises ValueError if it must not answer."""
+    def answer(self, metrics: Mapping[str, Measured]) -> Summands:
+        """Return a site's part of the total. Raises ValueError if it must not answer."""
         wide: list[int] = []
         counts = [np.zeros(0)]
         for name, size in self.sizes.items():
             if name not in metrics or metrics[name].size != size:
                 raise ValueError(f"this learner has not offered the metric {name!r:.80} in this form")
-            if size != MEAN and not self.allows_counts:
-                raise ValueError(f"{name} is only added up over the sites of the first total")
             values = np.ravel(metrics[name].value)
-            weight = metrics[name].examples if self.allows_counts else examples
+            weight = metrics[name].examples
 
             if _is_counted(name, size):
                 wide += [0, weight]

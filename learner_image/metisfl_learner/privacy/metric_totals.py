@@ -1,8 +1,7 @@
 """A site's part in the masked totals of metrics (`metisfl.wire.masked_metrics`).
 
-Two totals can be subtracted. So the site helps to open a version's metrics for only one set of sites, and counts for
-only one set in the whole federation. It records these sets itself, because the controller may have been modified, or
-restored from a backup.
+Two totals can be subtracted. So the site helps to open totals for only one set of sites in the whole federation. It
+records this set itself, because the controller may have been modified, or restored from a backup.
 """
 
 from __future__ import annotations
@@ -54,8 +53,7 @@ class _Sum:
 
     def subjects(self, sites_digest: str) -> dict[str, str]:
         """Return what this total opens, each with the one scope for which it may be opened."""
-        subjects = {f"version {self.question.version}": f"{sites_digest} {self.examples}"}
-        return subjects | {"counts": sites_digest} if self.question.allows_counts else subjects
+        return {"metrics": sites_digest, f"version {self.question.version}": str(self.examples)}
 
 
 class MetricTotals:
@@ -142,7 +140,7 @@ class MetricTotals:
         evaluation, metrics, model_digest = self._held
         if evaluation.model_version != question.version or alias_of(self._terms.learner_id) not in question.sites:
             raise ValueError("the query is about another version, or about other learners")
-        words = question.answer(metrics, evaluation.examples).words()
+        words = question.answer(metrics).words()
         self._ledger.total(question)
         return _Sum(
             task.task_id, question, words, statement=f"{model_digest} {task.question}", examples=evaluation.examples
@@ -173,7 +171,7 @@ class MetricTotals:
         return current
 
     def _record_opening(self, current: _Sum) -> None:
-        self._record.first_sites = self._record.first_sites or list(current.question.first_sites)
+        self._record.first_sites = list(current.question.sites)
         self._record.opened |= current.subjects(current.sites_digest)
         if self._file is None:
             return

@@ -64,12 +64,15 @@ def train(group, holds):
     group.serve_coordinator()
     group.approve_everywhere("risk", group.coordinator("start", "risk"))
 
+    def has_evaluated(version):
+        return any(int(entry.get("modelVersion", 0)) == version for entry in sent(group, SITES[0], "evaluation"))
+
     log = group.folder.studies / "risk" / "logs" / "controller.log"
     group.until(lambda: 2 in stored_metrics(group).get("loss", {}), "version 2 has its total")
     group.site(SITES[-1], "pause", "risk")
     group.until(lambda: sent(group, SITES[-1], "leave"), "the site has paused")
     (holds / "3").unlink()
-    group.until(lambda: 7 in stored_metrics(group)["loss"], "version 7 has its total")
+    group.until(lambda: has_evaluated(7), "round 8 has begun")
     earlier = log.read_text().count("ready")
     group.site(SITES[-1], "resume", "risk")
     group.until(lambda: log.read_text().count("ready") > earlier, "the site is back")
@@ -129,8 +132,7 @@ def test_the_totals_and_the_result_equal_those_of_a_plain_loop(tmp_path):
 
     metrics = stored_metrics(group)
     of_all = {version: plain_scores(group, version, SITES) for version in (0, 1, 2, *range(8, ROUNDS + 1))}
-    of_four = {version: plain_scores(group, version, SITES[:-1]) for version in (5, 6, 7)}
-    assert metrics["loss"] == pytest.approx({version: loss for version, (loss, _) in (of_all | of_four).items()})
+    assert metrics["loss"] == pytest.approx({version: loss for version, (loss, _) in of_all.items()})
     # The scores of an untrained model lie in a few bins.
     assert metrics["auc"] == pytest.approx({version: auc for version, (_, auc) in of_all.items()}, abs=0.005)
     summary = json.loads(group.folder.study("risk").run.summary.read_text())

@@ -103,17 +103,19 @@ async def test_totals_choose_the_best_version_and_end_the_run_and_no_value_of_a_
     assert len(entries(tmp_path / "0", "maskedMetrics")) == best + 3
 
 
-async def test_only_a_lasting_absence_opens_means_of_other_sites_and_never_their_counts(tmp_path):
+async def test_no_absence_opens_a_total_of_the_other_sites(tmp_path):
     class Absent(Steepening):
         def evaluate(self, weights):
-            is_absent = self.site == 3 and round(2 * float(weights["w"][0])) in (1, 3, 4, 5)
+            is_absent = self.site == 3 and round(2 * float(weights["w"][0])) in (1, 3, 4, 5, 7)
             return Evaluation(1, {}) if is_absent else super().evaluate(weights)
 
-    status, metrics = await run(tmp_path, [*[ALLOWING] * 4, {"metrics": []}], Absent, rounds=6)
+    status, metrics = await run(
+        tmp_path, [*[ALLOWING] * 4, {"metrics": []}], Absent, rounds=7, evaluation={"best": BY_LOSS}
+    )
     with_all = {version: loss(version, 0, 1, 2, 3) for version in (0, 2, 6)}
-    assert metrics["loss"] == pytest.approx(with_all | {5: loss(5, 0, 1, 2)})
+    assert metrics["loss"] == pytest.approx(with_all)
     assert metrics["auc"].keys() == with_all.keys()
-    assert "roughly its own" in warnings_of(status)["PooledMetricsIncomplete", "site-3"]
+    assert "may be better than the result" in warnings_of(status)["BestVersionMissing", "site-3"]
     assert "maskedMetrics" in warnings_of(status)["PooledMetricsIncomplete", "site-4"]
     assert not entries(tmp_path / "4", "maskedMetrics")
 

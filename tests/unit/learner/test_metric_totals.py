@@ -19,7 +19,7 @@ def refusal(folder, version, examples):
     totals.accept(Mock(federation_uid="uid", earlier_uids=[], learner_id="a"))
     totals.hold(pb.Evaluation(model_version=version, examples=examples, metrics=[{"name": "loss"}]), 1, "digest")
     steps = [
-        pb.SumTask(question=MetricsQuestion(version, SITES, SITES, {"loss": MEAN}).to_json()),
+        pb.SumTask(question=MetricsQuestion(version, SITES, {"loss": MEAN}).to_json()),
         pb.SumTask(masking={"roster": {"members": [{}] * 3}}),
         pb.SumTask(masking={"contributors": {"positions": [0, 1, 2]}}),
     ]

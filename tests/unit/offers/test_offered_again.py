@@ -198,6 +198,8 @@ def test_a_withdrawal_names_the_sites_that_it_has_not_reached(staged):
     stage.receive("one")
     cards = stage.root / "cards"
     (cards / "site-b.pub").write_text((cards / f"{SITE}.pub").read_text().replace(SITE, "site-b"))
+    assert "site-b" not in stage.send("one", "--withdraw", "--dry-run"), "it is no site of this study"
+    (stage.root / "one" / "bundles" / "site-b.yaml").touch()
     assert "it is not withdrawn from site-b" in stage.send("one", "--withdraw")
 
 

@@ -13,10 +13,10 @@ from metisfl_learner.pooling import PooledMetrics
 SITES = ["a-0", "b-0", "c-0"]
 
 
-def total(parts, first_sites=SITES):
+def total(parts):
     sizes = {name: measured.size for name, measured in parts[0].items()}
-    question = MetricsQuestion.from_json(MetricsQuestion(1, SITES, first_sites, sizes).to_json())
-    words = sum(question.answer(part, 100).words().view(np.int32).astype(np.int64) for part in parts)
+    question = MetricsQuestion.from_json(MetricsQuestion(1, SITES, sizes).to_json())
+    words = sum(question.answer(part).words().view(np.int32).astype(np.int64) for part in parts)
     return question.read(Summands.of(words, question.shape, len(parts)))
 
 
@@ -43,10 +43,9 @@ def test_r2_keeps_the_variance_of_large_targets():
     )
 
 
-def test_a_mean_has_its_own_number_of_examples_only_over_the_first_sites():
+def test_a_mean_has_its_own_number_of_examples():
     parts = [{"gain": Measured(value, examples)} for value, examples in ((-1.0, 1), (0.5, 2), (3.5, 7))]
     assert total(parts) == {"gain": (2.45, 10)}
-    assert total(parts, [*SITES, "d-0"]) == {"gain": (1.0, 300)}
 
 
 @pytest.mark.parametrize("value", [np.nan, np.inf, 1e300])

@@ -1,8 +1,7 @@
 """Evaluations with masked metrics (`metisfl.wire.masked_metrics`): which total is opened, and the wait for it.
 
-Consecutive versions have similar metrics, so totals over sets that differ by one site would show roughly that site's
-values. All totals therefore cover the sites of the first one. The exception is a lasting absence, in which the run
-would otherwise have nothing to choose its result by.
+Consecutive versions have similar or equal metrics, so totals over sets that differ by one site would show that site's
+values. All totals therefore cover exactly the sites of the first one.
 """
 
 from __future__ import annotations
@@ -13,24 +12,18 @@ from dataclasses import dataclass, field
 
 from metisfl.secure_aggregation.roster import alias_of
 from metisfl.text import listed, plural
-from metisfl.wire.masked_metrics import MEAN, MetricsQuestion
+from metisfl.wire.masked_metrics import MetricsQuestion
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport, HeldMetrics
-from metisfl_controller.rounds.values.panels import LASTING_ABSENCE
 
 _LATE = (
     "its held-out examples are not in the masked metrics, which keep to the sites of the first evaluation; without "
     "selection.minLearners, a new federation starts only when a site of each external group has joined"
 )
 _WITHHELD = "its held-out examples are not in the masked metrics; see maskedMetrics and minExamples in its policy"
-_BRIEFLY_ABSENT = "versions that it did not evaluate have no metrics, because the others' total would show its own"
 _ABSENT = (
-    "in its absence, the masked metrics are only the means of the other sites, without pooled metrics; comparing them "
-    "with those of all sites shows roughly its own"
-)
-_NEEDED = (
-    "versions that it did not evaluate have no metrics and cannot be the result, because {} is only added up over all "
-    "sites of the first evaluation; continue the run when it is back, or judge versions by their loss"
+    "versions that it did not evaluate have no metrics, because the others' total would show its own; they cannot "
+    "become the best version, or end the run by a metric"
 )
 
 
@@ -62,7 +55,9 @@ class TotalChoice:
 
     sites: Set[str]
     question: MetricsQuestion | None = None
-    lacks_a_site: bool = False
+    absent: Set[str] = frozenset()
+    """The sites of the first total that are missing now."""
+
     gaps: dict[str, str] = field(default_factory=dict)
     """What the metrics lack, by the learner that is the cause. The key is empty if no single one is."""
 
@@ -74,12 +69,11 @@ def choose_total(
     *,
     least: int,
     needed: Collection[str],
-    earlier_absences: int,
 ) -> TotalChoice:
     """Choose the sites and the metrics of a version's total, from what the present learners hold.
 
-    `least` is minContributors, and `needed` are the metrics of the run's criteria. `earlier_absences` is the number of
-    evaluations in a row before this one that have lacked a site. `names` has the learners' names by their aliases.
+    `least` is minContributors, and `needed` are the metrics of the run's criteria. `names` has the learners' names
+    by their aliases.
     """
     willing = {site for site in held if held[site].sizes}
     with_needed = {site for site in willing if held[site].sizes.keys() >= set(needed)}
@@ -92,11 +86,12 @@ def choose_total(
     first_sites = remembered.most_common(1)[0][0] if remembered else frozenset(aliases.values())
     absent = {names.get(alias, "a removed site") for alias in first_sites.difference(aliases.values())}
     sites = {site for site in willing if aliases[site] in first_sites}
-    if len(sites) < least:
-        sites = willing
 
-    choice = TotalChoice(sites, lacks_a_site=bool(absent))
+    choice = TotalChoice(sites, absent=absent)
     choice.gaps = {site: _LATE if site in willing else _WITHHELD for site in held.keys() - sites}
+    if absent:
+        choice.gaps |= dict.fromkeys(absent, _ABSENT)
+        return choice
     if len(sites) < least:
         choice.gaps[""] = f"{plural(len(sites), 'site')} could add to the masked metrics, and {least} are needed"
         return choice
@@ -106,13 +101,6 @@ def choose_total(
     if partial_names := sorted({name for name, _ in holders} - sizes.keys()):
         choice.gaps[""] = f"there is no total of {listed(partial_names)}, which not all sites allow and report alike"
 
-    if absent:
-        needed_pooled = [name for name in needed if sizes.get(name, MEAN) != MEAN]
-        if needed_pooled or earlier_absences + 1 < LASTING_ABSENCE:
-            choice.gaps |= dict.fromkeys(absent, _NEEDED.format(*needed_pooled) if needed_pooled else _BRIEFLY_ABSENT)
-            return choice
-        choice.gaps |= dict.fromkeys(absent, _ABSENT)
-        sizes = {name: size for name, size in sizes.items() if size == MEAN}
     if sizes:
-        choice.question = MetricsQuestion(version, sorted(map(alias_of, sites)), sorted(first_sites), sizes)
+        choice.question = MetricsQuestion(version, sorted(first_sites), sizes)
     return choice

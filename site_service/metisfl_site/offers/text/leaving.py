@@ -189,7 +189,7 @@ def _masked_metrics(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
         return
     yield row("metrics", f"{names}; from at most {terms.most_evaluations} evaluations")
     yield row("", f"masked: the coordinator reads only exact totals over at least {terms.min_contributors} sites")
-    yield row("", "if this site is away for several rounds, the totals with and without it show roughly its own means")
+    yield row("", "all totals of this study cover the same sites, so there are none while one of them is away")
 
 
 def _results(terms: StudyTerms, dataset: Dataset) -> str:

@@ -310,7 +310,7 @@ def _masked_metrics(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
     if terms.trains and terms.masked_metrics and (dataset.policy.metrics != [] or dataset.policy.masked_metrics):
         yield (
             "Measures of how well the model does. They are masked, so the coordinator reads only totals over at least "
-            f"{terms.min_contributors} sites. If this site is away for several rounds, its own can be estimated."
+            f"{terms.min_contributors} sites."
         )
 
 

@@ -9,8 +9,8 @@ NAMES = {alias_of(name): name for name in "abcd"}
 FIRST = HeldMetrics(BOTH, first_sites=frozenset(NAMES))
 
 
-def choose(held, needed="loss", absences=0):
-    return choose_total(7, held, NAMES, least=3, needed=[needed], earlier_absences=absences)
+def choose(held, needed="loss"):
+    return choose_total(7, held, NAMES, least=3, needed=[needed])
 
 
 def test_a_site_that_joins_later_is_named_and_left_out():
@@ -26,11 +26,10 @@ def test_a_metric_that_one_site_withholds_is_left_out_unless_a_criterion_needs_i
     assert (by_auc.sites, by_auc.question.sizes, list(by_auc.gaps)) == (set("abc"), BOTH, ["d"])
 
 
-def test_a_pooled_criterion_gets_no_total_however_long_a_site_is_absent():
-    choice = choose(dict.fromkeys("abc", FIRST), "auc", absences=9)
-    assert choice.question is None
-    assert "cannot be the result" in choice.gaps["d"]
+def test_there_is_no_total_while_a_site_is_absent_even_if_another_has_joined():
+    choice = choose(dict.fromkeys("abc", FIRST) | {"e": HeldMetrics(BOTH)})
+    assert (choice.question, choice.absent) == (None, {"d"})
 
 
 def test_too_few_sites_have_no_total():
-    assert choose(dict.fromkeys("ab", FIRST), absences=9).question is None
+    assert choose(dict.fromkeys("ab", HeldMetrics(BOTH))).question is None
