@@ -1,5 +1,6 @@
 """A site predicts with the model that it has received, and its code stays confined."""
 
+import shutil
 import sys
 from contextlib import closing
 
@@ -61,22 +62,29 @@ def test_the_result_and_its_code_are_used_after_a_study_and_after_a_join(tmp_pat
         )
         group.offer("one")
         group.approve("served", "one", group.study("served", "one").offer.short_digest)
+        folder, absent = group.place("served", "one"), tmp_path / "absent"
+        group.until((folder / "kept-code.json").exists, "the learner has started")
+        absent.mkdir()
+        for file in folder.glob("*.json"):
+            shutil.copy(file, absent)
         joins = []
         for site, options in (("plain", []), ("confined", ["--confine", *(f"--accept-gap={gap}" for gap in gaps)])):
             places = [f"--state-dir={tmp_path / site / 'state'}", f"--output={tmp_path / site / 'out'}"]
             joins.append(group.start(site, "join", tmp_path / "one/bundles" / f"{site}.yaml", *places, *options))
         assert [join.wait(HANG_SECONDS) for join in joins] == [0, 0], group.logs()
         group.until_state("served", "one", "ended")
+        group.until((tmp_path / "one" / "best.safetensors").exists, "the run has saved its result")
 
         gain = "on your 20 held-out examples: loss 0 together (version 2), 0 alone (round 2)"
         assert gain in (tmp_path / "confined.log").read_text()
         assert gain in group.site("served", "show", "one")
         group.site("served", "clean", "one")
         (group.project / "learner.py").unlink()
-        folder = group.place("served", "one")
         assert "without the site's confinement" in group.metisfl("model", "export", folder, "-o", "x", status=2)
 
     assert list(metisfl.predict(folder, new).columns["prediction"]) == [20, 40]
+    shutil.copy(tmp_path / "one" / "best.safetensors", absent)  # As for a site that has missed the end.
+    assert list(metisfl.predict(absent, new).columns["prediction"]) == [20, 40]
     assert metisfl.evaluate(tmp_path / "confined" / "out", new).metrics["rmse"] == 0
     assert outside.exists() == ("Files" in gaps)
     assert list(metisfl.predict(tmp_path / "plain" / "out", new).columns["prediction"]) == [20, 40]

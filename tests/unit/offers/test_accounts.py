@@ -154,12 +154,17 @@ def test_cleaning_keeps_the_record_and_only_touches_studies_that_are_over(staged
     assert "would remove code, learner.log, state/tls.key" in stage.command("clean", "--dry-run")
     assert "is not over (failed" in stage.command("clean", "two", status=1)
     stage.command("clean")
-    assert sorted(file.name for file in place.rglob("*")) == ["ledger.jsonl", "model.safetensors", "state"]
+    assert sorted(file.name for file in place.rglob("*")) == [
+        "kept-code.json",
+        "ledger.jsonl",
+        "model.safetensors",
+        "state",
+    ]
     assert failed.exists()
     assert (outside / "learner.py").exists()
     assert [line for line in stage.command("report").splitlines() if not line.endswith("cleaned")] == before
     assert "its files were removed" in stage.command("resume", "one", status=1)
-    assert "removed model.safetensors" in stage.command("clean", "--models")
+    assert "removed kept-code.json, model.safetensors" in stage.command("clean", "--models")
 
 
 def test_a_changed_journal_or_a_lost_ledger_is_noticed(staged):

@@ -44,5 +44,6 @@ def test_cleaning_removes_saved_files_only_with_the_models(staged, folder):
     unpack({**study.offer.files, "final.pt": b"saved"}, place / folder)
     (place / "state.ledger.jsonl").touch()
     stage.command("clean")
-    assert set(content(place)) == {f"{folder}/final.pt", "state.ledger.jsonl"}
-    assert f"removed {folder}/final.pt" in stage.command("clean", "--models")
+    assert set(content(place)) == {f"{folder}/final.pt", "kept-code.json", "state.ledger.jsonl"}
+    assert f"{folder}/final.pt" in stage.command("clean", "--models")
+    assert set(content(place)) == {"state.ledger.jsonl"}

@@ -1,9 +1,9 @@
-"""Prepares the folder of a study that has ended for `metisfl predict` and `metisfl evaluate`."""
+"""Prepares the folder of a study for `metisfl predict` and `metisfl evaluate`."""
 
 from __future__ import annotations
 
 from metisfl.project.model_code import keep_code
-from metisfl.sites.outcome import CODE_FILE, CONFINEMENT_FILE, MODEL_FILE
+from metisfl.sites.outcome import BEST_FILE, CODE_FILE, CONFINEMENT_FILE, MODEL_FILE
 from metisfl.user_code.code_digest import digest_of
 from metisfl.user_code.kept_code import CodeFiles
 from metisfl_site.offers import confining
@@ -17,14 +17,29 @@ def prepare(folder: SiteFolder, site: Site, study: Study, *, has_new_model: bool
 
     Without `has_new_model`, only missing files are written, such as those of a study from an earlier release.
     """
+    if (folder.workplace(study.key) / MODEL_FILE).exists():
+        _write(folder, site, study, replaces_code=has_new_model)
+
+
+def prepare_in_advance(folder: SiteFolder, site: Site, study: Study) -> None:
+    """Store the same when training starts, because a site that misses the end is sent the model's file by hand.
+
+    Raises OfferError and OSError.
+    """
     place = folder.workplace(study.key)
-    if not (place / MODEL_FILE).exists():
-        return
+    has_model = any((place / name).exists() for name in (MODEL_FILE, BEST_FILE))
+    if study.offer.terms.trains and place.is_dir() and not has_model:
+        (place / CONFINEMENT_FILE).unlink(missing_ok=True)
+        _write(folder, site, study, replaces_code=True)
+
+
+def _write(folder: SiteFolder, site: Site, study: Study, *, replaces_code: bool) -> None:
+    place = folder.workplace(study.key)
     terms = study.offer.terms
     dataset = site.spec.datasets.get(terms.dataset, Dataset())
     if site.spec.confines and not (place / CONFINEMENT_FILE).exists():
         confining.of_study(folder, site, dataset, place, has_copy=True).keep_for_model(place)
-    if has_new_model or not (place / CODE_FILE).exists():
+    if replaces_code or not (place / CODE_FILE).exists():
         files = study.offer.files
         modules = {name: files[name] for name in files if name.endswith(".py")}
         code = CodeFiles(

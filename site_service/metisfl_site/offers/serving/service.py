@@ -334,6 +334,9 @@ class Service:
             learner = JoinProcess(workplace, study.offer, plan)
             self._learners[study.key] = _Started(learner=learner, study=study, at=time.monotonic(), data=data_identity)
             self._answered[study.key] = time.monotonic()
+            if work is Work.LEARN:
+                with self._problems.reporting(f"the model of {study.key}"):
+                    model_use.prepare_in_advance(folder, self._site, study)
         except (OfferError, OSError) as error:
             self._ended(study, work, JoinEnding(State.FAILED, f"the learner cannot be started: {error}"))
 
