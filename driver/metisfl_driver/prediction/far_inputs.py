@@ -56,11 +56,15 @@ class Moments(NamedTuple):
 
 
 def moments_of(preparation: Preparation | None, statistics: StatisticsDocument | None) -> dict[str, Moments]:
-    """Return the moments in a model's scaling, or else in the statistics of its run. Private ones are too inexact."""
+    """Return the moments in a run's statistics, or else in its model's scaling, which can be that of an earlier run.
+
+    Private statistics are too inexact.
+    """
+    moments = {}
     if preparation and preparation.table.scaling is Scaling.STANDARD and not preparation.table.is_private:
-        return {name: Moments(scaling.offset, scaling.scale) for name, scaling in preparation.numbers.items()}
+        moments = {name: Moments(scaling.offset, scaling.scale) for name, scaling in preparation.numbers.items()}
     columns = statistics.columns if statistics and statistics.count_error is None else []
-    return {each.name: Moments(each.mean, each.deviation or 1) for each in columns if each.mean is not None}
+    return moments | {each.name: Moments(each.mean, each.deviation or 1) for each in columns if each.mean is not None}
 
 
 class FarInputs:
@@ -102,8 +106,8 @@ class FarInputs:
                 yield (
                     f"column '{name}' is far outside the training data in {plural(count, 'row')}, such as "
                     f"{self._first[name, not is_shifted]} (training had a mean of {number(mean)} and a deviation of "
-                    f"{number(deviation)}); these predictions are unreliable, so check the unit and the codes for "
-                    "missing values"
+                    f"{number(deviation)}); these predictions are unreliable. A common cause is another unit, or a "
+                    "code for missing values"
                 )
             elif (count := self._nonzero[name]) >= _SMALL_VALUES and self._sizes[name] / count < _SMALL_SHARE * abs(
                 mean

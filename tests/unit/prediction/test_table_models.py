@@ -15,9 +15,11 @@ import torch
 from sklearn import metrics
 
 import metisfl
-from metisfl_driver.prediction.far_inputs import FarInputs, Moments
+from metisfl.api.statistics import ColumnStatistics, StatisticsDocument
+from metisfl.tables.preparation import Preparation
+from metisfl_driver.prediction.far_inputs import FarInputs, Moments, moments_of
 from metisfl_learner.tables import pieces
-from tests.unit.prediction.stored_runs import command, edit, inputs, network, project, table, train
+from tests.unit.prediction.stored_runs import NUMBERS, command, edit, inputs, network, project, table, train
 
 
 @pytest.fixture
@@ -275,6 +277,12 @@ def test_codes_and_other_units_are_named_with_their_rows(regression, patients, m
     pounds = patients.weight * 2.2
     patients.assign(weight=pounds).to_csv("pounds.csv", index=False)
     assert f"training data in {(pounds > 75 + 5 * 12).sum()} rows" in command("predict", "run", "pounds.csv").stderr
+
+
+def test_a_runs_own_statistics_come_before_an_inherited_scaling():
+    age = ColumnStatistics(name="age", learners=1, mean=70, deviation=20)
+    statistics = StatisticsDocument(learners=1, rows=100, min_count=5, columns=[age])
+    assert moments_of(Preparation(table=table(), numbers=NUMBERS), statistics) == {"age": (70, 20), "weight": (75, 12)}
 
 
 def test_new_rows_of_skewed_columns_are_not_far():
