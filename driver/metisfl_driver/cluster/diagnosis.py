@@ -58,7 +58,8 @@ ADVICE: Mapping[str, str] = {
     "VolumeUnavailable": "check that the volumes, ConfigMaps and Secrets in the spec exist: kubectl get pvc,cm -n NS; "
     "metisfl data put --create makes a claim for data, and metisfl submit the code's ConfigMap; if a claim is not "
     "bound, see why: kubectl describe pvc -n NS",
-    "PodsRejected": "the message names what rejects the pods: a quota, a Pod Security level or an admission webhook",
+    "PodsRejected": "the message names what rejects the pods: a quota, a Pod Security level or an admission webhook; "
+    "for a quota, set spec.controller.resources and each learner group's resources, which metisfl-project also gets",
     "ImagePullFailed": "check the image name and imagePullSecrets, and that nodes can reach the registry",
     "ContainerConfigInvalid": "correct the environment variable, volume or user that the message names",
     "InitContainerFailed": "read its log: metisfl logs NAME -n NS --learner LEARNER",
