@@ -481,7 +481,7 @@ def _start_confined(
     confinement: Confinement, options: _Options, bundle: Bundle, state_dir: Path, policy: PolicySpec | None
 ) -> Inside:
     """Start the confined process. This function returns only in that process."""
-    from metisfl.sites.outcome import CODE_FILE
+    from metisfl.sites.outcome import CODE_FILE, MODEL_FILE
     from metisfl.sites.record import Record, records_folder
     from metisfl.variables import LearnerVariable
     from metisfl_site.confinement.supervisor import confine
@@ -502,7 +502,7 @@ def _start_confined(
         confinement.keep_for_model(output)
         if confinement.code is None:
             _keep_code(options, bundle, published)
-        else:  # A site's service then writes the approved code.
+        elif os.path.lexists(published / MODEL_FILE):  # A site's service then writes the approved code.
             (output / CODE_FILE).unlink(missing_ok=True)
 
     try:

@@ -39,6 +39,8 @@ class Comparison(OwnEvaluation):
     round: _Count | None = None
     chosen_by: MetricName | None = None
     is_last_round: bool = False
+    better_later: OwnEvaluation | None = None
+    """The site's last evaluation, if that version is better than the result here. The run may lack its metrics."""
 
     @classmethod
     def of(cls, evaluations: Sequence[OwnEvaluation], result: int, criterion: Criterion) -> Self:
@@ -49,6 +51,13 @@ class Comparison(OwnEvaluation):
         if not rounds:
             return cls(version=result, examples=own.examples, rarest_class=own.rarest_class, together=own.together)
         best = best_round(rounds, criterion)
+        last = evaluations[-1]
+        is_last_better = (
+            last.version > result
+            and last.examples == own.examples
+            and criterion.metric in last.together.keys() & own.together.keys()
+            and criterion.cost(last.together) < criterion.cost(own.together)
+        )
         return cls(
             version=result,
             examples=own.examples,
@@ -57,6 +66,7 @@ class Comparison(OwnEvaluation):
             alone=dict(best.metrics),
             round=best.number,
             chosen_by=criterion.metric,
+            better_later=last if is_last_better else None,
             is_last_round=best.number == max(each.number for each in rounds),
         )
 
@@ -77,6 +87,10 @@ class Comparison(OwnEvaluation):
         leading = self._values(first, f" (version {self.version})", f" (round {self.round})")
         yield f"on your {self.examples} held-out examples: {leading}"
         yield from (f"  {self._values(name)}" for name in others)
+        if later := self.better_later:
+            names = [name for name in later.together if name in (first, self.chosen_by)]
+            values = ", ".join(f"{name} {number(later.together[name], 3)}" for name in names)
+            yield f"the later version {later.version} has a better {self.chosen_by} here than the result: {values}"
         if caveat := self._caveat():
             yield caveat
         if not self.alone:

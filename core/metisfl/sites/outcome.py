@@ -75,3 +75,7 @@ def read_outcome(file: Path) -> tuple[JoinOutcome, str] | None:
         return outcome, message
     except (OSError, ValueError, KeyError, TypeError, RecursionError):
         return None
+
+
+def has_model(output: Path) -> bool:
+    return (output / MODEL_FILE).exists() or (output / BEST_FILE).exists()

@@ -18,7 +18,7 @@ from metisfl.exits import POLICY_REFUSAL
 from metisfl.host.files import TextError, read_text
 from metisfl.host.garbage import rare_collections
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.sites.outcome import CONFINEMENT_FILE, LEAVING_FILE, TOLD, UNREACHABLE_FILE, JoinOutcome
+from metisfl.sites.outcome import CONFINEMENT_FILE, LEAVING_FILE, TOLD, UNREACHABLE_FILE, JoinOutcome, has_model
 from metisfl.user_code.code_digest import Code, code_of
 from metisfl.user_code.script_command import ENTRYPOINT as SCRIPT
 from metisfl.wire.capabilities import announced
@@ -107,10 +107,19 @@ async def run_learner(settings: Settings, worker: Worker) -> tuple[JoinOutcome, 
         request = join_request(settings, learner_class.framework, learner_class.supports)
         request.code_sha256 = code_sha256
 
+        def prepare(terms: Terms) -> PreparedLearner:
+            prepared = _prepare(settings, learner_class, terms, kept_rows, splitting)
+            # A site that misses the end is sent the model's file by hand, and then needs the code too.
+            folder = settings.output_dir
+            is_aggregator = settings.entrypoint.startswith(f"metisfl_learner.{AGGREGATOR}")
+            if folder and not (terms.analyses or is_aggregator or has_model(folder)):
+                _keep_code(settings, terms, folder, code_sha256, log)
+            return prepared
+
         session = Session(
             client=client,
             request=request,
-            prepare=lambda terms: _prepare(settings, learner_class, terms, kept_rows, splitting),
+            prepare=prepare,
             worker=worker,
             connect_deadline_seconds=settings.connect_deadline_seconds,
             log=log,
@@ -132,7 +141,7 @@ async def run_learner(settings: Settings, worker: Worker) -> tuple[JoinOutcome, 
 
 
 def _keep_code(settings: Settings, terms: Terms, folder: Path, sha256: str, log: logs.ContextLogger) -> None:
-    """Store the learner's code and parameters beside the model that it has received."""
+    """Store the learner's code and parameters in the folder for its model."""
     # Imported only here, because learners start faster without pydantic.
     from metisfl.project.model_code import keep_code
 

@@ -22,11 +22,13 @@ from metisfl.host.files import regular_file, remove_left_overs, replacing, write
 from metisfl.sites import ledger
 from metisfl.sites.outcome import (
     BEST_FILE,
+    CODE_FILE,
     COMPARISON_FILE,
     CONFINEMENT_FILE,
     MODEL_FILE,
     OUTCOME_FILE,
     JoinOutcome,
+    has_model,
     read_outcome,
     write_outcome,
 )
@@ -154,7 +156,8 @@ def confine(
     """Fork into a confined learner and a supervisor.
 
     This function returns only in the learner. The supervisor serves the learner's sockets, moves its model to `output`
-    when it ends, and exits with its status. Before the move, it calls `on_model` with the folder of the model.
+    when it ends, and exits with its status. Before the move, it calls `on_model` with the folder of the model. It also
+    does so if the learner has stopped before a first model arrived, which the site may then be sent by hand.
 
     Raises ConfinementError and OSError.
     """
@@ -327,6 +330,8 @@ def _finish(status: int, state_dir: Path, output: Path | None, on_model: Callabl
                 on_model(published)
                 for name in (BEST_FILE, COMPARISON_FILE):
                     (output / name).unlink(missing_ok=True)  # It belongs to the model that is replaced.
+            elif os.path.lexists(published / CODE_FILE) and output != published and not has_model(output):
+                on_model(published)
             for name in (MODEL_FILE, BEST_FILE, PERSONAL_FILE, COMPARISON_FILE):
                 _deliver(state_dir, output / name)
         except OSError as error:

@@ -67,10 +67,17 @@ def test_the_result_and_its_code_are_used_after_a_study_and_after_a_join(tmp_pat
         absent.mkdir()
         for file in folder.glob("*.json"):
             shutil.copy(file, absent)
-        joins = []
-        for site, options in (("plain", []), ("confined", ["--confine", *(f"--accept-gap={gap}" for gap in gaps)])):
-            places = [f"--state-dir={tmp_path / site / 'state'}", f"--output={tmp_path / site / 'out'}"]
-            joins.append(group.start(site, "join", tmp_path / "one/bundles" / f"{site}.yaml", *places, *options))
+
+        def start(site, output):
+            options = ["--confine", *(f"--accept-gap={gap}" for gap in gaps)] if site == "confined" else []
+            places = [f"--state-dir={tmp_path / site / 'state'}", f"--output={tmp_path / site / output}"]
+            return group.start(site, "join", tmp_path / "one/bundles" / f"{site}.yaml", *places, *options)
+
+        stopped = start("confined", "stopped")
+        group.until((tmp_path / "confined/state/published/kept-code.json").exists, "the learner has joined")
+        stopped.terminate()
+        stopped.wait(HANG_SECONDS)
+        joins = [start("plain", "out"), start("confined", "out")]
         assert [join.wait(HANG_SECONDS) for join in joins] == [0, 0], group.logs()
         group.until_state("served", "one", "ended")
         group.until((tmp_path / "one" / "best.safetensors").exists, "the run has saved its result")
@@ -83,8 +90,9 @@ def test_the_result_and_its_code_are_used_after_a_study_and_after_a_join(tmp_pat
         assert "without the site's confinement" in group.metisfl("model", "export", folder, "-o", "x", status=2)
 
     assert list(metisfl.predict(folder, new).columns["prediction"]) == [20, 40]
-    shutil.copy(tmp_path / "one" / "best.safetensors", absent)  # As for a site that has missed the end.
-    assert list(metisfl.predict(absent, new).columns["prediction"]) == [20, 40]
+    for missed_the_end in (absent, tmp_path / "confined" / "stopped"):
+        shutil.copy(tmp_path / "one" / "best.safetensors", missed_the_end)
+        assert list(metisfl.predict(missed_the_end, new).columns["prediction"]) == [20, 40]
     assert metisfl.evaluate(tmp_path / "confined" / "out", new).metrics["rmse"] == 0
     assert outside.exists() == ("Files" in gaps)
     assert list(metisfl.predict(tmp_path / "plain" / "out", new).columns["prediction"]) == [20, 40]

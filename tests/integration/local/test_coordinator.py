@@ -96,7 +96,7 @@ def test_other_code_is_a_warning_and_the_model_can_be_withheld(study: Study) -> 
     assert "the coordinator" in study.warnings()["CodeDiffers"]
     (lineage,) = (study.root / "models").glob("*/lineage.json")
     assert {each["learner"]: each["sha256"] for each in json.loads(lineage.read_text())["learnerCode"]} == digests
-    assert not list((study.root / "a" / "results").iterdir())
+    assert not list((study.root / "a" / "results").glob("*.safetensors"))
     assert "learner.withholdModel" in study.read("a/state/outcome.json")["message"]
 
 

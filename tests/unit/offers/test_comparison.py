@@ -34,6 +34,13 @@ def test_the_baseline_is_chosen_among_its_rounds_on_the_same_examples(criterion,
     assert first == f"on your 212 held-out examples: auc 0.88 together (version 14), {alone}"
 
 
+def test_a_last_version_that_is_better_at_the_site_is_shown_too():
+    last = OwnEvaluation(version=20, examples=212, together={"auc": 0.9, "loss": 0.2})
+    lines = Comparison.of([*EVALUATIONS, last], 5, Criterion()).lines()
+    assert "the later version 20 has a better loss here than the result: auc 0.9, loss 0.2" in lines
+    assert Comparison.of(EVALUATIONS, 5, Criterion()).better_later is None
+
+
 def test_a_result_that_the_site_has_missed_is_not_replaced_by_another_version():
     (line,) = Comparison.of(EVALUATIONS, 13, Criterion()).lines()
     assert "has not evaluated the result, version 13" in line

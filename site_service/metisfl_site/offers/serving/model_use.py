@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from metisfl.project.model_code import keep_code
-from metisfl.sites.outcome import BEST_FILE, CODE_FILE, CONFINEMENT_FILE, MODEL_FILE
+from metisfl.sites.outcome import CODE_FILE, CONFINEMENT_FILE, MODEL_FILE, has_model
 from metisfl.user_code.code_digest import digest_of
 from metisfl.user_code.kept_code import CodeFiles
 from metisfl_site.offers import confining
@@ -27,8 +27,7 @@ def prepare_in_advance(folder: SiteFolder, site: Site, study: Study) -> None:
     Raises OfferError and OSError.
     """
     place = folder.workplace(study.key)
-    has_model = any((place / name).exists() for name in (MODEL_FILE, BEST_FILE))
-    if study.offer.terms.trains and place.is_dir() and not has_model:
+    if study.offer.terms.trains and place.is_dir() and not has_model(place):
         (place / CONFINEMENT_FILE).unlink(missing_ok=True)
         _write(folder, site, study, replaces_code=True)
 
