@@ -129,8 +129,10 @@ def _training_majority_baseline(statistics: StatisticsDocument, target: ColumnSp
     if column is None or not column.categories or statistics.count_error is not None:
         return None
     largest = max(column.categories, key=lambda category: category.count)
-    if len(largest.values) > 1 or largest.includes_missing:
+    if len(largest.values) > 1:
         return None
     share = largest.count / sum(category.count for category in column.categories)
     method = f"always answering {largest.values[0]!r}, on the training rows"
+    if largest.includes_missing:
+        method += ", where the few without a target count as right"
     return TrivialBaseline(metric="accuracy", value=share, method=method)

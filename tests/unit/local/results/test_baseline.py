@@ -71,7 +71,10 @@ def test_a_result_is_judged_by_the_held_out_classes_even_if_their_counts_are_hid
         "precision": precision_score(y, predicted, zero_division=0),
     }
     metrics = [MetricValue(name=name, value=values[name], version=1, examples=360) for name in values]
-    categories = [CategoryCount(values=["no"], count=940), CategoryCount(values=["yes"], count=60)]
+    categories = [
+        CategoryCount(values=["no"], count=940, includes_missing=True),
+        CategoryCount(values=["yes"], count=60),
+    ]
     column = ColumnStatistics(name="y", learners=4, categories=categories)
     statistics = StatisticsDocument(learners=4, rows=1000, min_count=11, columns=[column])
     matrix = PartialConfusionMatrix(version=1, source="Learners", counts=[[None] * 2] * 2, classes=["no", "yes"])
