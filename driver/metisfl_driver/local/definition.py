@@ -64,11 +64,14 @@ class Definition:
     """Whether it comes from the folder of a run, which then keeps its `Origin`."""
 
     @classmethod
-    def read(cls, file: Path, overrides: Iterable[str] = ()) -> Definition:
-        """Read a Federation file, or federation.yaml in a folder. Raises DefinitionError."""
+    def read(cls, file: Path, overrides: Iterable[str] = (), *, to_train: bool = True) -> Definition:
+        """Read a Federation file, or federation.yaml in a folder. Raises DefinitionError.
+
+        The initial model, which may exist only in a cluster, is looked for only `to_train`.
+        """
         try:
             file = federation_file(file)
-            definition = cls.of(FederationFile.read(file), file.absolute().parent, overrides)
+            definition = cls.of(FederationFile.read(file), file.absolute().parent, overrides, to_train=to_train)
             return replace(definition, file=file.absolute())
         except SpecError as error:
             raise DefinitionError("\n".join(f"{file}: {problem}" for problem in error.problems)) from error
@@ -76,7 +79,9 @@ class Definition:
             raise DefinitionError(f"{file}: cannot be read: {error.strerror or error}") from error
 
     @classmethod
-    def of(cls, file: FederationFile, beside: Path, overrides: Iterable[str] = ()) -> Definition:
+    def of(
+        cls, file: FederationFile, beside: Path, overrides: Iterable[str] = (), *, to_train: bool = True
+    ) -> Definition:
         """Return the definition in a file whose relative paths start in the folder `beside`. Raises SpecError."""
         federation = file.federation(overrides)
         if federation.spec.parent is not None:
@@ -84,7 +89,8 @@ class Definition:
         source = _embedded_source(file, federation)
         _refuse_file_name(federation.spec.learner.entrypoint, beside, source)
         federation = with_data_paths(federation, beside)
-        federation = with_initial_model(federation, beside, RUNS)
+        if to_train:
+            federation = with_initial_model(federation, beside, RUNS)
         return cls(federation=federation, source=source, beside=beside, objections=file.misread_keys())
 
     @classmethod

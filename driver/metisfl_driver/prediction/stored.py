@@ -270,7 +270,7 @@ def _settings_without_copy(path: Path, folder: RunFolder | None, project: Path) 
     if folder is not None and folder.federation.is_file():
         return _settings_in(folder)
     try:
-        return CodeCopy.of(Definition.read(project).federation.spec, CodeFiles())
+        return CodeCopy.of(Definition.read(project, to_train=False).federation.spec, CodeFiles())
     except DefinitionError as error:
         raise PredictionError(
             f"{path} has no copy of its code and settings, so name the folder of its project with --project ({error})"
