@@ -37,7 +37,11 @@ sites answer as in release 0.3.0.
 """
 
 COUNTS_CELLS = "counts_cells"
-"""The key that marks the questions of a regression if all sites have the capability ModelCells."""
+"""The key that marks the questions of a regression if all sites have the capability ModelCells.
+
+Without masks, they also need UnmaskedCells. A site's gate refuses questions by this key, so without it, a site must
+send no cells or deciles, and no sums that leave out a subgroup.
+"""
 
 LARGEST_VALUE = 1e20
 """The largest magnitude of a value, so that sums of squares fit into an answer."""

@@ -62,7 +62,7 @@ class Course:
     ) -> Step:
         """Return the first step, given the `results` of the earlier analyses.
 
-        `pools_curves` and `counts_cells` say whether all sites have the capabilities PooledCurves and ModelCells.
+        `pools_curves` says whether all sites have the capability PooledCurves. For `counts_cells`, see COUNTS_CELLS.
         `learners` names the sites if all have the capability ModelReports.
         """
         analysis = self._analysis

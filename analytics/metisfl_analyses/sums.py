@@ -30,7 +30,7 @@ from metisfl.spec.table import ColumnSpec, TableSpec
 from metisfl.tables import flow
 from metisfl.wire.limits import MAX_MESSAGE_BYTES
 from metisfl.wire.sums import MAX_COUNT, Shape, SumError, Summands
-from metisfl_analyses.built_in import MIN_SITES
+from metisfl_analyses.built_in import COUNTS_CELLS, MIN_SITES
 from metisfl_analyses.coverage import Coverage
 
 MAX_STEPS = 10_000
@@ -374,6 +374,11 @@ class Step(_Model):
         """The question that this step carries. Raises ValueError."""
         arrays = self.arrays.items()
         return Question(**{name: np.frombuffer(array.data, array.dtype).reshape(array.shape) for name, array in arrays})
+
+    @property
+    def counts_cells(self) -> bool:
+        """Whether the question has the key COUNTS_CELLS."""
+        return COUNTS_CELLS in self.arrays
 
     @property
     def shape(self) -> Shape:

@@ -35,6 +35,7 @@ POLICIES = [
     {"metrics": [], "maskedMetrics": ["auc", "calibration"]},
     {"secureAggregation": {"minContributors": 3}, "table": {"minCount": 11}},
     {"table": {"columns": ["arm", "age", "ill"]}, "maxSums": 3},
+    {"table": {"minCount": 2}},
 ]
 
 

@@ -359,6 +359,10 @@ def _rare_columns_are_not_counted(least, starts):
             assert sums["c_index"][2] == 0, "the number of events"
     for _, answer in _each(starts, "sums"):
         assert json.loads(answer.terms["table"])["minCount"] >= least
+        if least > 1 and "secureAggregation" not in answer.terms:
+            of_few_rows = ("deciles", "risk_ranks", "outcomes by ", "subgroups left out")
+            sent = [name for name in answer.question.get("parts", ()) if name.startswith(of_few_rows)]
+            assert not sent, f"{sent} without masks"
     for answer, rows in _analysed(starts):
         assert rows >= least or "secureAggregation" in answer.terms, f"sums of {rows} rows without masks"
 

@@ -16,7 +16,7 @@ POLICIES = {"no policy": None, "objects": PolicySpec(), "consents": PolicySpec(s
 
 
 def gate_of(site):
-    return AnalysesGate(POLICIES[site], Mock(), Mock(), Mock(), Mock(), "site-1")
+    return AnalysesGate(POLICIES[site], Mock(), Mock(), Mock(), Mock(), "site-1", masked=True)
 
 
 @pytest.fixture(scope="module")

@@ -131,11 +131,12 @@ async def test_masked_metrics_leave_only_in_totals_that_cannot_be_subtracted(tmp
 async def test_the_reports_of_a_model_keep_to_the_policy(tmp_path):
     csv = model_reports.ROWS.to_csv(index=False)
     _, stories = await check_seeds(range(4), tmp_path, model_reports.draw_model_reports, csv=csv)
-    consenting, withholding, masking, limited = zip(*stories, strict=True)
+    consenting, withholding, masking, limited, unmasked = zip(*stories, strict=True)
     for start in (*consenting, *masking):
         assert len(start.of_kind("sums")) == len(start.start.offers[0].questions), [sent.text for sent in start.sent]
     assert [start.refused("metrics") for start in withholding] == [False, True, True, False]
     assert limited[0].refused("table.columns")
+    assert all(start.refused("table.minCount") for start in unmasked)
     assert (max(oracle.own_estimates(consenting[3])), max(oracle.own_estimates(withholding[3]))) == (1, 0)
 
 

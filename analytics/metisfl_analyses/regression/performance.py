@@ -1,7 +1,7 @@
 """The AUC, the calibration and the Brier score of a logistic model. Pure.
 
-Only the controller merges bins with small counts, so the result is the same with and without masks. If a site lacks
-the capability ModelCells, the deciles are read from the histogram of the AUC.
+Only the controller merges bins with small counts, so the result is the same with and without masks. If the questions
+lack COUNTS_CELLS, the deciles are read from the histogram of the AUC.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Withholds the subgroups that are too small, so that the others keep their effects. Pure.
 
 Such a subgroup stays in the fit, as a rare value does, and `Coding` hides its coefficients. But a site without masks
-sends no sums of a few rows, so it leaves out its own rows of a subgroup in which it has so few.
+sends no sums of a few rows, so it leaves out its own rows of a subgroup in which it has so few. The controller could
+find their sums by subtraction, so the site refuses instead if the question lacks COUNTS_CELLS.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ class SmallSubgroups(DisclosureRules):
         return ~np.isin(rows[self._by.name], np.flatnonzero(self._left_out(rows)))
 
     def contribute(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
-        """Return a site's sums. Raises AnalysisError if it leaves out a subgroup, and cannot tell the controller."""
+        """Return a site's sums. Raises AnalysisError if it would have to leave out a subgroup, and may not."""
         if COUNTS_CELLS in question:
             return {**count_cells(self._model, rows), _LEFT_OUT: self._left_out(rows)}
         refuse_small(self._left_out(rows), self.min_count, f"rows in a subgroup of '{self._by.name}'")

@@ -60,6 +60,7 @@ _WITHHELD_SITES = (
 _BINNINGS = {
     "Deciles": "the bins are the deciles of the predicted risks",
     "Histogram": "the bins and their predicted risks only approximate the deciles, and there is no Brier score, "
+    "because a site's policy sets table.minCount and the study has no masks (use privacy.secureAggregation), or "
     "because the study has an aggregator or a site of release 0.7.0",
     None: "release 0.7.0 made these bins 0.1 wide, and without masks, a bin can lack the rows of some sites; run the "
     "study again to get deciles",

@@ -67,7 +67,8 @@ def _of_models(models: Mapping[str, RegressionResult]) -> Iterator[str]:
     if unchecked:
         yield (
             f"Check that no estimate of {', '.join(unchecked)} rests on a few events, in all rows, in a subgroup or at "
-            "a site. This was not checked, because the study had an aggregator or a release before 0.8.0."
+            "a site. This was not checked, because a site's policy set table.minCount and the study had no masks (use "
+            "privacy.secureAggregation), or because it had an aggregator or a release before 0.8.0."
         )
 
 

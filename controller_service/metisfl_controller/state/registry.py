@@ -104,6 +104,7 @@ class Learner:
     """Whether it can test proportional hazards along the survival curve of all sites."""
     model_reports: bool = False
     model_cells: bool = False
+    unmasked_cells: bool = False
     wants_model: bool = False
     """Whether it has asked for the published model."""
     model_sent: bool = False

@@ -111,7 +111,8 @@ class TablePolicy(SpecModel):
 
     min_count: _Count = 0
     """The lowest `table.minCount` that a federation may set. Results hide counts below that value, and so do the
-    metrics `calibration` and `c_index`."""
+    metrics `calibration` and `c_index`. Above 1, the site needs masks to send a regression's exact deciles and cells,
+    or to take part with a small subgroup."""
 
 
 class PolicySpec(SpecModel):
@@ -204,6 +205,14 @@ class PolicySpec(SpecModel):
     @property
     def refuses_similar_rows(self) -> bool:
         return self.row_sets == "Distinct" or (self.row_sets is None and bool(self.expressions))
+
+    @property
+    def allows_unmasked_cells(self) -> bool:
+        """Whether the site may, without masks, send a model's cells and deciles, and leave out a small subgroup.
+
+        Each of these can give the controller the sums of a single row.
+        """
+        return self.table is None or self.table.min_count <= 1
 
     @property
     def protected_person(self) -> str | None:

@@ -37,7 +37,7 @@ class ProtocolCapability:
 
     of_class: bool = False
     """Whether it depends on the learner's class, which declares it in `supports`. Otherwise, every learner and
-    controller from release `since` on has it."""
+    controller from release `since` on has it, unless a site's policy forbids it."""
 
     examples: str = "TorchLearner and NumpyLearner"
     """The learner classes that have the capability, as a refusal lists them."""
@@ -159,6 +159,12 @@ MODEL_CELLS = ProtocolCapability(
     since="0.8.0",
     meaning="count outcomes in the cells of a model's terms, and in the deciles of its risks",
 )
+UNMASKED_CELLS = ProtocolCapability(
+    pb.CAPABILITY_UNMASKED_CELLS,
+    name="UnmaskedCells",
+    since="0.8.0",
+    meaning="send the counts of a model's cells and deciles without masks",
+)
 ANALYSED_ROWS = ProtocolCapability(
     pb.CAPABILITY_ANALYSED_ROWS,
     name="AnalysedRows",
@@ -261,6 +267,7 @@ KNOWN = (
     POOLED_CURVES,
     MODEL_REPORTS,
     MODEL_CELLS,
+    UNMASKED_CELLS,
     ANALYSED_ROWS,
     EXPRESSIONS,
     DATE_PARTS,

@@ -141,6 +141,7 @@ class AnalysesGate:
     """Returns the rows that the analyses use. It is None for an aggregator."""
 
     learner_id: str
+    masked: bool
 
     def begin_answer(self, question: str, rows: int) -> None:
         """Check and count a question, and record it in the ledger. Call this before its answer is computed."""
@@ -148,7 +149,7 @@ class AnalysesGate:
         self.similar_rows.begin()
         if self.policy is not None:
             if isinstance(asked, Step):
-                _check_step(asked, self.policy)
+                _check_step(asked, self.policy, masked=self.masked)
             self.record.count("sums", self.policy.max_sums)
         step_fields = {"name": asked.analysis, "step": asked.step} if isinstance(asked, Step) else {}
         self.ledger.analysis(question, rows, **step_fields)
@@ -184,9 +185,15 @@ class AnalysesGate:
             self.similar_rows.admit(self.used_rows(), analysis)
 
 
-def _check_step(step: Step, policy: PolicySpec) -> None:
-    """Raise PolicyError if too few sites contribute to a step. Masks do not hide sums to which the other sites add
-    zeros."""
+def _check_step(step: Step, policy: PolicySpec, *, masked: bool) -> None:
+    """Raise PolicyError if a step needs masks and has none, or if too few sites contribute to it."""
+    if step.counts_cells and not (masked or policy.allows_unmasked_cells):
+        raise PolicyError(
+            "table.minCount",
+            f"analysis {step.analysis} asks for sums that can cover a single row; use privacy.secureAggregation",
+        )
+
+    # Masks do not hide sums to which the other sites add zeros.
     masks = policy.secure_aggregation
     if masks is not None and (step.contributors or 0) < masks.min_contributors:
         raise PolicyError(

@@ -248,7 +248,8 @@ class Gate:
         if terms.analyses:
             assert used_rows is not None or rows is None
             similar_rows = SimilarRows(terms, policy, self._row_record, self.ledger, log)
-            return AnalysesGate(policy, self.record, self.ledger, similar_rows, used_rows, terms.learner_id)
+            masked = terms.secure_aggregation is not None
+            return AnalysesGate(policy, self.record, self.ledger, similar_rows, used_rows, terms.learner_id, masked)
 
         if policy is not None and self._questions is None:
             self._questions = Questions(policy, self.record)  # A collection counts once, also after a reconnection.
@@ -378,6 +379,11 @@ class Gate:
         if code.sha256:
             self.ledger.write("code", entrypoint=entrypoint, sha256=code.sha256, files=sorted(code.files))
         return code.sha256
+
+    def release_capabilities(self, capabilities: Sequence[pb.Capability.ValueType]) -> list[pb.Capability.ValueType]:
+        """Return the capabilities to announce in Join, so that the controller does not ask what the policy refuses."""
+        allows_cells = self._policy is None or self._policy.allows_unmasked_cells
+        return [number for number in capabilities if allows_cells or number != pb.CAPABILITY_UNMASKED_CELLS]
 
     def release_size(self, size: DataSize) -> DataSize:
         """Return what may be sent about the size of the learner's data. This method does not write to disk.

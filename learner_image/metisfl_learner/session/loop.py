@@ -115,6 +115,7 @@ class Session:
         self._client = client
         self._request = request
         request.key_fingerprint = self._gate.safeguards.key_fingerprint
+        request.capabilities[:] = self._gate.release_capabilities(request.capabilities)
         request.wants_model = output is not None
         self.output = output
         self._personal_output = personal_output

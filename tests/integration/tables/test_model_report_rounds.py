@@ -75,6 +75,41 @@ async def test_a_split_into_development_and_validation_sites_leaves_no_site_out(
     assert ["SitesLeftOut" not in str(result["problems"]) for result in results.values()] == [is_split] * 2
 
 
+@pytest.mark.parametrize(("min_count", "masks", "is_complete"), [(11, {}, False), (11, MASKS, True), (1, {}, True)])
+async def test_a_policy_with_min_count_needs_masks_for_deciles_and_small_subgroups(
+    tmp_path, min_count, masks, is_complete
+):
+    rows = ROWS.assign(site=ROWS.index % 3)
+    rows = rows.drop(rows.index[(rows.site == 0) & (rows.stage == "III")][8:])
+    stages = LOGISTIC | {"name": "stages", "subgroups": {"of": "arm", "by": "stage"}}
+    spec = study(stages, LOGISTIC | {"name": "risk", "performance": True}, table=TABLE, **masks)
+    gates = [policy(tmp_path / "gate", analyses=["Glm"], table={"minCount": min_count}), Gate(), Gate()]
+    async with federation_of(tmp_path, 3, spec) as (start, api):
+        await asyncio.gather(*(start(number, own, gate=gates[number]) for number, own in rows.groupby("site")))
+        results = await get(api, "analyses")
+        status = str(await get(api, "federation"))
+    found = results["risk"]["performance"]
+    assert ("stages" in results, "use privacy.secureAggregation" in status) == (is_complete, not is_complete)
+    assert (found["binning"] == "Deciles", results["risk"]["smallCells"] == []) == (is_complete, is_complete)
+    assert sum(each["rows"] for each in found["calibration"]) == len(rows)
+
+
+async def test_a_site_that_sends_no_cells_still_withholds_its_estimate_of_a_few_events(tmp_path):
+    rows = ROWS.copy()
+    rows.loc[rows.index[(rows.site == 0) & (rows.arm == "drug") & (rows.ill == 1)][4:], "ill"] = 0
+    spec = study(LOGISTIC | {"name": "fit", "heterogeneity": True}, table=TABLE)
+    rules = {"analyses": ["Glm"], "table": {"minCount": 11}, "showOwnSums": True}
+    async with federation_of(tmp_path, 4, spec) as (start, api):
+        await asyncio.gather(
+            *(
+                start(number, own, gate=policy(tmp_path / f"gate-{number}", **rules))
+                for number, own in rows.groupby("site")
+            )
+        )
+        effects = (await get(api, "analyses"))["fit"]["siteEffects"]
+    assert [each["term"] for each in effects if each["site"] == "site-0"] == ["age"]
+
+
 def test_the_only_learner_of_a_group_has_the_name_of_the_group():
     assert list(site_names(["north-0", "south-0", "south-1"]).values()) == ["north", "south-0", "south-1"]
 

@@ -261,6 +261,12 @@ def test_a_steward_reads_what_the_options_of_a_model_send(group):
     shown = " ".join(group.site("site-a", "show", "two").split())
     for text in ("show them with this site's name", "with subgroups: the sums", "histograms of predicted risks"):
         assert text in shown
+    of_few_rows = ("in each decile", "leaves out a small subgroup", "each group that a term compares")
+    assert all(text in shown for text in of_few_rows)
+    group.edit("site-a", lambda spec: spec["datasets"]["values"].update(policy={"table": {"minCount": 11}}))
+    shown = " ".join(group.site("site-a", "show", "two").split())
+    assert not any(text in shown for text in of_few_rows)
+    assert "refuses that model if it has a small subgroup" in shown
 
 
 def test_a_steward_sees_the_analyses_and_approves_only_those(group):

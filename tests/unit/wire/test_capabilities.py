@@ -50,6 +50,7 @@ def test_a_side_announces_what_its_release_has_and_what_its_class_says() -> None
     of_release += [pb.CAPABILITY_FURTHER_MODELS, pb.CAPABILITY_POOLED_CURVES, pb.CAPABILITY_MODEL_REPORTS]
     of_release += [
         pb.CAPABILITY_MODEL_CELLS,
+        pb.CAPABILITY_UNMASKED_CELLS,
         pb.CAPABILITY_ANALYSED_ROWS,
         pb.CAPABILITY_EXPRESSIONS,
         pb.CAPABILITY_DATE_PARTS,

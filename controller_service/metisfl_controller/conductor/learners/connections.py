@@ -20,6 +20,7 @@ from metisfl.wire.capabilities import (
     POOLED_CURVES,
     ROWS_OF_PERSONS,
     STABLE_SPLIT,
+    UNMASKED_CELLS,
     Need,
     refusal,
 )
@@ -544,6 +545,7 @@ def _note_capabilities(learner: Learner, request: pb.JoinRequest) -> None:
     learner.pooled_curves = POOLED_CURVES.number in request.capabilities and request.framework != AGGREGATOR
     learner.model_reports = MODEL_REPORTS.number in request.capabilities and request.framework != AGGREGATOR
     learner.model_cells = MODEL_CELLS.number in request.capabilities and request.framework != AGGREGATOR
+    learner.unmasked_cells = UNMASKED_CELLS.number in request.capabilities
     learner.stable_split = STABLE_SPLIT.number in request.capabilities
 
 

@@ -189,8 +189,9 @@ class Analyses(SumsHost[Asked]):
         """Wait until the contributors of the census are connected, and return the first step of an analysis."""
         # A restarted controller knows the capabilities of a learner only after it has joined again.
         contributors = await self.rounds.wait_for_contributors(_CENSUS)
-        pools_curves = all(self._connections.registry.learners[learner].pooled_curves for learner in contributors)
-        counts_cells = all(self._connections.registry.learners[learner].model_cells for learner in contributors)
+        sites = [self._connections.registry.learners[learner] for learner in contributors]
+        pools_curves = all(site.pooled_curves for site in sites)
+        counts_cells = all(site.model_cells and (self._masked or site.unmasked_cells) for site in sites)
         learners = by_number(contributors) if await self._all_know_model_reports() else []
         return await asyncio.to_thread(
             course.first, self.document.root, pools_curves=pools_curves, counts_cells=counts_cells, learners=learners

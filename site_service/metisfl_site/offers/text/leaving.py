@@ -123,13 +123,21 @@ def _sums(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
             yield row("", "with heterogeneity of a linear model: also the sum of this site's squared residuals")
         if dataset.policy.show_own_sums:
             yield row("", "showOwnSums: these estimates leave unmasked, and results show them with this site's name")
+    sends_cells = terms.scheme.facts.masked or dataset.policy.allows_unmasked_cells
+    if sends_cells and any(entry.is_regression for entry in terms.analyses):
+        yield row("", "with a regression: the persons and events in each group that a term compares, even if few")
     if any(entry.subgroups for entry in terms.analyses):
         yield row(
             "", "with subgroups: the sums of a model with their interaction, and the rows and events of its cells"
         )
+        if not sends_cells:
+            yield row("", "this site refuses that model if it has a small subgroup, as its policy sets table.minCount")
+        elif not terms.scheme.facts.masked:
+            yield row("", "this site leaves out a small subgroup, whose sums can then follow from another analysis")
     if any(entry.reports_performance for entry in terms.analyses):
         yield row("", "with performance or validation: histograms of predicted risks by outcome, also of single rows")
-        yield row("", "with these: the events and the sum of the risks in each decile, also of single rows")
+        bins = "each decile, also of single rows" if sends_cells else "bins that are merged to hide small counts"
+        yield row("", f"with these: the events and the sum of the risks in {bins}")
     if any(entry.baseline for entry in terms.analyses):
         yield row("", "with a baseline: the events and the time at risk in each piece")
     yield row("trust", _TRUSTED)
