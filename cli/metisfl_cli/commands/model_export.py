@@ -39,7 +39,8 @@ _PREDICTION = {
 
 
 @click.command(short_help="Convert a trained model to the format of its framework, or to ONNX.")
-@click.argument("paths", metavar="[FILE] RUN", nargs=-1, required=True, type=click.Path(path_type=Path))
+@click.argument("files", metavar="[FILE]", nargs=-1, type=click.Path(path_type=Path))
+@click.argument("run", type=click.Path(path_type=Path))
 @click.option(
     "-o",
     "--output",
@@ -80,7 +81,7 @@ _PREDICTION = {
 @click.option("--current-code", is_flag=True, help="Use the project's code, even if the run has a copy of its own.")
 @parameters_option
 @click.pass_context
-def export(context: click.Context, /, paths: tuple[Path, ...], **options: Any) -> None:
+def export(context: click.Context, /, files: tuple[Path, ...], **options: Any) -> None:
     """Write the model of RUN in the format of its framework: a folder for from_pretrained, a .keras file, a fitted
     estimator of scikit-learn, or a state dict of PyTorch. With --format onnx, write a file for ONNX Runtime, whose
     answers are first compared with those of `metisfl predict`.
@@ -102,9 +103,9 @@ def export(context: click.Context, /, paths: tuple[Path, ...], **options: Any) -
     from metisfl_cli.learners import failures_shown, read_federation
     from metisfl_driver.prediction import PredictionError
 
-    if len(paths) > 2:
+    if len(files) > 1:
         raise click.UsageError("name one run, and the folder to write to with --output")
-    request = _Request(file=paths[0] if len(paths) == 2 else None, run=paths[-1], **options)
+    request = _Request(file=files[0] if files else None, **options)
     request.check()
     federation = read_federation(context, request.file) if request.file else None
     if federation is not None and federation.spec.learner.command:
@@ -330,6 +331,9 @@ def _how_to_run_onnx(output: Path, description: Mapping[str, Any]) -> str:
         lines.append(f"    {name!r}: {example},")
     text = f"\nONNX Runtime gives the same answers as predict. {output / 'model.json'} describes all inputs:\n\n"
     text += "".join(f"    {line}\n" for line in [*lines, "})"])
+    if image := description.get("image"):
+        text += f"\nTo prepare an image: {image['steps']}, with the mean {image['mean']} and the deviation "
+        text += f"{image['deviation']}."
     if derived := [name for name, entry in inputs.items() if "derived" in entry]:
         text += f"\nCompute these inputs from the table's other columns: {listed(derived)}"
     return text
