@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import runpy
 import shutil
 import subprocess
@@ -103,6 +104,9 @@ def test_the_graph_of_the_image_template_takes_pixels():
     train(model, classes=["cat", "dog"])
     images = torch.rand(7, 3, 32, 32) * 2 - 1
     prediction, probabilities = served(input=images.numpy())
+    image = json.loads(Path("exported/model.json").read_text())["image"]
+    assert image["mean"] == image["deviation"] == [0.5] * 3
+    assert "a height of 32 with Pillow's BICUBIC" in image["steps"]
     np.testing.assert_allclose(probabilities, model(images).softmax(dim=1), atol=1e-5)
     assert prediction.tolist() == [["cat", "dog"][index] for index in model(images).argmax(dim=1)]
 
