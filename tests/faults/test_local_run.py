@@ -36,7 +36,7 @@ def test_a_disk_that_fails_in_mid_run(disk: Disk, start: Starter, holds: Holds, 
     status, out, err = run.finish()
     why = "is full" if fault == "fill" else "is read-only"
     assert status == 3, (out, err)
-    assert out == ""
+    assert re.fullmatch("note: the run keeps no copy of its code, .*\n", out), "the held learner is not in the project"
     hint = "after fixing this, continue with: metisfl run .* --output disk/out --resume"
     assert re.fullmatch(f"Error: {output} cannot be written: the disk {why}; {hint}\n", err)
     disk.mend()

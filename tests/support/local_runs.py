@@ -134,6 +134,8 @@ class Starter:
         self.folder = folder
         self.file = folder / "federation.yaml"
         self.file.write_text(federation)
+        if federation == FEDERATION:
+            (folder / "nothing.py").touch()  # The run would otherwise say that it keeps no code.
         self.python_path = python_path
         self.runs: list[Run] = []
 
