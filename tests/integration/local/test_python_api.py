@@ -159,7 +159,7 @@ def test_a_notebook_shows_progress_and_the_result_and_can_be_stopped(notebook: N
     endless = 'metisfl.run("federation.yaml", Line, output="out", overrides={"termination.maxRounds": 100000})'
     assert notebook.cell(endless, stop)[-1]["ename"] == "KeyboardInterrupt"
     assert not processes_of(folder / "out")
-    (failure,) = notebook.cell('metisfl.run("federation.yaml", int, output="new", progress=False)')
+    _note_on_code, failure = notebook.cell('metisfl.run("federation.yaml", int, output="new", progress=False)')
     assert "int is not a learner" in failure["evalue"]
 
 
