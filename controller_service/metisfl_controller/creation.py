@@ -103,6 +103,8 @@ async def create_conductor(
     committed = CommittedState(store, memory, transport, Weighing.of(spec))
     try:
         await committed.keep_code(spec)
+        for note in store.code_copies.notes:
+            log.info("%s", note)
         resumed = await load(committed, spec.protocol)
     except BaseException:
         await committed.close()

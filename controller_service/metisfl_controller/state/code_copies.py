@@ -6,7 +6,6 @@ import sqlite3
 from collections.abc import Sequence
 from pathlib import Path
 
-from metisfl import logs
 from metisfl.project.copying import copy_code
 from metisfl.spec import FederationSpec
 from metisfl.user_code.kept_code import CodeCopy, CodeFiles
@@ -20,6 +19,8 @@ class CodeCopies:
         self._database = database
         self._folders = folders
         self._code: CodeFiles | None = None
+        self.notes: Sequence[str] = ()
+        """What the user should know about the first copy."""
 
     def record(self, spec: FederationSpec) -> None:
         """Keep a copy for the rounds to come, unless the run has ended or nothing has changed."""
@@ -44,8 +45,7 @@ class CodeCopies:
         copied = copy_code(spec, self._folders)
         if self._code is None:
             self._code = copied.code
-            for note in copied.notes:
-                logs.logger(__name__).info("%s", note)
+            self.notes = copied.notes
         elif self._code.files:
             files = copied.code.files | self._code.files
             settings = copied.code.settings | self._code.settings
