@@ -693,6 +693,10 @@ class Learner(ABC):
     """False if `initial_weights` returns weights that were trained on this learner's data. Such weights are used only
     to find the names, shapes and dtypes of the tensors, and are never sent as the initial global model."""
 
+    needs_initial_model: bool = False
+    """Set this to True if your code builds a pretrained network without its weights. The learner then refuses to
+    provide the initial model, so that a federation without `spec.initialModel` does not train from random weights."""
+
     has_personal_weights: bool = False
     """Set this to True if you implement `personal_weights`. Adapters set it if the model has personal tensors."""
 

@@ -12,10 +12,13 @@ from click.testing import CliRunner
 from PIL import Image
 from safetensors.torch import load_file
 
+from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationFile
 from metisfl_cli.learners import learners_of
 from metisfl_cli.main import main
+from metisfl_learner.tasks.execution import initialise, prepare
 from metisfl_learner.tasks.local import local_context
+from metisfl_learner.user_code.checks import LearnerError
 from tests.support.torch_samples import task
 
 transformers = pytest.importorskip("transformers")
@@ -43,7 +46,9 @@ def test_a_network_from_a_folder_is_fine_tuned(kind, tmp_path, monkeypatch):
     del sys.modules["network"]
     federation = FederationFile.read(Path("mine/federation.yaml")).checked()
     learner = code["MyLearner"](local_context(next(iter(learners_of(federation))), {}))
-    learner.check_one_batch()
+    prepared = prepare("learner:MyLearner", lambda _: learner, learner.context)
+    with pytest.raises(LearnerError, match="needs pretrained weights"):
+        initialise(prepared, pb.Task(kind=pb.TASK_KIND_INITIALISE))
     learner.model.load_state_dict(load_file(Path("mine", federation.spec.initial_model.file)))
     image = code["load_image"](Path("photos/1/1.bmp"))[None]
     torch.testing.assert_close(learner.model.network.base_model(image).pooler_output, original(image).pooler_output)

@@ -61,6 +61,10 @@ class _View:
             if _is_mapping(name, value):
                 return value
             expected_form, _ = _MAPPINGS[name]
+        elif isinstance(inherited, bool):
+            if isinstance(value, bool):
+                return value
+            expected_form = "True or False"
         elif (inspect.ismethod(value) and value == inherited) or _takes_arguments_of(inherited, value):
             return value
         else:

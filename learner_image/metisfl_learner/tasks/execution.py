@@ -338,6 +338,9 @@ def _create_baseline(
 
 def initialise(prepared: PreparedLearner, task: pb.Task) -> Result:
     """Return the learner's own initial weights, as version 0. Raises LearnerError."""
+    is_for_controller = task.kind == pb.TASK_KIND_INITIALISE  # `metisfl check` may try the code with any weights.
+    if documented(prepared.learner).needs_initial_model and is_for_controller:
+        raise checks.LearnerError("this learner needs pretrained weights; name their file in spec.initialModel")
     if not prepared.learner.has_untrained_weights:
         raise checks.DivergedError("this learner only has trained weights, which it does not send as an initial model")
     weights = prepared.untrained or _call("initial_weights()", prepared.learner.initial_weights)

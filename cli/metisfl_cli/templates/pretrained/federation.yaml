@@ -7,7 +7,7 @@ spec:
   learner:
     entrypoint: learner:MyLearner
     parameters: PARAMETERS
-  # The learners get the pretrained weights from this file, through the controller. Without it, they have random ones.
+  # The learners get the pretrained weights from this file, through the controller.
   initialModel: {from: File, file: pretrained.safetensors}
   training:
     epochs: 1

@@ -49,6 +49,8 @@ def load_image(file):
 
 
 class MyLearner(TorchLearner):
+    needs_initial_model = True  # The weights of build_model are random.
+
     def __init__(self, context):
         # About a fifth of the images is held out. Learners that are given the same folder divide it.
         train, test = split_images(
