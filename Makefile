@@ -42,7 +42,7 @@ run: $(if $(wildcard $(READY)),$(READY),$(RUNNABLE)) ## Train the digits federat
 	$(BIN)/metisfl run examples/digits/federation.yaml
 
 # EXTENDED=1 adds the tests of `make extended`, so that CI collects the unit tests only once.
-test: ## Lint, types, unit and chart tests, and one real run of each kind (about seven minutes)
+test: ## Lint, types, unit and chart tests, and one real run of each kind (four to seven minutes)
 	$(MAKE) --no-print-directory --jobs 2 venv apiserver kernels
 	$(MAKE) --no-print-directory --jobs 1 first-checks quick-unit
 

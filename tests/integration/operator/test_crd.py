@@ -439,7 +439,7 @@ INVALID_BY_RULE = {
     "analyses with statistics": analysed(table={"columns": [{"name": "age"}], "statistics": "Only"}),
     "analyses in a swarm": analysed(topology={"type": "Swarm"}, security=KEY_SECRET),
     "analyses with evaluators": analysed(learnerGroups=[group(), {"name": "test", "role": "Evaluator"}]),
-    "the result of a file": changed(initialModel={"from": "File", "file": "m", "version": "Result"}),
+    "the result of a file": changed("spec.initialModel", {"from": "File", "file": "m", "version": "Result"}),
     "analyses of a model": analysed(initialModel={"from": "File", "file": "m"}),
     "a regression without terms": analysed({"type": "Glm", "family": "Binomial", "outcome": "ill"}),
     "a Glm with a baseline": analysed(ODDS | {"baseline": {"cuts": ["365"]}}),

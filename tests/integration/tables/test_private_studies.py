@@ -70,7 +70,7 @@ def assert_private_results(statistics, status, tables, model, *, persons=False):
     assert x[:, 0].max() * age["deviation"] + age["mean"] == pytest.approx(70)
 
     logits = x @ read_model(model)["w"]
-    exact = {"accuracy": np.mean((logits > 0) == y), "auc": roc_auc_score(y, logits)}
+    exact = {"auc": roc_auc_score(y, logits), "accuracy": np.mean((logits > 0) == y)}
     assert [metric["name"] for metric in status["metrics"]] == list(exact)
     for metric in status["metrics"]:
         assert metric["examples"] == len(y) // per_unit
@@ -155,7 +155,7 @@ async def test_trackers_get_the_guarantee_what_is_spent_and_the_errors(tmp_path,
     assert tags["metisfl.privacy"].startswith(guarantee)
     assert guarantee.encode() in event_file(tmp_path).read_bytes()
     assert in_mlflow(server, "privacy/epsilon")[1] == (2, pytest.approx(3, abs=1e-3))
-    assert in_mlflow(server, "error/auc") == [(2, status["metrics"][1]["error"])]
+    assert in_mlflow(server, "error/auc") == [(2, status["metrics"][0]["error"])]
 
 
 def test_a_run_does_not_continue_with_exact_metrics():
