@@ -191,6 +191,7 @@ class LearnerCalls:
         spec = self._conductor.federation.spec
         learner.offers_earlier_layout = ready.offers_earlier_layout and tolerates_earlier_layout(spec)
         self.compare_sources(learner, ready.fingerprints)
+        self._conductor.source_check.check_shares(learner.group, ready.fingerprints)
         return self._conductor.connections.open_stream(learner, ready, *model, outbox)
 
     def compare_sources(self, learner: Learner, fingerprints: Sequence[pb.SourceFingerprint]) -> None:

@@ -95,8 +95,9 @@ class WarningReason(StrEnum):
     exists cause no warning."""
     PARTITIONS_CHANGED = "PartitionsChanged"
     """The data is divided differently than in earlier rounds, so rows have moved between learners. Or a new learner
-    has found other data than those with which it divides a source. For one site: its release is 0.5.0 or earlier, and
-    `divide=True` makes it use only a part of its own rows."""
+    has found other data than those with which it divides a source, or a group does not read its share of a mounted
+    folder. For one site: its release is 0.5.0 or earlier, and `divide=True` makes it use only a part of its own
+    rows."""
     EARLIER_PRIVACY_UNKNOWN = "EarlierPrivacyUnknown"
     """The controller cannot know how much privacy budget has already been spent on the learners' rows, so the true ε
     may exceed the reported one. There are four causes. (1) The run began from an archive, a kept volume, or a model

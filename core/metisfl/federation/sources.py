@@ -201,6 +201,25 @@ class Sources:
                 partitions[name] = SourcePartitionSpec.model_construct(index=index, count=count, size=size)
         return partitions
 
+    def unread_shares(self, divided: Mapping[str, Collection[str]]) -> list[tuple[str, str, str]]:
+        """Return each (group, folder, other group) in which the other group does not take its share of the folder.
+
+        `divided` has the names of the sources that each group's code divides, as far as they are known. The spec only
+        shows who mounts a volume, and not who reads it.
+        """
+        known = {
+            group: {self.location(group, name): name for name in names if name in self._folders.get(group, ())}
+            for group, names in divided.items()
+            # An aggregator does not say what its learners read, and UNNAMED may be on any mount.
+            if group in self._groups and self._groups[group].aggregator is None and UNNAMED not in names
+        }
+        unread = []
+        for group, folders in known.items():
+            for location, folder in folders.items():
+                others = [other for other in self._readers(group, folder).blocks if other in known]
+                unread += [(group, folder, other) for other in others if location not in known[other]]
+        return unread
+
     def possibly_shared(self, group: str) -> list[str]:
         """Return the sources that this group does not divide with other learners, although they may have the same data.
 

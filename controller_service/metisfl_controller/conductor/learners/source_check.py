@@ -42,6 +42,9 @@ class SourceCheck:
     _readers: dict[tuple[Location, str, bytes], _Reader] = field(default_factory=dict)
     """One reader for each location, parameter and key."""
 
+    _divided: dict[str, set[str]] = field(default_factory=dict)
+    """The names of the sources that each group divides."""
+
     def compare(self, learner: Learner, fingerprints: Sequence[pb.SourceFingerprint]) -> None:
         """Fail the run if the learner's source differs from another's before the first round.
 
@@ -67,6 +70,20 @@ class SourceCheck:
             equal_parts = sum(own == others for own, others in zip(fingerprint.parts, other.parts, strict=True))
             if equal_parts < _LEAST_EQUAL_PARTS:
                 self._report(sorted([learner.id, other.learner.id]), parameter)
+
+    def check_shares(self, group: str, fingerprints: Sequence[pb.SourceFingerprint]) -> None:
+        """Warn if a share of a mounted folder is not read. A learner of `group` has loaded all of its data."""
+        names = {fingerprint.parameter for fingerprint in fingerprints}
+        if self._divided.get(group) == names:
+            return
+        self._divided[group] = names
+        if unread := self.registry.sources.unread_shares(self._divided):
+            reader, folder, other = unread[0]
+            message = (
+                f"group {reader} leaves a share of its data in {folder} to group {other}, which has that folder too "
+                "but does not divide it, so these examples may be unused; name each group's path in the parameter data"
+            )
+            self.committed.warnings.add(WarningReason.PARTITIONS_CHANGED, message)
 
     def _report(self, learners: list[str], parameter: str) -> None:
         source = "a source that no parameter names" if parameter == UNNAMED else f"the source in parameter {parameter}"
