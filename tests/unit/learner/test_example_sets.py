@@ -179,10 +179,15 @@ def test_describing_examples_changes_no_random_numbers():
     assert states() == before
 
 
+def loader_with_worker(dataset):
+    # Python 3.14 would use the tests' fork server, which hides SciPy and so cannot import this module.
+    return DataLoader(dataset, num_workers=1, multiprocessing_context="fork")
+
+
 @pytest.mark.filterwarnings("ignore:.*fork")
 def test_a_data_set_with_workers_is_read_only_in_a_worker():
     dataset = Augmented()
-    found = ExampleSet.of(DataLoader(dataset, num_workers=1), 200)
+    found = ExampleSet.of(loader_with_worker(dataset), 200)
     assert not hasattr(dataset, "reader")
     np.testing.assert_array_equal(found.fingerprints, ExampleSet.of(dataset, 200).fingerprints)
 
@@ -190,7 +195,7 @@ def test_a_data_set_with_workers_is_read_only_in_a_worker():
 @pytest.mark.filterwarnings("ignore:.*fork")
 def test_no_worker_is_left_if_a_data_set_has_no_fingerprints():
     before = set(multiprocessing.active_children())
-    found = ExampleSet.of(DataLoader(Augmented(noise=random.Random().random), num_workers=1), 200)
+    found = ExampleSet.of(loader_with_worker(Augmented(noise=random.Random().random)), 200)
     assert len(found.fingerprints) == 0
     assert set(multiprocessing.active_children()) <= before
 
