@@ -101,6 +101,11 @@ def versions(python: Path, *packages: str) -> dict[str, str | None]:
     return found
 
 
+def torchrun(workers: int) -> list[str]:
+    """The interpreter's arguments that start the module after them once for each worker, as pfl-research expects."""
+    return ["-m", "torch.distributed.run", f"--nproc-per-node={workers}", "--master-addr=127.0.0.1"]
+
+
 def measure(python: Path, mode: str, setup: Setup, work: Work) -> list[dict[str, Any]]:
     """Results of a system's own process: `mode` is a part, such as stress. Raises CompareError."""
     options = setup.options

@@ -28,6 +28,8 @@ _NAMESPACE = (
 _SETTINGS = {
     "FLWR_TELEMETRY_ENABLED": "0",
     "FLWR_DISABLE_UPDATE_CHECK": "1",
+    # The workers of pfl-research connect through PyTorch's Gloo.
+    "GLOO_SOCKET_IFNAME": "lo",
     "RAY_ADDRESS": "local",
     # On Linux, too, this makes Ray use loopback as its address.
     "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",

@@ -42,7 +42,7 @@ class System(ABC):
 
     @abstractmethod
     def model_file(self, folder: Path, number: int) -> Path:
-        """The file with the model after this round, which is the last one of the warm-up or the last timed one."""
+        """The file with the model after this round, which is the last timed one."""
 
     @abstractmethod
     def read_model(self, path: Path) -> work.Weights: ...
@@ -98,14 +98,7 @@ class Peer(System):
         arguments = ["-m", f"{__package__}.with_{self.name.replace('-', '_')}"]
         if self.name == "pfl":
             cores = len(os.sched_getaffinity(0))
-            arguments = [
-                "-m",
-                "torch.distributed.run",
-                f"--nproc-per-node={cores}",
-                "--master-addr=127.0.0.1",
-                *arguments,
-            ]
-            environment["GLOO_SOCKET_IFNAME"] = "lo"
+            arguments = [*environments.torchrun(cores), *arguments]
         command = in_namespace(str(self.python), *arguments)
         with offline_settings() as offline:
             yield Launch(command, environment | offline)

@@ -13,7 +13,7 @@ from typing import NamedTuple
 import click
 
 from benchmarks.compare.children import CompareError, children, exit_on_sigterm
-from benchmarks.compare.environments import ROOT
+from benchmarks.compare.environments import ROOT, torchrun
 from benchmarks.compare.isolation import in_namespace, offline_settings
 from benchmarks.experiments.simulators.sizes import Sizes
 
@@ -31,7 +31,8 @@ def measure(python: str, module: str, sizes: Sizes) -> Times:
     """The median round of one run. Raises CompareError."""
     with TemporaryDirectory() as folder, offline_settings() as offline:
         result = Path(folder, "rounds.json")
-        command = [python, "-m", f"{__package__}.{module}"]
+        launcher = torchrun(sizes.workers) if module == "with_pfl" else []
+        command = [python, *launcher, "-m", f"{__package__}.{module}"]
         environment = {"PYTHONPATH": str(ROOT), "OMP_NUM_THREADS": "1", **sizes.variables(result)}
         if module in ("with_flower", "with_pfl"):
             command = in_namespace(*command)
@@ -51,7 +52,7 @@ def measure(python: str, module: str, sizes: Sizes) -> Times:
 @click.option("--clients", default=1000, show_default=True)
 @click.option("--per-round", default=50, show_default=True)
 @click.option("--rounds", default=8, show_default=True, type=click.IntRange(2), help="The first one is not counted.")
-@click.option("--workers", default=2, show_default=True, help="For MetisFL and Flower. pfl-research has one process.")
+@click.option("--workers", default=2, show_default=True, help="The processes that train, in each simulator.")
 @click.option("--parameters", default=0, help="Use a model of this size that is hardly trained. Not for pfl-research.")
 @click.option("--runs", default=3, show_default=True, help="Of each simulator, in turn. The median is shown.")
 def main(flower: str | None, pfl: str | None, runs: int, **options: int) -> None:
@@ -74,8 +75,7 @@ def main(flower: str | None, pfl: str | None, runs: int, **options: int) -> None
     ours = medians["with_metisfl"].round
     click.echo(f"training alone: {1000 * training / sizes.per_round:.1f} ms for each task")
     for module, (seconds, command) in medians.items():
-        cores = 1 if module == "with_pfl" else sizes.workers
-        beyond = 1000 * (seconds * cores - training) / sizes.per_round
+        beyond = 1000 * (seconds * sizes.workers - training) / sizes.per_round
         click.echo(
             f"{module.removeprefix('with_')}: round {seconds:.3f} s ({seconds / ours:.2f} times MetisFL's), "
             f"{beyond:.1f} ms of a core for each task beyond training, whole command {command:.1f} s"

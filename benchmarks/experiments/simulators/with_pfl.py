@@ -1,5 +1,6 @@
-"""pfl-research with its own FedAvg, in one process."""
+"""pfl-research with its own FedAvg. `torchrun` starts this module once for each worker."""
 
+import os
 import time
 
 import torch
@@ -17,6 +18,7 @@ from benchmarks.experiments.simulators.sizes import BATCH, LEARNING_RATE, report
 from benchmarks.experiments.simulators.work import SIZES
 
 ends = []
+batch_sizes = []
 
 
 class Timer(TrainingProcessCallback):
@@ -25,9 +27,15 @@ class Timer(TrainingProcessCallback):
         return False, Metrics()
 
 
+def loss(inputs, labels):
+    batch_sizes.append(len(labels))
+    return torch.nn.functional.cross_entropy(model(inputs), labels)
+
+
 if __name__ == "__main__":
+    torch.manual_seed(0)  # Each worker builds the initial model itself.
     model = work.model()
-    model.loss = lambda inputs, labels: torch.nn.functional.cross_entropy(model(inputs), labels)
+    model.loss = loss
     model.metrics = lambda inputs, labels: {"examples": Weighted(len(labels), 1)}
     data = FederatedDataset(
         lambda client: Dataset(work.examples_of(client), user_id=str(client)),
@@ -36,7 +44,7 @@ if __name__ == "__main__":
     FederatedAveraging().run(
         # It only evaluates in the first round, which is not counted.
         NNAlgorithmParams(
-            SIZES.rounds, evaluation_frequency=1000, train_cohort_size=SIZES.per_round, val_cohort_size=0
+            SIZES.rounds, evaluation_frequency=SIZES.rounds, train_cohort_size=SIZES.per_round, val_cohort_size=0
         ),
         SimulatedBackend(data, None),
         PyTorchModel(model, torch.optim.SGD, torch.optim.SGD(model.parameters(), 1.0)),
@@ -45,4 +53,9 @@ if __name__ == "__main__":
         callbacks=[Timer()],
         send_metrics_to_platform=False,
     )
-    report(ends)
+
+    worker = int(os.environ["RANK"])
+    own_tasks = SIZES.rounds * len(range(worker, SIZES.per_round, SIZES.workers))
+    assert batch_sizes == [BATCH] * (own_tasks * work.EXAMPLES // BATCH), "it has not trained its share of the clients"
+    if worker == 0:
+        report(ends)
