@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from benchmarks.compare.work import Work
@@ -39,8 +40,10 @@ DEFAULT = Setup("metisfl", "by default: mutual TLS, every version stored", optio
 SAME_WORK = Setup("metisfl", "clear text, nothing stored", options=("--connection", "own"))
 """The other systems neither encrypt nor store models here, and their learners share no connection."""
 
+ORIGINAL = Setup("metisfl_cpp", most_bytes=1_000_000_000)
+
 OTHERS_STRESS = (
-    Setup("metisfl_cpp", most_bytes=1_000_000_000),
+    ORIGINAL,
     Setup("flower", "simulation engine", most_bytes=2_500_000_000),
     Setup("nvflare", "simulator, pauses cut to 0.1 s", short_waits=True, most_learners=50, most_bytes=1_000_000_000),
 )
@@ -52,8 +55,12 @@ AGGREGATION_SIZE = (25, 10_000_000)
 RULES_SIZE = (25, 1_000_000)
 ROUND_SECONDS = 300.0
 
-STRESS_SIZES = tuple((learners, parameters) for parameters in (10**5, 10**6, 10**7) for learners in (10, 50, 200))
-"""These span the stress test of MetisFL's paper, arXiv 2311.00334."""
+STRESS_SIZES = {
+    f"{learners}x{model}": (learners, parameters)
+    for model, parameters in {"100k": 10**5, "1M": 10**6, "10M": 10**7}.items()
+    for learners in (10, 50, 200)
+}
+"""The learners and parameters of each size, by its name. They span the stress test in arXiv 2311.00334."""
 
 QUICK_SIZE = (2, 10_000)
 QUICK_RULES_SIZE = (15, 10_000)
@@ -70,9 +77,10 @@ def rules(repetitions: int, quick: bool) -> list[Work]:
     return [_work(QUICK_RULES_SIZE if quick else RULES_SIZE, "uniform16", repetitions)]
 
 
-def stress(repetitions: int, quick: bool) -> list[Work]:
-    sizes = (QUICK_SIZE,) if quick else STRESS_SIZES
-    return [_work(size, "housing", repetitions) for size in sizes]
+def stress(names: Sequence[str], rounds: int, runs: int, quick: bool) -> list[Work]:
+    """The work of each size, `runs` times in a row. Without names, all sizes are measured."""
+    sizes = [QUICK_SIZE] if quick else [STRESS_SIZES[name] for name in names or STRESS_SIZES]
+    return [_work(size, "housing", rounds) for size in sizes for _ in range(runs)]
 
 
 def _work(size: tuple[int, int], layout: str, repetitions: int) -> Work:

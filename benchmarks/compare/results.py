@@ -16,8 +16,8 @@ _IDENTITY = ("system", "setup", "path", "learners", "parameters", "layout")
 
 @dataclass
 class Results:
-    """One run. `results`: one entry for each size, system and path or set-up. `skipped`: the same with a `reason`
-    instead of figures. Sizes are learners × parameters of a layout."""
+    """One run of the command. `results` has an entry for each measurement of a system at a size, with a path or set-up.
+    `skipped` has the same with a `reason` instead of figures. Sizes are learners × parameters of a layout."""
 
     benchmark: str
     command: str

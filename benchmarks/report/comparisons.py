@@ -6,6 +6,7 @@ project's time from the same run.
 
 from __future__ import annotations
 
+import statistics
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -35,22 +36,28 @@ class Comparison:
         runs = read_runs(file_of(folder, part))
         return cls([run for run in runs if run.machine == runs[0].machine])
 
-    def entry(self, **query: Any) -> dict[str, Any] | None:
-        """All figures of the newest run that has measured this."""
-        return next((entry for run in self.runs for entry in _entries(run, query)), None)
+    def latest(self, **query: Any) -> list[dict[str, Any]]:
+        """The entries of the newest run that has measured this. There are several if it has measured it repeatedly."""
+        return next((entries for run in self.runs if (entries := _entries(run, query))), [])
+
+    def median(self, figure: str, **query: Any) -> float | None:
+        """The median of a figure in the newest run that has measured this."""
+        values = [entry[figure] for entry in self.latest(**query)]
+        return statistics.median(values) if values else None
 
     def seconds(self, **query: Any) -> float | None:
-        """The median of the newest run that has measured this."""
-        entry = self.entry(**query)
-        return None if entry is None else float(entry["seconds_median"])
+        return self.median("seconds_median", **query)
+
+    def run_with(self, query: Query) -> Comparison:
+        """Only the newest run that has measured this."""
+        return Comparison([run for run in self.runs if _entries(run, query)][:1])
 
     def factor(self, query: Query, reference: Query) -> float | None:
-        """The median of the newest run that has measured `query`, divided by that of `reference` in the same run."""
-        for run in self.runs:
-            if seconds := _seconds(run, query):
-                own = _seconds(run, reference)
-                return seconds / own if own else None
-        return None
+        """The time in the newest run that has measured `query`, divided by that of `reference` in the same run."""
+        run = self.run_with(query)
+        seconds = run.seconds(**query)
+        own = run.seconds(**reference)
+        return seconds / own if seconds and own else None
 
     def values(self, name: str, **query: Any) -> list[Any]:
         """The different values of a field in the entries that match, in the order of the files."""
@@ -95,11 +102,7 @@ def _cell(comparison: Comparison, query: Query, reference: Query) -> str:
         return MISSING
     if factor is None or query["system"] == OWN:
         return words.seconds(seconds)
-    return f"{words.seconds(seconds)} ({words.times(factor)})"
-
-
-def _seconds(run: Results, query: Query) -> float | None:
-    return next((float(entry["seconds_median"]) for entry in _entries(run, query)), None)
+    return words.seconds_and_factor(seconds, factor)
 
 
 def _entries(run: Results, query: Query) -> list[dict[str, Any]]:

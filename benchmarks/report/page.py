@@ -9,7 +9,7 @@ import jinja2
 
 from benchmarks.compare import plan
 from benchmarks.compare.training import cases, records
-from benchmarks.report import comparisons, plots, sources, stress, tables, words
+from benchmarks.report import comparisons, plots, readme, sources, stress, tables, words
 from benchmarks.report.comparisons import Comparison
 from benchmarks.report.training import Training
 from benchmarks.suite.records import figures_of
@@ -29,9 +29,9 @@ def render(results: Path, images: Path) -> str:
     return _render("benchmarks.md.j2", results, images=images)
 
 
-def with_figures(readme: str, results: Path) -> str:
+def with_figures(text: str, results: Path) -> str:
     """The README's text with the figures of these results. Raises ValueError if it lacks BEGIN or END."""
-    return readme[: readme.index(BEGIN)] + BEGIN + _render("readme.md.j2", results) + readme[readme.index(END) :]
+    return text[: text.index(BEGIN)] + BEGIN + _render("readme.md.j2", results) + text[text.index(END) :]
 
 
 def _render(template: str, results: Path, **context: Path) -> str:
@@ -42,7 +42,12 @@ def _render(template: str, results: Path, **context: Path) -> str:
         trim_blocks=True,
         autoescape=False,
     )
-    environment.filters |= {"seconds": words.seconds, "percent": words.percent, "size": words.bytes_}
+    environment.filters |= {
+        "seconds": words.seconds,
+        "percent": words.percent,
+        "size": words.bytes_,
+        "machine": words.machine,
+    }
     return environment.get_template(template).render(
         results=results,
         figures=partial(figures_of, results),
@@ -53,6 +58,7 @@ def _render(template: str, results: Path, **context: Path) -> str:
         plan=plan,
         comparisons=comparisons,
         plots=plots,
+        readme=readme,
         sources=sources,
         stress=stress,
         tables=tables,

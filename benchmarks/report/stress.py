@@ -9,7 +9,7 @@ from benchmarks.report.comparisons import Comparison, Query
 
 SIZES: dict[str, Query] = {
     size_name(learners, parameters): {"learners": learners, "parameters": parameters}
-    for learners, parameters in plan.STRESS_SIZES
+    for learners, parameters in plan.STRESS_SIZES.values()
 }
 NAMES = {
     plan.SAME_WORK: "this project",
@@ -23,12 +23,20 @@ def servers(stress: Comparison) -> str:
     setups = (plan.DEFAULT, *plan.OTHERS_STRESS)
     rows = []
     for label, size in SIZES.items():
-        own, *others = (stress.entry(**comparisons.of(setup), **size) for setup in setups)
-        if own:
-            peaks = [words.bytes_(entry["server_peak_bytes"]) if entry else words.MISSING for entry in (own, *others)]
-            rows.append([label, words.seconds(own["server_cpu_seconds"]), *peaks])
+        cpu_seconds = stress.median("server_cpu_seconds", **comparisons.of(plan.DEFAULT), **size)
+        if cpu_seconds is None:
+            continue
+        peaks = [stress.median("server_peak_bytes", **comparisons.of(setup), **size) for setup in setups]
+        memory = [words.bytes_(peak) if peak else words.MISSING for peak in peaks]
+        rows.append([label, words.seconds(cpu_seconds), *memory])
     head = ["Size", "Controller's CPU time", "Controller's memory", *(NAMES[setup] for setup in plan.OTHERS_STRESS)]
     return words.table(head, rows) if rows else words.NOT_MEASURED
+
+
+def repeats(stress: Comparison) -> str:
+    """A sentence that says of how many runs the figures are medians."""
+    counts = [len(stress.latest(**comparisons.of(setup), **size)) for setup in NAMES for size in SIZES.values()]
+    return words.runs([count for count in counts if count] or [1])
 
 
 def ahead(stress: Comparison, own: plan.Setup) -> str:
@@ -42,4 +50,4 @@ def ahead(stress: Comparison, own: plan.Setup) -> str:
                 sizes.append(label)
         if sizes:
             clauses.append(f"{NAMES[setup]} is faster at {words.listed(sizes)}")
-    return ", and ".join(clauses) or "no other system is faster at any measured size"
+    return ", and ".join(clauses) or "no other system is faster at any size at which it ran in turn with this project"

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from benchmarks.compare.training import records
-from benchmarks.compare.training.cases import CASES, TIMED_TASKS, Case
+from benchmarks.compare.training.cases import TIMED_TASKS, Case
 from benchmarks.compare.training.records import Run
 from benchmarks.report import words
 
@@ -32,16 +32,16 @@ class Training:
     def read(cls, folder: Path) -> Training:
         return cls(records.read(folder))
 
-    def main_cases(self) -> Training:
-        return Training([run for run in self.runs if run.case in CASES])
+    def has(self, system: str) -> bool:
+        return any(run.system == system for run in self.runs)
 
     def rounds(self, systems: Systems) -> str:
         """The time of a round in each system that was measured, and as a multiple of this project's time."""
         own = next(iter(systems))
-        measured = [system for system in systems if self._cases(system)]
+        measured = [system for system in systems if self.has(system)]
         if not measured:
             return words.NOT_MEASURED
-        rows = [[_label(case), *(self._cell(case, each, own) for each in measured)] for case in self._cases(*measured)]
+        rows = [[label(case), *(self._cell(case, each, own) for each in measured)] for case in self._cases(*measured)]
         return words.table(["Learners × model", *(systems[system] for system in measured)], rows)
 
     def start(self, systems: Systems) -> str:
@@ -52,9 +52,9 @@ class Training:
         times = [
             f"{words.seconds(seconds)} in {title}"
             for system, title in systems.items()
-            if (seconds := self._median(cases[0], system, "first_round_seconds"))
+            if (seconds := self.median(cases[0], system, "first_round_seconds"))
         ]
-        return f"At {_label(cases[0])}, the start and the first round take {words.listed(times)}."
+        return f"At {label(cases[0])}, the start and the first round take {words.listed(times)}."
 
     def run_against_flower(self) -> str:
         return self._against("run", "flower", "Flower's *simulation*")
@@ -62,31 +62,32 @@ class Training:
     def simulate_against_pfl(self) -> str:
         return self._against("simulate", "pfl", "pfl-research, which only simulates")
 
-    def machine(self) -> str:
-        machine = self.runs[0].machine
-        return f"{machine['cores']} cores ({machine['cpu']})"
-
     def repeats(self) -> str:
         """A sentence that says of how many runs the figures are medians."""
-        counts = self._run_counts().values()
+        counts = self.run_counts().values()
         repeated = [count for count in counts if count > 1]
         if not repeated:
-            return "Each figure is from one run."
+            return words.runs([1])
+        exception = f" A figure marked with {_SINGLE_RUN} is from one run." if 1 in counts else ""
+        return words.runs(repeated) + exception
 
-        fewest = min(repeated)
-        most = max(repeated)
-        runs = str(most) if fewest == most else f"{fewest} to {most}"
-        exception = f", or from one run if it is marked with {_SINGLE_RUN}" if 1 in counts else ""
-        return f"Each figure is the median of {runs} runs{exception}."
+    def models_differ(self) -> bool:
+        return not all(each.is_rounding for each in records.differences(self.runs))
 
     def agreement(self) -> str:
         """A sentence that says whether the systems have trained the same model."""
-        differences = records.differences(self.runs)
-        if not differences:
+        if not records.differences(self.runs):
             return "The systems' models have not been compared yet."
-        if not all(each.is_rounding for each in differences):
+        if self.models_differ():
             return "**The systems ended with different models, so their times are not comparable.**"
         return "The systems compute the same model, except for rounding."
+
+    def run_counts(self) -> Counter[tuple[Case, str]]:
+        return Counter((run.case, run.system) for run in self.runs)
+
+    def median(self, case: Case, system: str, figure: str = "round_seconds") -> float | None:
+        values = [getattr(run, figure) for run in self.runs if run.case == case and run.system == system]
+        return statistics.median(values) if values else None
 
     def _against(self, own: str, other: str, title: str) -> str:
         """A sentence that compares a command of this project with another system; empty without results of both."""
@@ -94,7 +95,7 @@ class Training:
         for case in self._cases(own):
             ratio = self._ratio(case, other, own)
             if ratio is not None:
-                labels[_standing(ratio)].append(_label(case))
+                labels[_standing(ratio)].append(label(case))
         if not labels:
             return ""
         clauses = [f"{standing} at {words.listed(cases)}" for standing, cases in labels.items()]
@@ -106,27 +107,20 @@ class Training:
         cases = {run.case for run in self.runs if run.system in systems}
         return sorted(cases, key=lambda case: (case.learners, models.index(case.model)))
 
-    def _run_counts(self) -> Counter[tuple[Case, str]]:
-        return Counter((run.case, run.system) for run in self.runs)
-
-    def _median(self, case: Case, system: str, figure: str = "round_seconds") -> float | None:
-        values = [getattr(run, figure) for run in self.runs if run.case == case and run.system == system]
-        return statistics.median(values) if values else None
-
     def _ratio(self, case: Case, system: str, own: str) -> float | None:
-        seconds = self._median(case, system)
-        own_seconds = self._median(case, own)
+        seconds = self.median(case, system)
+        own_seconds = self.median(case, own)
         return seconds / own_seconds if seconds and own_seconds else None
 
     def _cell(self, case: Case, system: str, own: str) -> str:
-        seconds = self._median(case, system)
+        seconds = self.median(case, system)
         if seconds is None:
             return words.MISSING
         text = words.seconds(seconds)
         ratio = self._ratio(case, system, own)
         if system != own and ratio is not None:
             text += f" ({words.times(ratio)})"
-        counts = self._run_counts()
+        counts = self.run_counts()
         if counts[case, system] == 1 and max(counts.values()) > 1:
             text += f" {_SINGLE_RUN}"
         return text
@@ -139,5 +133,5 @@ def _standing(ratio: float) -> str:
     return "slower" if ratio < 1 / _NOISE else "about as fast"
 
 
-def _label(case: Case) -> str:
+def label(case: Case) -> str:
     return f"{case.learners} × {case.model}"

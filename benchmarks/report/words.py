@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
+from typing import Any
 
 MISSING = "—"
 NOT_MEASURED = "Not measured yet."
@@ -42,6 +43,25 @@ def percent(fraction: float) -> str:
 
 def times(ratio: float) -> str:
     return f"{ratio:.1f} ×" if ratio < 10 else f"{ratio:.0f} ×"
+
+
+def seconds_and_factor(value: float, ratio: float) -> str:
+    return f"{seconds(value)} ({times(ratio)})"
+
+
+def runs(counts: Collection[int]) -> str:
+    """A sentence that says of how many runs some figures are medians, given that number for each figure."""
+    fewest = min(counts)
+    most = max(counts)
+    if most == 1:
+        return "Each figure is from one run."
+    if fewest == most:
+        return f"Each figure is the median of {most} runs."
+    return f"Each figure is the median of {fewest} to {most} runs."
+
+
+def machine(description: Mapping[str, Any]) -> str:
+    return f"{description['cores']} cores ({description['cpu']})"
 
 
 def listed(items: Sequence[str]) -> str:

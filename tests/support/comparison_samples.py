@@ -10,6 +10,7 @@ from benchmarks.compare.results import Results
 MACHINE = {"cpu": "Some CPU", "cores": 2, "memory_gib": 8.0, "kernel": "6.1", "python": "3.11.7"}
 VERSIONS: dict[str, dict[str, str | None]] = {
     "metisfl": {"metisfl-operator": "0.2.0", "numpy": "2.4.6"},
+    "metisfl_cpp": {"metisfl": "1.0.0"},
     "flower": {"flwr": "1.42.0", "numpy": "2.4.6"},
     "nvflare": {"nvflare": "2.9.0", "grpcio": None},
 }

@@ -13,7 +13,7 @@ from benchmarks.compare.training import records, reference
 from benchmarks.compare.training.cases import CASES, SYSTEMS, Case
 from benchmarks.compare.training.measuring import measure
 from benchmarks.compare.training.systems import System, installed
-from benchmarks.suite.records import RESULTS
+from benchmarks.suite.records import RESULTS, current_commit
 
 _CASE_NAMES = ", ".join(case.name for case in CASES)
 
@@ -38,8 +38,9 @@ def main(cases: Sequence[Case], names: Sequence[str], repeats: int, output: Path
     """Train the same model with the simulator and the deployment of each system, one after the other.
 
     --case and --system can be repeated. Each run is appended to compare-training.jsonl at once, so the benchmark can
-    be run in parts. For each case and system, the report shows the median of the runs of the latest commit. It only
-    shows runs from the machine of the latest run.
+    be run in parts, and a slow system can be left out of a case. All systems of a case are timed in the same rounds.
+    For each case and system, the report shows the median of the runs of the latest commit. It only shows runs from the
+    machine of the latest run.
 
     The other systems are installed from PyPI into environments under benchmarks/compare/.cache. They run in a network
     namespace with only loopback, which needs `unshare` and `ip`. Flower's deployments also need `openssl`. Nothing
@@ -50,24 +51,25 @@ def main(cases: Sequence[Case], names: Sequence[str], repeats: int, output: Path
     except CompareError as error:
         raise click.ClickException(str(error)) from error
 
+    commit = current_commit()
     problems = []
     for case in cases or CASES:
         for repeat in range(1, repeats + 1):
             click.echo(f"{case.name}, run {repeat} of {repeats}")
-            problems += _run_in_turn(systems, case, output)
+            problems += _run_in_turn(systems, case, commit, output)
         problems += _compare_models(case, output)
     if problems:
         raise click.ClickException("\n".join(problems))
 
 
-def _run_in_turn(systems: Mapping[str, System], case: Case, output: Path) -> list[str]:
+def _run_in_turn(systems: Mapping[str, System], case: Case, commit: str | None, output: Path) -> list[str]:
     """Run each system once. Returns a message for each one that has failed."""
     plain = reference.plain_task_seconds(case.model)
     click.echo(f"  plain loop: {1000 * plain:.1f} ms of CPU time for a task")
     problems = []
     for name, system in systems.items():
         try:
-            run = measure(name, system, case, plain)
+            run = measure(name, system, case, plain, commit)
         except CompareError as error:
             click.echo(f"  {name} failed: {error}")
             problems.append(f"{name} failed at {case.name}: {error}")

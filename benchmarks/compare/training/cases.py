@@ -15,7 +15,7 @@ SIMULATORS = {
 
 DEPLOYMENTS = {
     "run": "`metisfl run`",
-    "flower-deployment": "Flower",
+    "flower-deployment": "Flower's SuperNodes",
     "flower-legacy": "Flower's deprecated API",
     "nvflare-deployment": "NVIDIA FLARE",
 }
@@ -32,11 +32,8 @@ WARM_UP_ROUNDS = 2
 FEWEST_TIMED_ROUNDS = 2
 MOST_TIMED_ROUNDS = 12
 
-SLOW_ROUND_SECONDS = 15.0
-"""If the last round of the warm-up takes longer than this, it is the only timed round, and the run ends with it."""
-
-LIMIT_SECONDS = 600.0
-"""A run fails if it takes longer than this."""
+LIMIT_SECONDS = 1200.0
+"""A run fails if it takes longer than this. On two cores, Flower's SuperNodes need 750 s at 10 × 100k."""
 
 SPARE_ROUNDS = 2
 """Systems are stopped during these extra rounds, so that all their processes still exist when the timed rounds end.
@@ -80,7 +77,7 @@ class Case:
 
     @property
     def last_round(self) -> int:
-        """The number of the last timed round. The systems' models are compared after it, and after the warm-up."""
+        """The number of the last timed round. The systems' models are compared after it."""
         return WARM_UP_ROUNDS + self.timed_rounds
 
     @property
@@ -95,4 +92,4 @@ def package_of(system: str) -> str:
 
 
 CASES = (Case(10, "100k"), Case(10, "10M"), Case(10, RESNET))
-"""The cases that are measured by default, and shown in the README."""
+"""The cases that are measured by default."""

@@ -12,11 +12,10 @@ from benchmarks.compare.attempts import check_nvflare_log, first_success
 from benchmarks.compare.children import Children, CompareError, children
 from benchmarks.compare.output import tell
 from benchmarks.compare.training import reference, usage, work
-from benchmarks.compare.training.cases import CASE_VARIABLE, LIMIT_SECONDS, SLOW_ROUND_SECONDS, WARM_UP_ROUNDS, Case
+from benchmarks.compare.training.cases import CASE_VARIABLE, LIMIT_SECONDS, WARM_UP_ROUNDS, Case
 from benchmarks.compare.training.records import Run
 from benchmarks.compare.training.rounds import FOLDER_VARIABLE
 from benchmarks.compare.training.systems import System
-from benchmarks.suite.records import current_commit
 from metisfl_bench.machine import machine
 
 POLL_SECONDS = 0.01
@@ -25,7 +24,6 @@ POLL_SECONDS = 0.01
 class _End(NamedTuple):
     """The end of a round, with the time and the CPU time since the start of the command."""
 
-    number: int
     seconds: float
     cpu_seconds: float
 
@@ -36,33 +34,30 @@ class _Observed(NamedTuple):
     """The end of the round before the timed ones."""
     last: _End
     memory_bytes: int
-    warm_up_weights: work.Weights
     weights: work.Weights
 
 
-def measure(name: str, system: System, case: Case, plain_cpu_seconds: float) -> Run:
+def measure(name: str, system: System, case: Case, plain_cpu_seconds: float, commit: str | None) -> Run:
     """Raises CompareError if the system fails, or is not done within LIMIT_SECONDS."""
     observed = first_success(lambda: _run(system, case))
     before, last = observed.before, observed.last
-    timed_rounds = last.number - before.number
     hardware = machine()
     del hardware["versions"]
     return Run(
         system=name,
         learners=case.learners,
         model=case.model,
-        rounds=last.number,
+        rounds=case.last_round,
         first_round_seconds=observed.first_round_seconds,
-        round_seconds=(last.seconds - before.seconds) / timed_rounds,
-        task_cpu_seconds=(last.cpu_seconds - before.cpu_seconds) / (timed_rounds * case.learners),
+        round_seconds=(last.seconds - before.seconds) / case.timed_rounds,
+        task_cpu_seconds=(last.cpu_seconds - before.cpu_seconds) / (case.timed_rounds * case.learners),
         plain_cpu_seconds=plain_cpu_seconds,
         memory_bytes=observed.memory_bytes,
         day=date.today().isoformat(),
-        commit=current_commit(),
+        commit=commit,
         versions=system.versions(),
         machine=hardware,
         changes=reference.changes_of(case.model, observed.weights),
-        warm_up_changes=reference.changes_of(case.model, observed.warm_up_weights),
     )
 
 
@@ -81,26 +76,17 @@ def _run(system: System, case: Case) -> _Observed:
 def _observe(command: _Command, system: System, case: Case, folder: Path) -> _Observed:
     def end_of(number: int) -> _End:
         seconds = command.wait_for(system.round_file(folder, number))
-        return _End(number, seconds, usage.total_cpu_seconds(command.pid))
-
-    def kept_model(number: int) -> Path:
-        """Link the file, because this project deletes old versions, and reading it now would slow the system down."""
-        path = system.model_file(folder, number)
-        command.wait_for(path)
-        link = folder / f"kept-{path.name}"
-        link.hardlink_to(path)
-        return link
+        return _End(seconds, usage.total_cpu_seconds(command.pid))
 
     first = end_of(1)
     tell(f"the first round ended after {first.seconds:.1f} s")
-    warm = end_of(WARM_UP_ROUNDS)
-    warm_model = kept_model(WARM_UP_ROUNDS)
-
-    is_slow = warm.seconds - first.seconds > SLOW_ROUND_SECONDS
-    before, last = (first, warm) if is_slow else (warm, end_of(case.last_round))
+    before = end_of(WARM_UP_ROUNDS)
+    last = end_of(case.last_round)
     memory = usage.total_memory_bytes(command.pid)
-    model = warm_model if is_slow else kept_model(case.last_round)
-    return _Observed(first.seconds, before, last, memory, system.read_model(warm_model), system.read_model(model))
+
+    model = system.model_file(folder, case.last_round)
+    command.wait_for(model)
+    return _Observed(first.seconds, before, last, memory, system.read_model(model))
 
 
 class _Command:

@@ -23,7 +23,7 @@ WHOLE_MESSAGES = {"np_download_chunk_size": 0}
 
 
 class WatchedFedAvg(FedAvg):
-    """It stores only the models that are compared."""
+    """It stores only the model that is compared."""
 
     def __init__(self) -> None:
         super().__init__(

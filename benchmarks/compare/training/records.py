@@ -51,8 +51,6 @@ class Run:
     versions: dict[str, str | None]
     machine: dict[str, Any]
     changes: Changes
-    warm_up_changes: Changes | None = None
-    """The changes after the warm-up, by which runs with different numbers of rounds are compared."""
 
     @property
     def case(self) -> Case:
@@ -86,30 +84,25 @@ def append(folder: Path, run: Run) -> None:
 
 
 def read(folder: Path) -> list[Run]:
-    """The runs that count. They are from the machine of the latest run, so that they can be compared with each other.
-    For each case and system, they are those with the commit of its latest run."""
+    """The runs that count. They are from the machine of the latest run and have the rounds of their case, so that they
+    can be compared with each other. For each case and system, they are those with the commit of its latest run."""
     path = folder / FILE
     if not path.exists():
         return []
     stored = [Run(**json.loads(line)) for line in path.read_text().splitlines()]
-    runs = [run for run in stored if run.machine == stored[-1].machine]
+    runs = [run for run in stored if run.machine == stored[-1].machine and run.rounds == run.case.last_round]
     latest = {(run.case, run.system): run.commit for run in runs}
     return [run for run in runs if run.commit == latest[run.case, run.system]]
 
 
 def differences(runs: Iterable[Run]) -> list[Difference]:
-    """Compare each run with all runs of other systems in the same case, after the last round that both have."""
+    """Compare each run with all runs of other systems in the same case."""
     found = []
     for first, second in itertools.combinations(runs, 2):
         if first.case != second.case or first.system == second.system:
             continue
-        if first.rounds == second.rounds:
-            one, other = first.changes, second.changes
-        elif first.warm_up_changes and second.warm_up_changes:
-            one, other = first.warm_up_changes, second.warm_up_changes
-        else:
-            continue
-        found += [Difference(first.model, kind, _relative_difference(one[kind], other[kind])) for kind in one]
+        for kind, changes in first.changes.items():
+            found.append(Difference(first.model, kind, _relative_difference(changes, second.changes[kind])))
     return found
 
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import numpy as np
 
-from benchmarks.compare.training.cases import WARM_UP_ROUNDS, Case
+from benchmarks.compare.training.cases import Case
 
 FOLDER_VARIABLE = "COMPARE_FOLDER"
 """The environment variable that names the folder of a run."""
@@ -25,7 +25,7 @@ def marker(folder: Path, number: int) -> Path:
 
 
 def model_file(folder: Path, number: int) -> Path:
-    """The model after this round. It is only saved after the warm-up and after the last timed round."""
+    """The model after this round. It is only saved after the last timed round."""
     return folder / f"model-{number}.npz"
 
 
@@ -36,16 +36,10 @@ def require_all_updates(count: int) -> None:
 
 
 def end_round(number: int, arrays: Callable[[], Mapping[str, Any]]) -> None:
-    """Note that a round has ended. The model that `arrays` returns is saved before and after the timed rounds."""
+    """Note that a round has ended. After the last timed round, also save the model that `arrays` returns."""
     folder = given_folder()
-    if number == WARM_UP_ROUNDS:
-        _save(arrays(), model_file(folder, number))
     marker(folder, number).touch()
     if number == Case.given().last_round:
-        _save(arrays(), model_file(folder, number))
-
-
-def _save(arrays: Mapping[str, Any], path: Path) -> None:
-    partial = path.with_name("partial.npz")
-    np.savez(partial, **arrays)
-    partial.replace(path)
+        partial = folder / "partial.npz"
+        np.savez(partial, **arrays())
+        partial.replace(model_file(folder, number))

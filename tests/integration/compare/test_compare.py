@@ -50,5 +50,4 @@ def test_the_deployment_and_the_simulator_train_the_same_model(tmp_path: Path) -
 
     run, simulation = records.read(tmp_path)
     assert [each.is_rounding for each in records.differences([run, simulation])] == [True, True]
-    assert run.warm_up_changes != run.changes
-    assert run.warm_up_changes["weights"] == pytest.approx(simulation.warm_up_changes["weights"], abs=1e-6)
+    assert run.rounds == simulation.rounds == run.case.last_round

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from benchmarks.compare import plan as compared
-from benchmarks.compare.results import file_of, write_runs
+from benchmarks.compare.results import Results, file_of, write_runs
 from benchmarks.report import comparisons, page, sources, stress, tables, words
 from benchmarks.report.__main__ import PAGE, README
 from benchmarks.report.comparisons import Comparison
@@ -135,6 +135,32 @@ def test_runs_of_another_machine_are_left_out(tmp_path: Path) -> None:
     assert Comparison.read(tmp_path, "stress").runs == [newer]
 
 
+def stress_at_50x1m(own: list[float], original: list[float]) -> Results:
+    size = {"learners": 50, "parameters": 1_000_000, "server_cpu_seconds": 0.4, "server_peak_bytes": 3e8}
+    times = {compared.SAME_WORK: own, compared.ORIGINAL: original}
+    entries = [{**comparisons.of(setup), **size, "seconds_median": each} for setup in times for each in times[setup]]
+    return samples.run(entries)
+
+
+def test_the_readme_has_the_medians_of_the_stress_test_from_one_run(tmp_path: Path) -> None:
+    runs = [stress_at_50x1m([0.1], []), stress_at_50x1m([0.4, 9.0, 0.5], [3.0, 2.0, 1.0])]
+    write_runs(file_of(tmp_path, "stress"), runs)
+
+    text = page.with_figures(page.BEGIN + page.END, tmp_path)
+
+    assert row(text, "Stress test, 50 × 1M")[1:] == ["500 ms", "MetisFL 1.0 (C++)", "2 s (4.0 ×)"]
+    assert "does not sum the updates" in text
+    assert "the median of 3 runs" in text
+
+
+def test_the_readme_does_not_compare_with_the_stress_test_of_another_machine(tmp_path: Path) -> None:
+    newer = replace(stress_at_50x1m([0.1], []), machine={**MACHINE, "cpu": "Another CPU"})
+    write_runs(file_of(tmp_path, "stress"), [newer, stress_at_50x1m([0.4], [2.0])])
+
+    assert page.with_figures(page.BEGIN + page.END, tmp_path) == page.BEGIN + page.END
+    assert "The systems ran on 2 cores (Another CPU)." in page.render(tmp_path, tmp_path / "images")
+
+
 def write_stress(folder: Path) -> None:
     figures = {"learners": 10, "parameters": 10_000_000, "server_cpu_seconds": 0.4, "server_peak_bytes": 3e8}
     found = [
@@ -152,7 +178,7 @@ def test_the_stress_test_shows_each_server_and_names_a_faster_system(tmp_path: P
 
     assert "| 10 × 10M | 400 ms | 300 MB | — | 2 GB | — |" in text
     assert "Without TLS and storage, no other system is faster" in text
-    assert "With both, Flower is faster at 10 × 10M." in text
+    assert "With them, Flower is faster at 10 × 10M." in text
 
 
 def test_each_result_is_listed_with_its_commit_and_machine(tmp_path: Path) -> None:
@@ -202,7 +228,7 @@ def test_only_the_figures_of_the_readme_are_replaced() -> None:
     assert text.startswith(f"before\n{page.BEGIN}")
     assert text.endswith(f"{page.END}after\n")
     assert "outdated" not in text
-    assert "| 10 × 100k |" in text
+    assert "| This project |" in text
 
 
 def test_all_results_belong_to_the_plan() -> None:

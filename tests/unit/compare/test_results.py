@@ -7,10 +7,17 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.compare import runner
+from benchmarks.compare import plan, runner
 from benchmarks.compare.results import read_runs, write_runs
 from benchmarks.compare.work import Work
 from tests.support import comparison_samples as samples
+
+
+def test_the_stress_test_repeats_each_chosen_size() -> None:
+    works = plan.stress(["50x1M", "10x100k"], rounds=3, runs=2, quick=False)
+
+    assert [work.name for work in works] == ["50 × 1M", "50 × 1M", "10 × 100k", "10 × 100k"]
+    assert len(plan.stress([], rounds=3, runs=1, quick=False)) == len(plan.STRESS_SIZES)
 
 
 def test_runs_come_back_as_they_were_written(tmp_path: Path) -> None:

@@ -39,7 +39,8 @@ def run(system, seconds=1.0, **fields):
         machine=MACHINE,
         changes=CHANGES,
     )
-    return replace(usual, **fields)
+    changed = replace(usual, **fields)
+    return replace(changed, rounds=changed.case.last_round)
 
 
 def rows(table):
@@ -83,6 +84,13 @@ def test_runs_of_another_machine_no_longer_count(tmp_path):
     assert records.read(tmp_path) == [newer]
 
 
+def test_a_run_that_has_timed_other_rounds_does_not_count(tmp_path):
+    for each in (run("run"), replace(run("flower"), rounds=2)):
+        records.append(tmp_path, each)
+
+    assert records.read(tmp_path) == [run("run")]
+
+
 def fractions(*runs):
     return {each.kind: each.fraction for each in records.differences(runs)}
 
@@ -100,15 +108,6 @@ def test_untrained_or_diverged_models_do_not_count_as_the_same(value):
 
 def test_only_different_systems_in_the_same_case_are_compared():
     assert records.differences([run("run"), run("run"), run("flower", model="10M")]) == []
-
-
-def test_a_shorter_run_is_compared_with_the_others_after_the_warm_up():
-    early = {"weights": [0.001], "outputs": [2.0]}
-    short = run("flower-deployment", rounds=2, changes=early, warm_up_changes=early)
-    long = run("run", warm_up_changes={"weights": [0.001], "outputs": [1.0]})
-
-    assert fractions(long, short) == {"weights": 0, "outputs": 0.5}
-    assert fractions(run("run"), short) == {}
 
 
 def test_only_the_resnet_may_amplify_rounding_errors():
@@ -133,25 +132,47 @@ def test_the_tables_show_medians_and_leave_gaps_for_missing_runs():
     assert training.start(SIMULATORS) == (
         "At 10 × 1M, the start and the first round take 12 s in `metisfl simulate` and 12 s in Flower."
     )
-    assert training.repeats() == "Each figure is the median of 3 runs, or from one run if it is marked with †."
+    assert training.repeats() == "Each figure is the median of 3 runs. A figure marked with † is from one run."
 
 
-def test_the_readme_says_where_the_deployment_is_no_faster_than_flowers_simulation(tmp_path):
-    for model, flower in {"100k": 2.0, "1M": 2.0, "10M": 1.05, "ResNet-18": 0.8}.items():
+def test_the_page_says_where_this_project_is_no_faster_than_a_simulator(tmp_path):
+    for model, flower in {"100k": 2.0, "10M": 1.05, "ResNet-18": 0.8}.items():
         records.append(tmp_path, run("run", 1.0, model=model))
         records.append(tmp_path, run("flower", flower, model=model))
-
-    readme = page.with_figures(page.BEGIN + page.END, tmp_path)
-
-    assert "`metisfl run` is faster at 10 × 100k, about as fast at 10 × 10M and slower at 10 × ResNet-18." in readme
-    assert "10 × 1M" not in readme
-
-
-def test_the_readme_says_where_another_simulator_is_faster(tmp_path):
     records.append(tmp_path, run("simulate", 1.0, model="10M"))
     records.append(tmp_path, run("pfl", 0.7, model="10M"))
 
-    assert "`metisfl simulate` is slower at 10 × 10M." in page.with_figures(page.BEGIN + page.END, tmp_path)
+    text = page.render(tmp_path, tmp_path / "images")
+
+    assert "`metisfl run` is faster at 10 × 100k, about as fast at 10 × 10M and slower at 10 × ResNet-18." in text
+    assert "`metisfl simulate` is slower at 10 × 10M." in text
+
+
+def readme(folder):
+    return page.with_figures(page.BEGIN + page.END, folder)
+
+
+def test_the_readme_shows_the_fastest_other_system_even_if_it_is_faster(tmp_path):
+    times = {"simulate": 1.0, "pfl": 0.7, "flower": 2.0, "run": 3.0, "flower-legacy": 9.0, "nvflare-deployment": 6.0}
+    for system, seconds in times.items():
+        records.append(tmp_path, run(system, seconds, model="10M"))
+
+    assert [line for line in readme(tmp_path).splitlines() if "10 ×" in line] == [
+        "| Simulated, 10 × 10M | 1 s | pfl-research | 700 ms (0.7 ×) |",
+        "| Deployed with TLS, 10 × 10M | 3 s | NVIDIA FLARE | 6 s (2.0 ×) |",
+    ]
+
+
+def test_flowers_supernodes_are_on_the_page_but_not_in_the_readme(tmp_path):
+    records.append(tmp_path, run("run", 0.5, model="100k"))
+    assert "They are not in the table" in page.render(tmp_path, tmp_path / "images")
+    records.append(tmp_path, run("flower-deployment", 50.0, model="100k"))
+
+    text = page.render(tmp_path, tmp_path / "images")
+
+    assert "| 10 × 100k | 500 ms | 50 s (100 ×) |" in text
+    assert "They are not in the table" not in text
+    assert readme(tmp_path) == page.BEGIN + page.END
 
 
 @pytest.mark.parametrize(
@@ -163,10 +184,12 @@ def test_the_page_and_the_readme_say_whether_the_models_agree(tmp_path, output, 
     for system in SYSTEMS[1:]:
         records.append(tmp_path, run(system, model="10M", changes={**CHANGES, "outputs": [output, 1.0]}))
 
-    for text in (page.render(tmp_path, tmp_path / "images"), page.with_figures(page.BEGIN + page.END, tmp_path)):
-        assert verdict in text
-        assert "| 10 × 10M | 500 ms | 1 s (2.0 ×) | 1 s (2.0 ×) | 1 s (2.0 ×) |" in text
-        assert "| 10 × 10M | 1 s | 1 s (1.0 ×) | 1 s (1.0 ×) | 1 s (1.0 ×) |" in text
+    text = page.render(tmp_path, tmp_path / "images")
+
+    assert verdict in text
+    assert "| 10 × 10M | 500 ms | 1 s (2.0 ×) | 1 s (2.0 ×) | 1 s (2.0 ×) |" in text
+    assert "| 10 × 10M | 1 s | 1 s (1.0 ×) | 1 s (1.0 ×) | 1 s (1.0 ×) |" in text
+    assert ("different models" in readme(tmp_path)) == ("different models" in verdict)
 
 
 def test_the_sources_name_each_commit_with_its_systems(tmp_path):

@@ -1,0 +1,74 @@
+"""The README's one table of speed. Each row sets this project beside one other system on the same machine."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from benchmarks.compare import plan
+from benchmarks.compare.training.cases import DEPLOYMENTS, SIMULATORS, Case
+from benchmarks.report import comparisons, stress, words
+from benchmarks.report.comparisons import Comparison
+from benchmarks.report.training import Systems, Training, label
+
+CASES = (Case(10, "100k"), Case(10, "10M"))
+
+STRESS_SIZE = "50 × 1M"
+"""The size in the middle of the stress test's range."""
+
+_RESTARTING = "flower-deployment"
+"""This system is left out, because its time mostly measures how long PyTorch takes to start."""
+
+
+@dataclass(frozen=True)
+class Row:
+    title: str
+    seconds: float
+    other: str
+    other_seconds: float
+    run_counts: tuple[int, int]
+    """The number of runs behind each of the two times."""
+
+
+def training_rows(training: Training) -> list[Row]:
+    """A row for each case in which this project and another simulator or deployment were measured."""
+    kinds = {"Simulated": SIMULATORS, "Deployed with TLS": DEPLOYMENTS}
+    rows = [_beside_fastest(training, kind, systems, case) for kind, systems in kinds.items() for case in CASES]
+    return [row for row in rows if row]
+
+
+def stress_rows(rounds: Comparison) -> list[Row]:
+    """One row from the newest run with MetisFL 1.0, or none if that run has not measured this project, too."""
+    own = {**comparisons.of(plan.SAME_WORK), **stress.SIZES[STRESS_SIZE]}
+    original = {**comparisons.of(plan.ORIGINAL), **stress.SIZES[STRESS_SIZE]}
+    run = rounds.run_with(original)
+    seconds = run.seconds(**own)
+    original_seconds = run.seconds(**original)
+    if seconds is None or original_seconds is None:
+        return []
+    counts = (len(run.latest(**own)), len(run.latest(**original)))
+    return [Row(f"Stress test, {STRESS_SIZE}", seconds, stress.NAMES[plan.ORIGINAL], original_seconds, counts)]
+
+
+def table(rows: Sequence[Row]) -> str:
+    cells = []
+    for row in rows:
+        other_time = words.seconds_and_factor(row.other_seconds, row.other_seconds / row.seconds)
+        cells.append([row.title, words.seconds(row.seconds), row.other, other_time])
+    return words.table(["One round, learners × parameters", "This project", "Other system", "Its time"], cells)
+
+
+def repeats(rows: Sequence[Row]) -> str:
+    return words.runs([count for row in rows for count in row.run_counts])
+
+
+def _beside_fastest(training: Training, kind: str, systems: Systems, case: Case) -> Row | None:
+    own, *others = (system for system in systems if system != _RESTARTING)
+    seconds = training.median(case, own)
+    times = {system: time for system in others if (time := training.median(case, system))}
+    if seconds is None or not times:
+        return None
+    fastest = min(times, key=lambda system: times[system])
+    counts = training.run_counts()
+    title = f"{kind}, {label(case)}"
+    return Row(title, seconds, systems[fastest], times[fastest], (counts[case, own], counts[case, fastest]))
