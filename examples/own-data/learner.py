@@ -12,6 +12,6 @@ class HospitalLearner(TorchLearner):
 
     @classmethod
     def create_predictor(cls, trained):
-        from metisfl_learner.adapters.torch import torch_predictor  # Here, because sites of release 0.6.0 lack it.
+        from metisfl_learner.adapters.torch import torch_predictor
 
         return torch_predictor(build_model(), trained)

@@ -70,7 +70,7 @@ def test_no_person_changes_sides_or_training_learners_when_images_are_added(make
 
 
 def test_sites_of_earlier_releases_have_the_same_split(make_context, folder):
-    earlier = runpy.run_path(str(package_files("metisfl_cli") / "templates/images/earlier_sites.py"))["split_images"]
+    earlier = runpy.run_path(str(package_files("metisfl_cli") / "templates/images/in_memory.py"))["split_images"]
     arguments = (make_context(1, 2), folder, CLASSES, load)
     torch.testing.assert_close([list(images) for images in split_images(*arguments)], earlier(*arguments))
 

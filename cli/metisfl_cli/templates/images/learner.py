@@ -10,7 +10,7 @@ from metisfl_learner.images import read_image
 try:
     from metisfl_learner.image_sets import split_images
 except ImportError:
-    from earlier_sites import split_images
+    from in_memory import split_images
 
 SIZE = 32
 
@@ -54,7 +54,7 @@ class MyLearner(TorchLearner):
     @classmethod
     def create_predictor(cls, trained):
         """`metisfl predict` and `metisfl evaluate` call this. It must work without the training data."""
-        # Imported here, because sites of release 0.6.0 lack these. They never call this method.
+        # Imported here, because a site that only trains does not need these.
         from metisfl_learner.adapters.torch import torch_predictor
         from metisfl_learner.images import image_reader
 

@@ -95,7 +95,7 @@ class MyLearner(TorchLearner):
         rows = max(1, len(table.train.y)) * max(1, context.partition.count)
         weight_decay = (4 if table.classes else 0.6) / rows
         scheduler = falling_rate
-        # With differential privacy, only a plain network is trained. Sites of release 0.7.0 lack the first attribute.
+        # With differential privacy, only a plain network is trained.
         if getattr(context, "learners_add_noise", context.private_training):
             model.keep_plain()
             weight_decay, scheduler = 0, None
@@ -113,7 +113,7 @@ class MyLearner(TorchLearner):
     @classmethod
     def create_predictor(cls, trained):
         """`metisfl predict` and `metisfl evaluate` call this. It must work without the training data."""
-        # Imported here, because sites of release 0.6.0 lack this. They never call this method.
+        # Imported here, because a site that only trains does not need it.
         from metisfl_learner.adapters.torch import torch_predictor
 
         return torch_predictor(build_model(trained), trained)

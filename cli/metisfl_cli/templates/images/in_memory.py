@@ -1,4 +1,4 @@
-"""Lets sites with MetisFL 0.6 or 0.7 take part, with all their images in memory. Delete this file if there are none."""
+"""Keeps all images in memory. learner.py falls back on this at a site that lacks `metisfl_learner.image_sets`."""
 
 import zlib
 from pathlib import Path
@@ -8,7 +8,7 @@ from metisfl_learner.images import class_folders, find_images
 
 def split_images(context, folder, classes, load, person=None, augment=None):
     if person or augment:
-        raise ValueError("persons and augmentation need MetisFL 0.8.0 or later; upgrade this site")
+        raise ValueError("persons and augmentation need metisfl_learner.image_sets; upgrade MetisFL at this site")
     partition = context.partition_of(folder)
     holds_out_all = context.evaluator and not context.is_trained_on(folder)
     train = []
