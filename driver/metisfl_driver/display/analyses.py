@@ -10,7 +10,7 @@ from metisfl.display.formatting import printable
 from metisfl_driver.display.columns import in_columns
 from metisfl_reports.publication.views import views_of
 
-FOR_THE_TEAM = "these results are for the study's team; `metisfl results --publication` makes rounded ones to pass on"
+FOR_THE_TEAM = "these results are for the study's team; `metisfl results --publication` makes a publication to review"
 
 
 def analyses_lines(results: Mapping[str, AnalysisResult]) -> Iterator[str]:

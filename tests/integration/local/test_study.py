@@ -104,7 +104,7 @@ def test_the_masked_study_with_a_site_behind_a_policy_survives_a_killed_controll
         assert site.exit_status is None, site.log.read_text()
         os.kill(int(file.read_text()), signal.SIGKILL)
         assert (finish(run), finish(site)) == (0, 0)
-        assert "for the study's team; rounded ones are in out/publication" in run.log.read_text()
+        assert "for the study's team; review out/publication before you share it" in run.log.read_text()
         assert json.loads((folder / "out/publication/results.json").read_text())["odds"]["forPublication"]
     finally:
         for process in filter(None, (run, site)):

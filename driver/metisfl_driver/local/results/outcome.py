@@ -258,7 +258,7 @@ def _publication_line(outcome: Outcome, folder: RunFolder) -> str:
         noisy = f"the table's statistics have noise, within the study's ε of {outcome.privacy.budget:g}"
         return f"{noisy}; a copy to pass on is in {shown_path(folder.publication)}"
     exact = "the report's exact statistics of the table" if outcome.model_version is not None else "these results"
-    return f"{exact} are for the study's team; rounded ones are in {shown_path(folder.publication)}"
+    return f"{exact} are for the study's team; review {shown_path(folder.publication)} before you share it"
 
 
 def _next_steps(outcome: Outcome, folder: RunFolder, resume_command: str) -> list[str]:
