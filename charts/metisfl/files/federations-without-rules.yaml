@@ -139,8 +139,9 @@ spec:
                       such learners cause only a warning, because sites may have classes of their own.
                   withholdModel:
                     type: boolean
-                    description: Do not send the final model to sites that ask for it with `metisfl join --output`. They still
-                      receive every version that they train or evaluate.
+                    description: 'Do not hand the final model and the best version over to sites at the end. This does not
+                      keep the model secret: sites still download every version that they train or evaluate, which normally
+                      includes these two.'
                 type: object
                 default:
                   entrypoint: metisfl_learner.script.learner:ScriptLearner

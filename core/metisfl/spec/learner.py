@@ -55,8 +55,8 @@ class LearnerSpec(SpecModel):
     cause only a warning, because sites may have classes of their own."""
 
     withhold_model: bool | None = None
-    """Do not send the final model to sites that ask for it with `metisfl join --output`. They still receive every
-    version that they train or evaluate."""
+    """Do not hand the final model and the best version over to sites at the end. This does not keep the model secret:
+    sites still download every version that they train or evaluate, which normally includes these two."""
 
 
 _COMMAND = Setting("learner.command", has("learner.command"))

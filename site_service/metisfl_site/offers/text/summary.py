@@ -51,7 +51,7 @@ def asked(offer: Offer, own_parameters: Mapping[str, str]) -> Iterator[str]:
         yield row("rounds", f"at most {terms.rounds}" + ("" if terms.trains else ", in which this site only evaluates"))
         if terms.trains:
             yield row("training", _training(terms))
-        yield row("result", f"the final model is {'withheld' if terms.withhold_model else 'stored at this site'}")
+        yield row("result", f"the final model is {'not stored' if terms.withhold_model else 'stored'} at this site")
     else:
         yield row("result", f"{terms.kind.facts.result}, which the coordinator gets; no model is trained")
     yield row("connects to", offer.bundle.spec.endpoint)
