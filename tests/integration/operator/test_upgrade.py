@@ -133,6 +133,7 @@ SPECS = {
 @pytest.mark.parametrize(
     ("version", "reuse_values"),
     [
+        ("0.7.0", True),
         ("0.6.0", True),
         ("0.5.0", True),
         ("0.4.0", True),

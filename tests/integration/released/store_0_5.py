@@ -66,7 +66,7 @@ def store_project(machine: Machine, *more_options: str) -> None:
     folder.mkdir(parents=True, exist_ok=True)
     data, *options = PROJECTS[folder.name]
     if data == "images":
-        _write_images(folder / data)
+        write_images(folder / data)
     else:
         write_rows(folder / data)
     machine.metisfl("new", ".", "--data", data, *options, *more_options)
@@ -87,7 +87,7 @@ def write_rows(file: Path, rows: int = 600, seed: int = 0) -> None:
     table.to_csv(file, index=False)
 
 
-def _write_images(folder: Path) -> None:
+def write_images(folder: Path) -> None:
     random = np.random.default_rng(0)
     for channel, colour in enumerate(("red", "green")):
         (folder / colour).mkdir(parents=True)

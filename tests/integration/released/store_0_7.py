@@ -1,41 +1,44 @@
-"""Writes `stored_0_7.tar.xz`, which only has `interface.json`: what release 0.7.0 offers to programs.
+"""Writes `stored_0_7.tar.xz`: what release 0.7.0 leaves on a disk, and what it offers to programs.
 
-python -m tests.integration.released.store_0_7
+    python -m tests.integration.released.store_0_7
+
+The archive has the folders that `store_0_5` lists, without `examples`. The two sites of the regression project have
+their own files. Each project also has `archive.tar`, the archive of its run, and `predictions.csv`, which
+`metisfl predict` has written for the project's own data.
 """
 
 from __future__ import annotations
 
-import json
-import tarfile
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
-import httpx
-
+from tests.integration.released import store_0_6
 from tests.integration.released.machine import Machine
-from tests.integration.released.release import COMMITS, release_in
-from tests.integration.released.store_0_3 import describe_interface, write_trial
-from tests.integration.released.store_0_6 import ARCHIVES
-from tests.support.waiting import HANG_SECONDS
+from tests.integration.released.store_0_3 import storing
+from tests.integration.released.store_0_4 import store_script
+from tests.integration.released.store_0_5 import PROJECTS, store_asynchronous, store_project, write_rows
 
 STORED_0_7 = Path(__file__).with_name("stored_0_7.tar.xz")
-INTERFACES = ARCHIVES | {"0.7.0": STORED_0_7}
-"""The archives that have `interface.json`, by version."""
+ARCHIVES = store_0_6.ARCHIVES | {"0.7.0": STORED_0_7}
+"""The archives that have the folders of `store_0_3`, by version."""
 
 
 def main() -> None:
-    with TemporaryDirectory() as temporary:
-        folder = Path(temporary)
-        release = release_in(folder / "release", "0.7.0")
-        write_trial(folder)
-        with Machine(folder, release.environment).coordinating("federation.yaml", "run", "c"):
-            address = json.loads((folder / "run/endpoints.json").read_text())["http"]
-            headers = {"Authorization": f"Bearer {(folder / 'run/api-token').read_text().strip()}"}
-            answer = httpx.get(f"http://{address}/openapi.json", headers=headers, timeout=HANG_SECONDS, trust_env=False)
-        interface = describe_interface(release, COMMITS["0.7.0"], answer.raise_for_status().json())
-        (folder / "interface.json").write_text(json.dumps(interface))
-        with tarfile.open(STORED_0_7, "w:xz") as archive:
-            archive.add(folder / "interface.json", "./interface.json")
+    with storing("0.7.0", STORED_0_7) as (release, stored):
+
+        def machine(folder: str) -> Machine:
+            return Machine(stored / folder, release.environment)
+
+        store_script(machine("script"))
+        store_asynchronous(machine("asynchronous"))
+        store_project(machine("projects/classification"))
+        store_project(machine("projects/images"))
+        (stored / "projects" / "regression").mkdir()
+        write_rows(stored / "projects" / "regression" / "other.csv", rows=300, seed=1)
+        store_project(machine("projects/regression"), "--data", "other.csv")
+        for name, (data, *_) in PROJECTS.items():
+            project = machine(f"projects/{name}")
+            project.metisfl("predict", "trained", data, "-o", "predictions.csv")
+            project.metisfl("export", "./trained", "-o", "archive.tar")
 
 
 if __name__ == "__main__":

@@ -17,7 +17,7 @@ from metisfl_site.offers.settings import Site
 from tests.integration.released import interface
 from tests.integration.released.interface import breaks, part
 from tests.integration.released.release import ROOT, since
-from tests.integration.released.store_0_7 import INTERFACES
+from tests.integration.released.store_0_7 import ARCHIVES
 from tests.support.controller_rest import plain_client
 from tests.support.waiting import HANG_SECONDS
 
@@ -32,11 +32,11 @@ WITH_USED_NAMES = since("0.4.0")
 
 
 def interface_of(version):
-    with tarfile.open(INTERFACES[version]) as archive:
+    with tarfile.open(ARCHIVES[version]) as archive:
         return json.load(archive.extractfile("./interface.json"))
 
 
-@pytest.fixture(scope="module", params=INTERFACES)
+@pytest.fixture(scope="module", params=ARCHIVES)
 def released(request):
     return interface_of(request.param)
 

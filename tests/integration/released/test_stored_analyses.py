@@ -13,7 +13,7 @@ from metisfl_driver.local.folder.run_folder import RunFolder
 from tests.integration.released.machine import Machine, write_document
 from tests.integration.released.release import assert_contains, unpacked
 from tests.integration.released.store_0_3 import INTERRUPTED
-from tests.integration.released.store_0_6 import ARCHIVES
+from tests.integration.released.store_0_7 import ARCHIVES
 from tests.integration.released.trial import ANALYSES, JOIN, MAX_SUMS, POLICY, TRIAL, check_results, check_trees
 from tests.integration.released.trial_in_process import run_trial
 from tests.support.true_numbers import is_rounding
@@ -127,7 +127,7 @@ async def test_earlier_sums_count_towards_the_limit_of_the_policy(analyses):
 
 
 @pytest.mark.parametrize("removed", [0, 2])
-@pytest.mark.parametrize("version", ["0.4.0", "0.5.0", "0.6.0"])
+@pytest.mark.parametrize("version", ["0.4.0", "0.5.0", "0.6.0", "0.7.0"])
 async def test_the_rows_of_a_new_study_are_compared_with_the_stored_row_sets(tmp_path, version, removed):
     folder = unpacked(ARCHIVES[version], tmp_path, "analyses/complete")
     heading, *rows = (folder / "c.csv").read_text().splitlines(keepends=True)

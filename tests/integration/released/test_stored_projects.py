@@ -6,13 +6,14 @@ import json
 import re
 import sys
 
+import pandas as pd
 import pytest
 
 import metisfl
 from tests.integration.released.machine import Machine
 from tests.integration.released.release import unpacked
 from tests.integration.released.store_0_5 import PROJECT_ROUNDS, PROJECTS, predict, run_project
-from tests.integration.released.store_0_6 import ARCHIVES
+from tests.integration.released.store_0_7 import ARCHIVES
 
 pytestmark = pytest.mark.usefixtures("preloaded_torch")
 
@@ -20,7 +21,7 @@ NUMBER = re.compile(r"-?\d+\.?\d*")
 WRONG_SPLIT = {"ClassesDiffer", "ExamplesRepeated", "HeldOutExamplesTrained", "SplitChanged"}
 
 
-@pytest.fixture(params=["0.5.0", "0.6.0"])
+@pytest.fixture(params=["0.5.0", "0.6.0", "0.7.0"])
 def machine(request, name, tmp_path):
     return Machine(unpacked(ARCHIVES[request.param], tmp_path, f"projects/{name}"))
 
@@ -85,6 +86,16 @@ def test_the_command_predicts_for_a_stored_run_as_its_script_did(machine, name, 
     assert NUMBER.split(now.out) == NUMBER.split(before)
     assert numbers_in(now.out) == pytest.approx(numbers_in(before), abs=0.011)
     assert "warning" not in now.err
+
+
+@pytest.mark.parametrize("source", ["./trained", "archive.tar"])
+@pytest.mark.parametrize("project", PROJECTS)
+def test_the_code_that_a_run_of_0_7_0_has_kept_predicts_the_same(project, source, tmp_path):
+    folder = unpacked(ARCHIVES["0.7.0"], tmp_path, f"projects/{project}")
+    (folder / "learner.py").unlink()
+    Machine(folder).metisfl("predict", source, PROJECTS[project][0], "-o", "today.csv")
+    now, before = (pd.read_csv(folder / file) for file in ("today.csv", "predictions.csv"))
+    pd.testing.assert_frame_equal(now, before, rtol=1e-4, atol=1e-4)
 
 
 def numbers_in(text):

@@ -2,7 +2,7 @@
 
 Those of 0.2.0.dev have frozen tensors, masks and aggregators. Those of 0.2.0 have CKKS, a table, and a simulation.
 Those of 0.5.0 are asynchronous, or have fingerprints of their examples. Those of 0.6.0 are asynchronous with
-balanced steps, or have a site that has left.
+balanced steps, or have a site that has left. That of 0.7.0 has balanced steps too.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from tests.integration.released.store_0_2_dev import ROUNDS, STORED_0_2_DEV, STO
 from tests.integration.released.store_0_4 import RUN
 from tests.integration.released.store_0_5 import STORED_0_5, VERSIONS
 from tests.integration.released.store_0_6 import STORED_0_6
+from tests.integration.released.store_0_7 import ARCHIVES
 
 RESUME = ("--output", "run", "--resume")
 RESTORE = ("--output", "restored", "--from", "archive.tar")
@@ -106,8 +107,9 @@ def test_an_asynchronous_run_continues_with_the_defaults_of_its_release(tmp_path
     assert "SettingsChanged" not in {each["reason"] for each in summary["warnings"]}
 
 
-def test_an_asynchronous_run_with_balanced_steps_keeps_its_versions_and_their_weights(tmp_path):
-    folder = unpacked(STORED_0_6, tmp_path, "asynchronous")
+@pytest.mark.parametrize("version", ["0.6.0", "0.7.0"])
+def test_an_asynchronous_run_with_balanced_steps_keeps_its_versions_and_their_weights(version, tmp_path):
+    folder = unpacked(ARCHIVES[version], tmp_path, "asynchronous")
 
     def task_weights():
         with closing(sqlite3.connect(folder / "run" / "history.sqlite")) as history:
