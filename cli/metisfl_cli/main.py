@@ -80,12 +80,14 @@ def main() -> None:
     """Federated learning from one YAML file: on this machine, or in Kubernetes.
 
     \b
-    Examples:
-      metisfl new digits && cd digits       start a project
-      metisfl run .                         train on this machine
-      metisfl submit .                      train in a cluster
-      metisfl watch digits                  follow the progress
-      metisfl describe digits               find out why it does not run
-      metisfl model get digits              fetch the trained model
-      metisfl report digits                 save its report
+    Example with your own table:
+      metisfl new heart --data heart.csv --target disease  # write a project
+      metisfl run heart --output trained                   # train on this machine
+      metisfl predict trained new.csv -o predictions.csv   # apply the model
+
+    \b
+    The same project in a cluster:
+      metisfl submit heart --watch                         # train in pods
+      metisfl describe heart                               # explain a problem
+      metisfl model get heart --version result             # fetch the model
     """
