@@ -46,8 +46,7 @@ nav:
       - Keras, JAX, scikit-learn and Flower: learners/frameworks.md
       - Training scripts: learners/scripts.md
       - GPUs: learners/gpus.md
-      - Predicting and scoring: learners/prediction.md
-      - Exporting and importing models: learners/export.md
+      - Predicting and exporting: learners/prediction.md
   - Tables:
       - Tables: tables/columns.md
       - Files of tables: tables/files.md
@@ -83,17 +82,17 @@ nav:
       - Confinement: operations/confinement.md
       - Deciding on studies: operations/stewards.md
       - Delivering models and metrics: operations/output.md
-      - Troubleshooting and alerts: operations/alerts.md
+      - Troubleshooting and monitoring: operations/alerts.md
       - Upgrading: operations/upgrading.md
   - Measurements:
       - Benchmarks: measurements/benchmarks.md
-      - Speed of features: measurements/speed.md
+      - Speed and exactness: measurements/speed.md
       - Accuracy: measurements/accuracy.md
-      - Analyses against the libraries: measurements/analyses.md
       - Cost of privacy: measurements/cost-of-privacy.md
   - Internals:
       - Architecture: internals/architecture.md
   - Reference:
+      - Commands: reference/commands.md
       - Federation: reference/api.md
       - A site's files: reference/site.md
       - Features that work together: reference/compatibility.md
@@ -101,4 +100,7 @@ nav:
       - REST API: reference/rest.md
       - Settings and exit statuses: reference/settings.md
       - Warnings: reference/warnings.md
+      - File formats: reference/formats.md
+      - Disclosure rules: reference/disclosure.md
+      - Alerts: reference/alerts.md
       - Prometheus metrics: reference/metrics.md

@@ -124,7 +124,7 @@ rules:
   enabled: false
   # Labels for the PrometheusRule, by which your Prometheus selects it. If empty, they are looked up as for monitors.
   labels: {}
-  # Address of the page that alerts link to, each to the heading with its name. Default: docs/operations/alerts.md of this release.
+  # Address of the page that alerts link to, each to the heading with its name. Default: docs/reference/alerts.md of this release.
   runbookUrl: ""
 
 dashboards:

@@ -17,7 +17,7 @@ spec:
     - alert: MetisflOperatorAbsent
       annotations:
         description: Running federations continue. New federations do not start, and changes have no effect.
-        runbook_url: docs/operations/alerts.md#metisfloperatorabsent
+        runbook_url: docs/reference/alerts.md#metisfloperatorabsent
         summary: Prometheus finds no active MetisFL operator
       expr: absent(metisfl_operator_leader) or max(metisfl_operator_leader) == 0
       for: 5m
@@ -27,7 +27,7 @@ spec:
       annotations:
         description: '{{ $labels.pod }} has been behind the API server for {{ $value }} s. After 180 s its liveness probe
           restarts it.'
-        runbook_url: docs/operations/alerts.md#metisfloperatorwatchbehind
+        runbook_url: docs/reference/alerts.md#metisfloperatorwatchbehind
         summary: The MetisFL operator receives no changes
       expr: max by (namespace, pod) (metisfl_operator_watch_lag_seconds) > 120
       labels:
@@ -35,7 +35,7 @@ spec:
     - alert: MetisflOperatorErrors
       annotations:
         description: '{{ $labels.pod }} cannot create or update the objects of federations.'
-        runbook_url: docs/operations/alerts.md#metisfloperatorerrors
+        runbook_url: docs/reference/alerts.md#metisfloperatorerrors
         summary: The MetisFL operator keeps failing
       expr: sum by (namespace, pod) (rate(metisfl_operator_reconciles_total{result="error"}[10m])) > 0.05
       for: 10m
@@ -45,7 +45,7 @@ spec:
       annotations:
         description: Namespace {{ $labels.federation_namespace }} or the operator's Role in it is missing. Its federations
           are not served.
-        runbook_url: docs/operations/alerts.md#metisflnamespacerefused
+        runbook_url: docs/reference/alerts.md#metisflnamespacerefused
         summary: The MetisFL operator has no access to a namespace
       expr: max by (namespace, federation_namespace) (metisfl_operator_namespace_refused) == 1
       for: 5m
@@ -57,7 +57,7 @@ spec:
       annotations:
         description: '`metisfl describe {{ $labels.federation }} -n {{ $labels.federation_namespace }}` says why the controller
           does not run.'
-        runbook_url: docs/operations/alerts.md#metisflcontrollerunavailable
+        runbook_url: docs/reference/alerts.md#metisflcontrollerunavailable
         summary: A federation has no controller
       expr: count_over_time(group by (federation_namespace, federation) ( metisfl_operator_federation_condition{condition="ControllerAvailable",
         status="False", reason!~"Suspended|Queued|Expired|Failed"} )[15m:1m]) > 10
@@ -68,7 +68,7 @@ spec:
       annotations:
         description: '`metisfl describe {{ $labels.federation }} -n {{ $labels.federation_namespace }}` says what has to be
           corrected.'
-        runbook_url: docs/operations/alerts.md#metisflfederationblocked
+        runbook_url: docs/reference/alerts.md#metisflfederationblocked
         summary: The operator cannot apply a federation
       expr: count_over_time(group by (federation_namespace, federation) ( metisfl_operator_federation_condition{condition="Progressing",
         status="False", reason!~"Suspended|Queued|Completed|Failed"} unless ignoring (condition) metisfl_operator_federation_condition{condition=~"ControllerAvailable|LearnersReady"}
@@ -79,7 +79,7 @@ spec:
     - alert: MetisflFederationFailed
       annotations:
         description: '`metisfl describe {{ $labels.federation }} -n {{ $labels.federation_namespace }}` gives the reason.'
-        runbook_url: docs/operations/alerts.md#metisflfederationfailed
+        runbook_url: docs/reference/alerts.md#metisflfederationfailed
         summary: A federation has failed
       expr: group by (federation_namespace, federation) (metisfl_operator_federation_condition{condition="Failed", status="True"})
         unless on (federation_namespace, federation) ( last_over_time(metisfl_operator_federation_condition{condition="Failed",
@@ -92,7 +92,7 @@ spec:
       annotations:
         description: '`metisfl describe {{ $labels.federation }} -n {{ $labels.federation_namespace }}` lists the learners
           and their problems.'
-        runbook_url: docs/operations/alerts.md#metisfllearnersmissing
+        runbook_url: docs/reference/alerts.md#metisfllearnersmissing
         summary: Learners are missing
       expr: count_over_time(group by (federation_namespace, federation) ( metisfl_operator_federation_condition{condition="LearnersReady",
         status="False", reason!~"ScaledDown|Starting|WaitingForSites"} and on (federation_namespace, federation) metisfl_operator_federation_condition{condition="ControllerAvailable",
@@ -111,7 +111,7 @@ spec:
       annotations:
         description: '`metisfl describe {{ $labels.federation }} -n {{ $labels.federation_namespace }}` gives the Gateway''s
           reason.'
-        runbook_url: docs/operations/alerts.md#metisflroutenotaccepted
+        runbook_url: docs/reference/alerts.md#metisflroutenotaccepted
         summary: Sites cannot connect through the Gateway
       expr: count_over_time(group by (federation_namespace, federation) ( metisfl_operator_federation_condition{condition="RouteAccepted",
         status="False"} and on (federation_namespace, federation) metisfl_operator_federation_condition{condition="Progressing",
@@ -122,7 +122,7 @@ spec:
     - alert: MetisflSiteAwaited
       annotations:
         description: '{{ $labels.namespace }}/{{ $labels.federation }} is waiting for the site {{ $labels.group }}.'
-        runbook_url: docs/operations/alerts.md#metisflsiteawaited
+        runbook_url: docs/reference/alerts.md#metisflsiteawaited
         summary: Training waits for a site
       expr: max by (namespace, federation, group) (metisfl_awaited_sites) > 0
       for: 15m
@@ -131,7 +131,7 @@ spec:
     - alert: MetisflLearnerStalled
       annotations:
         description: The work of {{ $labels.learner }} in {{ $labels.namespace }}/{{ $labels.federation }} has stopped advancing.
-        runbook_url: docs/operations/alerts.md#metisfllearnerstalled
+        runbook_url: docs/reference/alerts.md#metisfllearnerstalled
         summary: A learner makes no progress
       expr: max by (namespace, federation, learner) (metisfl_work_stalled) > 0
       for: 5m
@@ -141,7 +141,7 @@ spec:
       annotations:
         description: '{{ $labels.namespace }}/{{ $labels.federation }} has finished no round for two hours, although learners
           take part in one.'
-        runbook_url: docs/operations/alerts.md#metisflroundsstalled
+        runbook_url: docs/reference/alerts.md#metisflroundsstalled
         summary: A round does not end
       expr: count_over_time((max by (namespace, federation) (metisfl_learners{state="participating"}) > 0)[125m:1m]) > 120
         and sum by (namespace, federation) (increase(metisfl_rounds_committed_total[2h])) == 0 unless max by (namespace, federation)
@@ -153,7 +153,7 @@ spec:
       annotations:
         description: '{{ $labels.namespace }}/{{ $labels.federation }} has rejected {{ $value | humanize }} uploads within
           half an hour.'
-        runbook_url: docs/operations/alerts.md#metisfluploadsrejected
+        runbook_url: docs/reference/alerts.md#metisfluploadsrejected
         summary: The controller rejects updates
       expr: sum by (namespace, federation) (increase(metisfl_uploads_total{outcome="rejected"}[30m])) > 10
       labels:
@@ -162,7 +162,7 @@ spec:
       annotations:
         description: '{{ $labels.namespace }}/{{ $labels.federation }} cannot write to spec.output. Versions that wait: {{
           $value }}.'
-        runbook_url: docs/operations/alerts.md#metisfloutputfailing
+        runbook_url: docs/reference/alerts.md#metisfloutputfailing
         summary: Models do not reach their destination
       expr: sum by (namespace, federation) (metisfl_output_pending) > 0 and sum by (namespace, federation) (increase(metisfl_output_uploads_total{outcome="failed"}[15m]))
         > 0

@@ -286,10 +286,10 @@ def test_a_release_for_some_namespaces_reads_its_own_operator(tmp_path: Path, re
 
 
 def test_every_alert_has_a_section_in_the_runbook(rules: Rules) -> None:
-    headings = re.findall(r"^## (Metisfl\w+)$", (ROOT / "docs" / "operations" / "alerts.md").read_text(), re.MULTILINE)
+    headings = re.findall(r"^## (Metisfl\w+)$", (ROOT / "docs" / "reference" / "alerts.md").read_text(), re.MULTILINE)
     assert headings == list(rules)
     for name, rule in rules.items():
-        assert rule["annotations"]["runbook_url"] == f"docs/operations/alerts.md#{name.lower()}"
+        assert rule["annotations"]["runbook_url"] == f"docs/reference/alerts.md#{name.lower()}"
 
 
 def test_the_runbook_may_be_elsewhere(render: Render) -> None:

@@ -122,6 +122,29 @@ def test_nothing_advises_installing_the_project_from_pypi() -> None:
     assert [file for file in texts if by_name.search(file.read_text())] == []
 
 
+def test_what_users_copy_names_no_release() -> None:
+    templates = [file for file in (ROOT / "cli/metisfl_cli/templates").glob("*/*.*") if file.suffix != ".txt"]
+    copied = [*templates, *ROOT.glob("examples/*/*.py"), *ROOT.glob("examples/*/*.yaml"), *ROOT.glob("docs/start/*.md")]
+    history = re.compile(r"(release|MetisFL) \d+\.\d|earlier[ _](release|site)")
+    assert [file for file in copied if history.search(file.read_text())] == []
+
+
+def test_the_help_and_the_readme_show_the_same_first_steps() -> None:
+    first_steps = main.help.partition("Example with your own table:\n")[2].partition("\n\n")[0]
+    shown = [shlex.split(line, comments=True)[1:] for line in first_steps.splitlines()]
+    assert [words[0] for words in shown] == ["new", "run", "predict"]
+    assert list(commands(ROOT / "README.md"))[:3] == shown
+
+
+def test_the_architecture_names_each_package_and_subpackage() -> None:
+    page = (ROOT / "docs" / "internals" / "architecture.md").read_text()
+    named = {part for name in re.findall(r"`([\w/]+)`", page) for part in name.split("/")}
+    packages = [file.parent for file in ROOT.glob("*/metisfl*/__init__.py")]
+    subpackages = [file.parent for package in packages for file in package.glob("*/__init__.py")]
+    described = [*packages, *(each for each in subpackages if each.parent.name != "metisfl_bench")]
+    assert [folder.relative_to(ROOT) for folder in described if folder.name not in named] == []
+
+
 def test_every_page_is_in_the_navigation() -> None:
     listed = re.findall(r"\S+/\S+\.md$", (ROOT / "mkdocs.yml").read_text().partition("\nnav:")[2], re.MULTILINE)
     assert sorted(listed) == sorted(str(page.relative_to(ROOT / "docs")) for page in ROOT.glob("docs/*/*.md"))

@@ -20,6 +20,7 @@ from metisfl.sites.policy import PolicySpec, read_policy
 from metisfl.spec import FederationSpec, SpecError
 from metisfl.spec.loading import FederationFile
 from metisfl_cli.main import main
+from metisfl_controller.rounds.values.panels import Comparison, Panel
 from metisfl_site.offers.settings import SiteSpec
 from tests.support.doc_pages import PAGES, ROOT, SHOWN
 
@@ -240,6 +241,20 @@ def test_pages_that_code_and_charts_name_exist() -> None:
     if not named:
         pytest.skip("not a git checkout")
     assert {page for page in named if not exists(page)} == set()
+
+
+def test_the_example_of_changing_sites_names_the_versions_that_the_controller_would_choose() -> None:
+    page = (ROOT / "docs" / "training" / "evaluation.md").read_text()
+    rows = re.findall(r"^\| (\d) \| ([A-C, ]+) \| ([\d.]+) \| (\d) \|(.*)\|$", page, re.MULTILINE)
+    assert len(rows) == 6
+    comparison, losses, evaluated_again = Comparison(), {}, []
+    for version, sites, loss, result, remark in rows:
+        comparison.add(int(version), Panel(dict.fromkeys(sites.split(", "), 100)))
+        losses[int(version)] = float(loss)
+        if again := re.search(r"Version (\d) is evaluated .* has (\d\.\d+)", remark):
+            losses[int(again[1])] = float(again[2])
+            evaluated_again.append(int(again[1]))
+        assert min([*evaluated_again, *comparison.versions()], key=losses.__getitem__) == int(result)
 
 
 @pytest.mark.parametrize(

@@ -215,8 +215,8 @@ A key that is there twice could hide the pods from their selector.
 {{- define "metisfl.alerts" -}}
 {{- $page := .Values.rules.runbookUrl -}}
 {{- if not $page -}}
-{{- $page = "docs/operations/alerts.md" -}}
-{{- with .Chart.Sources }}{{ $page = printf "%s/blob/v%s/docs/operations/alerts.md" (first .) $.Chart.AppVersion }}{{ end -}}
+{{- $page = "docs/reference/alerts.md" -}}
+{{- with .Chart.Sources }}{{ $page = printf "%s/blob/v%s/docs/reference/alerts.md" (first .) $.Chart.AppVersion }}{{ end -}}
 {{- end -}}
 {{- $alerts := .Files.Get "files/alerts.yaml" | fromYaml -}}
 {{- range $group := $alerts.groups -}}

@@ -1,4 +1,4 @@
-"""The rules that keep a result from showing a few persons or a few sites (docs/privacy/disclosure.md). Pure.
+"""The rules that keep a result from showing a few persons or a few sites (docs/reference/disclosure.md). Pure.
 
 Each rule holds for any values and any coding, and is judged from sums, so that it also works under masks.
 
