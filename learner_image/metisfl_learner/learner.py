@@ -643,7 +643,7 @@ class Learner(ABC):
     (one request from the controller to train or evaluate) fails. After three consecutive tasks have failed, the process
     exits with an error message.
 
-    The time limit for running your constructor and `initial_weights` is one hour.
+    Your constructor and `initial_weights` may take hours. docs/training/protocols.md says how long a run waits.
 
     Your code (in `context.state`), framework adapters, the codecs that compress updates, and the SCAFFOLD algorithm
     keep state at the learner between rounds. The learner's state directory holds two checkpoints of this state: one
@@ -712,6 +712,12 @@ class Learner(ABC):
     def _initial_views(self) -> Weights:
         """Return `initial_weights` for checks that only read them at once. An adapter need not copy them for that."""
         return self.initial_weights()
+
+    @property
+    def _only_reads_weights(self) -> bool:
+        """Whether a task is known to leave the given weights unchanged. `torch.from_numpy` can write even to read-only
+        arrays."""
+        return False
 
     def train_labels(self) -> Any:
         """Return the class of each training example, or None if the examples have no classes. The command

@@ -134,9 +134,9 @@ class PreparedLearner:
 
     def weights(self, model: Buffer) -> Weights:
         """Return a flat buffer as read-only arrays for the learner's code."""
-        views: dict[str, Any] = self.layout.views(model)
-        for view in views.values():
-            view.flags.writeable = False
+        read_only = model.view()
+        read_only.flags.writeable = False
+        views: dict[str, Any] = self.layout.views(read_only)
         return views | {name: views[same_as] for name, same_as in self._second_names.items()}
 
     def method(self, name: str) -> str:

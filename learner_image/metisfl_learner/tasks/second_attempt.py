@@ -40,14 +40,14 @@ def with_second_attempt(
         return work()
 
     context = prepared.context
-    checksum = xxhash.xxh3_64_intdigest(model.data)
+    checksum = None if prepared.learner._only_reads_weights else xxhash.xxh3_64_intdigest(model.data)
     try:
         return work()
     except RaisedError as error:
         if progress.cancelled or _is_refusal(error.origin):
             raise
         # A framework can train in the memory that it is given. The model to start from is then gone.
-        if xxhash.xxh3_64_intdigest(model.data) != checksum:
+        if checksum is not None and xxhash.xxh3_64_intdigest(model.data) != checksum:
             raise
         context.logger.warning("the learner's code gets one more attempt: %s", error, exc_info=error.__cause__)
         shareable_cause = error.origin.shared if isinstance(error.origin, ConfidentialError) else ""

@@ -2,6 +2,8 @@
 
 Each client must get an instance that behaves like a new one. That holds if the constructor knows nothing of the client,
 has the same result each time, and if that result can be restored. All three are checked.
+
+The weights are restored too, although each task loads others, because `load_client` runs first and may read them.
 """
 
 from __future__ import annotations

@@ -471,3 +471,32 @@ class CopiesRandomWeights(RandomWeights):
 def test_a_copy_of_random_weights_is_not_replaced_by_the_federation(tmp_path):
     _, (warnings, *_), *_ = answers(tmp_path / "kept", CopiesRandomWeights)
     assert "differs between new instances" in warnings["LearnerNotKept"]
+
+
+class EvaluatesInPlace(RandomWeights):
+    def load_client(self):
+        self.set_examples(*2 * [(torch.randn(8, 4), torch.arange(8) % 3)])
+
+    def evaluate_before_training(self, weights, task):
+        torch.from_numpy(weights["bias"]).add_(1)
+        return super().evaluate_before_training(weights, task)
+
+
+@pytest.mark.filterwarnings("ignore:The given NumPy array is not writable")
+def test_a_subclass_of_the_adapter_that_writes_to_the_weights_does_not_change_the_next_ones_model(tmp_path):
+    worker, _, model = introduced(tmp_path / "kept", EvaluatesInPlace)
+    assert uploaded(worker, "a-0", model) == uploaded(worker, "a-0", None)
+
+
+class ReadsWeights(RandomWeights):
+    def __init__(self, context):
+        torch.manual_seed(0)
+        super().__init__(context)
+
+    def load_client(self):
+        inputs = torch.randn(8, 4)
+        self.set_examples((inputs, self.model(inputs).detach().roll(1, dims=1).softmax(1)), None)
+
+
+def test_load_client_sees_the_weights_of_the_constructor(tmp_path, monkeypatch):
+    assert answers(tmp_path / "kept", ReadsWeights) == of_new_instances(tmp_path / "new", ReadsWeights, monkeypatch)

@@ -192,7 +192,7 @@ class LightningLearner(ModuleLearner):
         ends_with_one_example = isinstance(self._train, DatasetBatches) and self.train_examples % batch_size == 1
         # The last example is not alone if it was merged into the previous batch.
         ends_with_one_example &= batches_per_epoch * batch_size > self.train_examples
-        if ends_with_one_example and normalises_batches(self.model):
+        if ends_with_one_example and normalises_batches(self.model.modules()):
             batches = without_last(batches, batches_per_epoch, task.usage)
             length -= length // batches_per_epoch
         return Epochs(batches, length, self._train.dataset, batch_size)

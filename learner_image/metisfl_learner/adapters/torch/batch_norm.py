@@ -11,6 +11,7 @@ from torch.nn.modules.dropout import _DropoutNd
 
 from metisfl.text import listed
 from metisfl_learner.adapters.torch.tensors.parameter_names import memory_of
+from metisfl_learner.adapters.torch.tensors.structure import Structure
 from metisfl_learner.checks.example_sets.forms import (
     batch_size,
 )
@@ -19,7 +20,7 @@ from metisfl_learner.context.usage import Usage
 _SHOWN_LAYERS = 8
 
 
-def frozen_norms(model: nn.Module, warn: Callable[[str, str], None]) -> list[nn.Module]:
+def frozen_norms(structure: Structure, warn: Callable[[str, str], None]) -> list[nn.Module]:
     """Return the normalisation layers that the user has frozen by putting them into evaluation mode.
 
     The mode alone does not show this intention, because pretrained models are often loaded in evaluation mode. A layer
@@ -27,9 +28,12 @@ def frozen_norms(model: nn.Module, warn: Callable[[str, str], None]) -> list[nn.
     siblings seems to be in evaluation mode merely from loading. `warn` gets the names of the frozen layers, and of
     those for which the intention is unclear.
     """
+    if all(layer.training for layer in structure.layers if isinstance(layer, _NormBase)):
+        return []
+
     frozen: dict[str, nn.Module] = {}
     unclear = []
-    for path, parent in model.named_modules():
+    for path, parent in structure.module.named_modules():
         for name, layer in parent.named_children():
             if not isinstance(layer, _NormBase) or layer.training:
                 continue
@@ -89,9 +93,9 @@ def names_without_batch_norm(model: nn.Module) -> list[str]:
     ]
 
 
-def normalises_batches(model: nn.Module) -> bool:
-    """Return whether a model uses the mean and variance of its batches."""
-    return any(isinstance(module, _BatchNorm) and module.training for module in model.modules())
+def normalises_batches(layers: Iterable[nn.Module]) -> bool:
+    """Return whether one of a model's layers uses the mean and variance of its batches."""
+    return any(isinstance(layer, _BatchNorm) and layer.training for layer in layers)
 
 
 def without_single_examples(batches: Iterable[Any], usage: Usage | None = None) -> Iterator[Any]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 
 import torch
 from torch import Tensor
@@ -27,13 +27,18 @@ def accelerators_of(tensors: Iterable[Tensor]) -> list[torch.device]:
     return list(dict.fromkeys(tensor.device for tensor in tensors if tensor.device.type not in ("cpu", "meta")))
 
 
+def seeded(seed: int, tensors: Iterable[Tensor] = ()) -> AbstractContextManager[None]:
+    """Do what `seeded_on` does, for the devices of `tensors`."""
+    return seeded_on(seed, accelerators_of(tensors))
+
+
 @contextmanager
-def seeded(seed: int, tensors: Iterable[Tensor] = ()) -> Iterator[None]:
-    """Seed the generators of the CPU and of the devices of `tensors` during the block, and restore them afterwards."""
+def seeded_on(seed: int, accelerators: Iterable[torch.device]) -> Iterator[None]:
+    """Seed the generators of the CPU and of these devices during the block, and restore them afterwards."""
     with ExitStack() as restore:
         restore.callback(torch.set_rng_state, torch.get_rng_state())
         torch.default_generator.manual_seed(seed)
-        for device in accelerators_of(tensors):
+        for device in accelerators:
             backend = torch.get_device_module(device)
             restore.callback(backend.set_rng_state, backend.get_rng_state(device), device)
             # torch.manual_seed would also seed devices that others use, and that are not restored.

@@ -46,6 +46,7 @@ from metisfl_learner.adapters.torch.privacy.single_examples import SingleExample
 from metisfl_learner.adapters.torch.schedules import Interval, Schedule, SchedulerFactory
 from metisfl_learner.adapters.torch.steps import TorchSteps
 from metisfl_learner.adapters.torch.tensors.buffers import restored_buffers
+from metisfl_learner.adapters.torch.tensors.modes import set_mode
 from metisfl_learner.adapters.torch.tensors.parameter_names import first_names, parameters_in_state
 from metisfl_learner.adapters.torch.tensors.sending import Send
 from metisfl_learner.checks.advice import describing
@@ -59,6 +60,7 @@ from metisfl_learner.compat.members import documented
 from metisfl_learner.learner import (
     Capability,
     Evaluation,
+    Learner,
     LearnerContext,
     Reusable,
     TrainingResult,
@@ -73,6 +75,8 @@ _TRIAL_RATE = 0.01
 
 _TRIED_EXAMPLES = 256
 """The most examples that are read to find out whether the loss compares them. Usually the first few show it."""
+
+_GETTING_WEIGHTS = ("train", "train_without_copy", "evaluate", "evaluate_before_training", "evaluate_without_training")
 
 _MIN_COMPARED_EXAMPLES = 2
 _MAX_COMPARED_EXAMPLES = 4
@@ -234,6 +238,11 @@ class TorchLearner(ModuleLearner):
 
     _own_train = train
 
+    @property
+    def _only_reads_weights(self) -> bool:
+        defining_modules = {getattr(getattr(self, name), "__module__", None) for name in _GETTING_WEIGHTS}
+        return defining_modules <= {__name__, ModuleLearner.__module__, Learner.__module__}
+
     def train_without_copy(self, weights: Weights, task: TrainingTask) -> TrainingResult:
         # Code that overrides or wraps `train` may keep or change the result, or read the gradients.
         if self.train != self._own_train:
@@ -241,14 +250,14 @@ class TorchLearner(ModuleLearner):
         try:
             return self._train_module(weights, task, self._views)
         finally:
-            self.model.zero_grad(set_to_none=True)  # frees memory for the caller's copy
+            for parameter in self._model_structure.parameters:
+                parameter.grad = None  # frees memory for the caller's copy
 
     def _train_module(self, weights: Weights, task: TrainingTask, trained: Callable[[], Weights]) -> TrainingResult:
         """Train the module for a task. `trained` is called afterwards to get the weights, as copies or as views."""
         if task.privacy is not None and task.privacy.is_shared:
             return self._submit_gradients(weights, task, task.privacy)
 
-        self._set_mode(training=True)
         with self._during_training(weights, task) as batches:
             scaler = self._loss_scale.scaler(self._device) if self._loss_scale else None
             parameters = self._trainable_parameters()
@@ -417,11 +426,14 @@ class TorchLearner(ModuleLearner):
         with _unchanged(self.model):
             return bytes_per_example(self.model, self._forward, next(self._parts([self._test.first()])))
 
+    def _enter_training_mode(self) -> None:
+        self._set_mode(training=True)
+
     def _set_mode(self, *, training: bool) -> None:
         """Switch the model to training or evaluation mode. Frozen normalisation layers stay in evaluation mode."""
         vars(self).pop("_device", None)
         frozen = self._frozen_norms
-        self.model.train(training)
+        set_mode(self._model_structure, training=training)
         for layer in frozen:
             layer.eval()
 
@@ -429,10 +441,11 @@ class TorchLearner(ModuleLearner):
     def _frozen_norms(self) -> list[nn.Module]:
         """The frozen normalisation layers. They are found before the first change of mode, so that a subclass may
         freeze layers at the end of its constructor."""
-        return frozen_norms(self.model, self.context.warn)
+        return frozen_norms(self._model_structure, self.context.warn)
 
     def _try_to_train(self) -> None:
         """Do what a training task does with one batch, but leave the model as it is."""
+        self._refresh_structure()
         self._set_mode(training=True)
         parameters = self._trainable_parameters()
         optimizer = self._optimizer(parameters, _TRIAL_RATE)
@@ -452,6 +465,7 @@ class TorchLearner(ModuleLearner):
 
     def _try_to_evaluate(self) -> None:
         """Evaluate one batch and discard the result, so that errors are raised before the first task."""
+        self._refresh_structure()
         self._set_mode(training=False)
         with torch.no_grad(), self._autocast():
             batch = next(self._parts([self._test.first()]))
@@ -465,7 +479,7 @@ class TorchLearner(ModuleLearner):
                     self._default_means(outputs, targets)
 
     def _trainable_parameters(self) -> list[nn.Parameter]:
-        parameters = [p for p in self.model.parameters() if p.requires_grad]
+        parameters = list(self._model_structure.trainable)
         if not parameters:
             raise ValueError("no parameter of the model requires a gradient, so there is nothing to train")
         return parameters
@@ -477,7 +491,7 @@ class TorchLearner(ModuleLearner):
         """
         if self._lr_schedule is not None:
             batches = self._lr_schedule.over(batches, optimizer, task, self._train.an_epoch(task))
-        if not normalises_batches(self.model):
+        if not normalises_batches(self._model_structure.layers):
             return batches
         if self._micro_batch_size and self._micro_batch_size < self._train.size(task):
             self.context.warn(
@@ -500,7 +514,6 @@ class TorchLearner(ModuleLearner):
 
     def _submit_gradients(self, weights: Weights, task: TrainingTask, privacy: PrivateTraining) -> TrainingResult:
         """Submit the clipped gradient sums of one batch, for a step with shared noise. The weights stay unchanged."""
-        self._set_mode(training=True)
         with self._during_training(weights, task):
             parameters = self._shared_parameters()
             optimizer = self._optimizer(list(parameters.values()), _TRIAL_RATE)

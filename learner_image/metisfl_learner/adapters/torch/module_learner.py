@@ -17,7 +17,7 @@ from metisfl_learner.adapters.kept_arrays import KeptArrays
 from metisfl_learner.adapters.stepped import stepped_tensors, warn_of_unsent
 from metisfl_learner.adapters.torch.batches import Collate, Examples, LoaderBatches, batches_of, labels_of
 from metisfl_learner.adapters.torch.export import export_module
-from metisfl_learner.adapters.torch.generators import seeded
+from metisfl_learner.adapters.torch.generators import seeded_on
 from metisfl_learner.adapters.torch.gradients import Correction, ProximalTerm, TorchStepTerms
 from metisfl_learner.adapters.torch.names import module_names
 from metisfl_learner.adapters.torch.prediction import predictor_of_earlier_project
@@ -35,6 +35,7 @@ from metisfl_learner.adapters.torch.tensors.sending import (
     warn_of_missing_parameters,
     warn_of_other_values,
 )
+from metisfl_learner.adapters.torch.tensors.structure import Structure
 from metisfl_learner.adapters.torch.tensors.wrappers import SentNames, own_patterns, plain_names
 from metisfl_learner.checks.ignored_settings import warn_if_given
 from metisfl_learner.checks.training_checks import warn_of_earlier_layout
@@ -64,6 +65,7 @@ class ModuleLearner(Learner):
         super().__init__(context)
         torch.set_num_threads(context.threads)
         self.model = model
+        self._model_structure = Structure(model)
         self._training_batch_size: int | None = None
         quantized.keep_format(model)
 
@@ -84,6 +86,14 @@ class ModuleLearner(Learner):
         declare(self, "ties", {names.of(name): names.of(first) for name, first in self._roles.ties.items()})
         self.not_trainable = [names.of(name) for name in self._roles.not_trainable]
         self._loader_position = KeptArrays(context, "loader-position")
+
+    def _refresh_structure(self) -> Structure:
+        """Update and return the description of `self.model`, which a subclass may have replaced."""
+        if self._model_structure.module is self.model:
+            self._model_structure.refresh()
+        else:
+            self._model_structure.describe(self.model)
+        return self._model_structure
 
     def _begin_with(self, train: Examples | None, test: Examples | None, collate: Collate | None) -> None:
         """Set the data. This is the part of the construction that differs between the learners of a group."""
@@ -117,7 +127,8 @@ class ModuleLearner(Learner):
         return labels_of(self._train.dataset)
 
     def frozen_weights(self) -> Weights:
-        return self._tensor_names.sent(state.views_of(self.model, self._roles.frozen)) if self._roles.frozen else {}
+        frozen = self._roles.frozen
+        return self._tensor_names.sent(state.views_of(self._refresh_structure(), frozen)) if frozen else {}
 
     def load_frozen_weights(self, weights: Weights) -> None:
         if scales := quantized.scale_names(self.model, self._roles.personal):
@@ -125,6 +136,7 @@ class ModuleLearner(Learner):
                 f"this site has another quantised base than the federation, whose model lacks '{scales[0]}'; load the "
                 "same base model with the same quantisation at every site"
             )
+        self._refresh_structure()
         self._load_tensors(weights)
         self._constants = None
 
@@ -146,7 +158,7 @@ class ModuleLearner(Learner):
                 f"'{missing[0]}' is trained at each site and not sent, so the global model is incomplete; export a "
                 f"site's {PERSONAL_FILE}, which a local run has in learners/NAME/{PUBLISHED_FOLDER}"
             )
-        with training_mode(self.model):
+        with training_mode(self._refresh_structure()):
             self._load_tensors(weights)
             export_module(self.model, folder, self.context, self._export_batch(), merge=merge)
 
@@ -162,11 +174,13 @@ class ModuleLearner(Learner):
         If the block completes, save the loader's position and the personal tensors, and warn of changes that will not
         be sent.
         """
+        structure = self._refresh_structure()
+        self._enter_training_mode()
         seed_torch(seed_generators(self.context, task.seed))
         self._load(weights)
         # A layer that has merged its adapter for an evaluation gets its frozen weight back with rounding errors.
-        if self._constants is None or switching_layers(self.model):
-            self._constants = checksums(constant_tensors(self.model, self._roles))
+        if self._constants is None or switching_layers(structure):
+            self._constants = checksums(constant_tensors(structure, self._roles))
         self._training_batch_size = self._train.size(task)
         if isinstance(self._train, LoaderBatches):
             warn_if_given(self.context, task, "batch_size", "the DataLoader has its own", [self._training_batch_size])
@@ -185,18 +199,23 @@ class ModuleLearner(Learner):
             self._personal.keep()
         if not self._constants:
             return
-        if changed_names := changed(self._constants, checksums(constant_tensors(self.model, self._roles))):
+        constants = checksums(constant_tensors(self._refresh_structure(), self._roles))
+        if changed_names := changed(self._constants, constants):
             self.context.warn(
                 "FrozenTensorChanged",
                 f"training has changed '{changed_names[0]}', which is frozen and not sent in each round, so the "
                 "metrics are not those of the final model; pass send='all'",
             )
 
+    def _enter_training_mode(self) -> None:
+        """Switch the module to training mode before the weights are loaded, unless the framework's loop does that."""
+
     @contextmanager
     def _during_evaluation(self, weights: Weights) -> Iterator[None]:
         """Load the weights. All evaluations draw the same random numbers, for example to mask tokens."""
+        structure = self._refresh_structure()
         self._load(weights)
-        with seeded(self.context.partition.index, self.model.parameters()):
+        with seeded_on(self.context.partition.index, structure.accelerators):
             yield
 
     def _terms(self, parameters: Iterable[nn.Parameter], task: TrainingTask) -> TorchStepTerms:
@@ -218,15 +237,15 @@ class ModuleLearner(Learner):
         return terms
 
     def _weights(self) -> Weights:
-        return self._tensor_names.sent(state.weights_of(self.model, self._roles.sent))
+        return self._tensor_names.sent(state.weights_of(self._refresh_structure(), self._roles.sent))
 
     def _views(self) -> Weights:
         """Return the sent tensors in the module's own memory. They change with the module, so the user's code must not
         get them."""
-        return self._tensor_names.sent(state.views_of(self.model, self._roles.sent))
+        return self._tensor_names.sent(state.views_of(self._refresh_structure(), self._roles.sent))
 
     def _load_tensors(self, weights: Weights) -> None:
-        if differing := state.load(self.model, self._tensor_names.own(weights)):
+        if differing := state.load(self._model_structure, self._tensor_names.own(weights)):
             warn_of_other_values(differing[0], self.context.warn)
 
     def _load(self, weights: Weights) -> None:
@@ -259,4 +278,4 @@ class ModuleLearner(Learner):
                 f"'{names[0]}' is trained and not sent, so an evaluator has no values for it: send it, or use no "
                 "evaluators"
             )
-        return PersonalTensors(self.context, self.model, names) if names else None
+        return PersonalTensors(self.context, self._refresh_structure(), names) if names else None

@@ -36,6 +36,7 @@ from metisfl_learner.adapters.torch.tensors.sending import (
     warn_of_missing_parameters,
     warn_of_other_values,
 )
+from metisfl_learner.adapters.torch.tensors.structure import Structure
 from metisfl_learner.adapters.torch.tensors.wrappers import SentNames, own_patterns, plain_names, unwrapped
 from metisfl_learner.adapters.torch.weight_copies import Offsets, move_copies, offsets_of
 from metisfl_learner.learner import Array, Weights
@@ -54,6 +55,7 @@ class ScriptModule:
         self._module = module = unwrapped(model)
         self._names = names = SentNames(plain_names(module))
         quantized.keep_format(module)
+        self._structure = Structure(module)
 
         # Decide which tensors are sent, frozen or personal.
         send = send if isinstance(send, str) else own_patterns(send, module)
@@ -79,7 +81,7 @@ class ScriptModule:
         warn_of_missing_parameters(module, self.warnings.setdefault)
 
         # Remember what `end_training` compares with.
-        self._constant_checksums = checksums(constant_tensors(module, chosen))
+        self._constant_checksums = checksums(self._constant_tensors())
         self._required_grad_at_start = {name: parameter.requires_grad for name, parameter in module.named_parameters()}
         """Whether each parameter needed a gradient when the loop began."""
         self._checksums_before_round: dict[str, int] = {}
@@ -100,14 +102,14 @@ class ScriptModule:
         ]
 
     def arrays(self, names: Collection[str]) -> Iterator[Array]:
-        with training_mode(self._module) as needs_copies:
+        with training_mode(self._structure.refresh()) as needs_copies:
             tensors = {name: value.clone() if needs_copies else value for name, value in self._state(names).items()}
         for name, value in tensors.items():
             yield state.array_of(name, shards.whole(value))
 
     def load(self, weights: Weights) -> None:
         sharded = self._sharded_tensors() if self.sharded else {}
-        with training_mode(self._module), torch.no_grad():
+        with training_mode(self._structure.refresh()), torch.no_grad():
             for name in filter(sharded.__contains__, weights):
                 shards.load_part(sharded[name], state.tensor_of(weights[name]))
 
@@ -117,20 +119,20 @@ class ScriptModule:
                 # Each array of a sharded model is a memory map with a file descriptor of its own, so few may exist at
                 # once.
                 unsharded[name] = weights[name].copy() if sharded else weights[name]
-        if unsharded and (differing := state.load(self._module, self._names.own(unsharded))):
+        if unsharded and (differing := state.load(self._structure.refresh(), self._names.own(unsharded))):
             warn_of_other_values(differing[0], self.warnings.setdefault)
         for optimizer, offsets in self._offsets.items():
             move_copies(optimizer, offsets)
         if not weights.keys().isdisjoint(self.frozen):
-            self._constant_checksums = checksums(constant_tensors(self._module, self._roles))
+            self._constant_checksums = checksums(self._constant_tensors())
 
     def personal_state(self) -> dict[str, Any]:
-        with training_mode(self._module) as needs_copies:
+        with training_mode(self._structure.refresh()) as needs_copies:
             own = self._module.state_dict()
             return {name: own[name].clone() if needs_copies else own[name] for name in self._roles.personal}
 
     def load_personal_state(self, saved: Mapping[str, Any], /) -> None:
-        with training_mode(self._module), torch.no_grad():
+        with training_mode(self._structure.refresh()), torch.no_grad():
             own = self._module.state_dict() | parameters_in_state(self._module)
             for name in self._roles.personal:
                 own[name].copy_(saved[name])
@@ -173,8 +175,8 @@ class ScriptModule:
 
     def begin_training(self) -> None:
         # A layer that has merged its adapter for an evaluation gets its frozen weight back with rounding errors.
-        if switching_layers(self._module):
-            self._constant_checksums = checksums(constant_tensors(self._module, self._roles))
+        if switching_layers(self._structure.refresh()):
+            self._constant_checksums = checksums(self._constant_tensors())
         self._checksums_before_round = checksums(self._trainable_parameters())
         self._steps.clear()
         self._hook = register_optimizer_step_post_hook(lambda optimizer, *_: self._steps.update([optimizer]))
@@ -276,6 +278,9 @@ class ScriptModule:
                 sharded[self._names.of(name)] = tensor
         return sharded
 
+    def _constant_tensors(self) -> dict[str, torch.Tensor]:
+        return constant_tensors(self._structure.refresh(), self._roles)
+
     def _trainable_parameters(self) -> dict[str, nn.Parameter]:
         return {name: parameter for name, parameter in self._module.named_parameters() if parameter.requires_grad}
 
@@ -287,7 +292,7 @@ class ScriptModule:
         if added := parameters.keys() - self._required_grad_at_start.keys():
             raise ValueError(f"parameter '{min(added)}' was added during training; build the model before the loop")
         outside = parameters_outside_state(self._module)
-        watched = constant_tensors(self._module, self._roles)
+        watched = self._constant_tensors()
         watched |= {name: parameter for name, parameter in outside.items() if not self._required_grad_at_start[name]}
         if changed_names := changed(self._constant_checksums, checksums(watched)):
             raise ValueError(

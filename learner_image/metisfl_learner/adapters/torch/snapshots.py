@@ -8,6 +8,7 @@ import torch
 from torch import Tensor, nn
 
 from metisfl_learner.adapters.torch.tensors.buffers import unexpanded
+from metisfl_learner.adapters.torch.tensors.structure import Structure
 from metisfl_learner.state.snapshots import GLOBAL_GENERATORS, SAVERS, GlobalGenerator, Saved, digest
 
 _HOOKS = ("_backward_hooks", "_post_accumulate_grad_hooks")
@@ -58,6 +59,7 @@ SAVERS.update(
     {
         Tensor: _save_tensor,
         torch.Generator: _save_generator,
+        Structure: lambda _: Saved(),  # It notices by itself that its module has changed.
         **dict.fromkeys((torch.dtype, torch.device, torch.Size, torch.memory_format), _save_immutable),
     }
 )

@@ -13,6 +13,7 @@ from torch import nn
 from metisfl_learner import TrainingResult
 from metisfl_learner.adapters.torch import TorchLearner
 from metisfl_learner.adapters.torch.tensors import weights as state
+from metisfl_learner.adapters.torch.tensors.structure import Structure
 from tests.support.torch_samples import INPUTS, LABELS, arrays, network, task
 
 
@@ -96,7 +97,7 @@ def with_hook() -> nn.Module:
 def test_a_module_with_its_own_loading_cannot_change_the_received_model(inner: Any) -> None:
     module = nn.Sequential(inner())
     received, before = read_only(arrays(module)), arrays(module)
-    state.load(module, received)
+    state.load(Structure(module), received)
     np.testing.assert_equal(received, before)
 
 
@@ -111,6 +112,6 @@ def test_arrays_of_any_form_are_loaded() -> None:
     module = nn.Module()
     for name, array in given.items():
         module.register_buffer(name, torch.zeros(array.shape, dtype=getattr(torch, array.dtype.name)))
-    state.load(module, read_only(given))
-    for name, array in state.views_of(module, given).items():
+    state.load(Structure(module), read_only(given))
+    for name, array in state.views_of(Structure(module), given).items():
         assert (array.dtype, array.tolist()) == (given[name].dtype, given[name].tolist())

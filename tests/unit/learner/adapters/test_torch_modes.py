@@ -12,6 +12,7 @@ from torch.nn.functional import mse_loss
 from metisfl_learner import script
 from metisfl_learner.adapters.torch import TorchLearner
 from metisfl_learner.adapters.torch.tensors.modes import training_mode
+from metisfl_learner.adapters.torch.tensors.structure import Structure
 from tests.support.merging_layers import RATE, Merging, X, Y, check_merging
 from tests.support.script_threads import scripts
 
@@ -46,7 +47,7 @@ def test_a_script_with_a_layer_that_merges_its_adapter(make_context, tmp_path, s
 def test_each_layer_returns_to_its_mode():
     model = nn.Sequential(Merging().eval(), Merging())
     model[1].norm = nn.BatchNorm1d(3).eval()
-    with training_mode(model):
+    with training_mode(Structure(model)):
         assert not model[0].merged
     assert [layer.training for layer in model.modules()] == [True, False, True, False]
     assert (model[0].merged, model[1].merged) == (True, False)
@@ -57,5 +58,5 @@ def test_a_training_loop_with_the_name_train_is_not_called():
         def train(self, epochs=1):
             raise AssertionError
 
-    with training_mode(WithLoop(1, 1)) as needs_copies:
+    with training_mode(Structure(WithLoop(1, 1))) as needs_copies:
         assert not needs_copies

@@ -165,7 +165,7 @@ def _has_float64(device: torch.device) -> bool:
 
 def _require_private_layers(model: nn.Module) -> None:
     """Raise ValueError if the model has a layer through which examples would reach it without clipping and noise."""
-    if normalises_batches(model) or any(_lacks_statistics(module) for module in model.modules()):
+    if normalises_batches(model.modules()) or any(_lacks_statistics(module) for module in model.modules()):
         raise ValueError(
             "BatchNorm mixes the examples of a batch, which differential privacy does not allow: replace it by "
             "GroupNorm or LayerNorm, or freeze it with eval()"

@@ -1,8 +1,7 @@
 """Finds the tensors of a module whose state is exactly its parameters and buffers.
 
 Reading and writing these tensors has the same effect as `state_dict()` and `load_state_dict()`, and is much faster for
-a model with many layers, because `load_state_dict()` compares every name with the prefix of every layer. The module is
-examined on each call, so it may gain hooks or layers at any time.
+a model with many layers, because `load_state_dict()` compares every name with the prefix of every layer.
 """
 
 from __future__ import annotations
@@ -17,8 +16,14 @@ from metisfl_learner.adapters.torch.tensors.buffers import is_expanded
 
 _METHODS = frozenset({"state_dict", "load_state_dict", "_save_to_state_dict", "get_extra_state", "set_extra_state"})
 _LOADER = "_load_from_state_dict"
-_HOOKS = ("_state_dict_hooks", "_state_dict_pre_hooks", "_load_state_dict_pre_hooks", "_load_state_dict_post_hooks")
-_hooks_in = itemgetter(*_HOOKS)
+STATE_METHODS = _METHODS | {_LOADER}
+STATE_HOOKS = (
+    "_state_dict_hooks",
+    "_state_dict_pre_hooks",
+    "_load_state_dict_pre_hooks",
+    "_load_state_dict_post_hooks",
+)
+_hooks_in = itemgetter(*STATE_HOOKS)
 _methods_of = attrgetter(*_METHODS)
 
 # The loader of BatchNorm only adds a counter that old checkpoints lack.
@@ -66,7 +71,7 @@ def _is_plain_class(kind: type[nn.Module]) -> bool:
 def _is_plain_instance(layer: nn.Module) -> bool:
     """Return whether a layer has neither hooks for its state nor instance attributes that replace those methods."""
     attributes = vars(layer)
-    if _LOADER in attributes or not attributes.keys().isdisjoint(_METHODS):
+    if not attributes.keys().isdisjoint(STATE_METHODS):
         return False
     try:
         return not any(_hooks_in(attributes))

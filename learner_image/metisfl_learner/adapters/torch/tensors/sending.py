@@ -12,6 +12,7 @@ from torch import Tensor, nn
 from metisfl_learner.adapters.torch.tensors.parameter_names import parameters_in_state, parameters_outside_state
 from metisfl_learner.adapters.torch.tensors.quantized import scale_names, weight_of
 from metisfl_learner.adapters.torch.tensors.shards import is_sharded
+from metisfl_learner.adapters.torch.tensors.structure import Structure
 from metisfl_learner.adapters.torch.tensors.weights import accepts_own_names, not_trainable, tied_names
 from metisfl_learner.adapters.torch.tensors.wrappers import fits_pattern
 from metisfl_learner.checks.training_checks import has_large_integers
@@ -91,11 +92,14 @@ def trains_in_earlier_release(module: nn.Module) -> bool:
     return not any(is_sharded(value) or _is_rounded_by_mean(value) for value in state) and accepts_own_names(module)
 
 
-def constant_tensors(module: nn.Module, found: TensorRoles) -> dict[str, Tensor]:
+def constant_tensors(structure: Structure, found: TensorRoles) -> dict[str, Tensor]:
     """Return the tensors that training must not change: frozen ones, and parameters outside of the state that need no
     gradient."""
-    if not found.frozen and all(parameter.requires_grad for parameter in module.parameters()):
+    if structure.state is not None:  # A plain state has all parameters, and no scales.
+        return {name: structure.state[name] for name in found.frozen if name not in found.ties}
+    if not found.frozen and len(structure.trainable) == len(structure.parameters):
         return {}
+    module = structure.module
     state = module.state_dict(keep_vars=True)
     parameters = parameters_in_state(module)
     scales = set(scale_names(module, found.frozen))

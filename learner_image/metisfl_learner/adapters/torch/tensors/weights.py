@@ -14,40 +14,64 @@ from torch import Tensor, nn
 from metisfl_learner.adapters.torch.tensors.buffers import is_expanded, unexpanded
 from metisfl_learner.adapters.torch.tensors.modes import training_mode
 from metisfl_learner.adapters.torch.tensors.parameter_names import memory_of
-from metisfl_learner.adapters.torch.tensors.plain_state import plain_state
 from metisfl_learner.adapters.torch.tensors.quantized import load_scales, scale_names
+from metisfl_learner.adapters.torch.tensors.structure import Structure
 from metisfl_learner.learner import Array, Weights
 
 
-def weights_of(module: nn.Module, names: Iterable[str]) -> Weights:
+def weights_of(structure: Structure, names: Iterable[str]) -> Weights:
     """Return copies of these tensors of the module's state. Raises TypeError for what is not a tensor, or of a type
     that NumPy does not have."""
-    return {name: array.copy() for name, array in views_of(module, names).items()}
+    return {name: array.copy() for name, array in views_of(structure, names).items()}
 
 
-def views_of(module: nn.Module, names: Iterable[str]) -> Weights:
+def views_of(structure: Structure, names: Iterable[str]) -> Weights:
     """Return these tensors of the module's state as arrays in the module's own memory, unless that is on a GPU or
     has other values than in training mode."""
-    with training_mode(module) as needs_copies:
-        state = plain_state(module) or module.state_dict()
-        views = {name: array_of(name, state[name]) for name in names}
+    with training_mode(structure) as needs_copies:
+        if structure.state is None:
+            state = structure.module.state_dict()
+            views = {name: array_of(name, state[name]) for name in names}
+        else:
+            # The caller gets its own array objects, whose shapes and flags it may change.
+            views = {name: _plain_array(structure, name).view() for name in names}
         return {name: view.copy() for name, view in views.items()} if needs_copies else views
 
 
-def load(module: nn.Module, weights: Weights) -> list[str]:
+def _plain_array(structure: Structure, name: str) -> Array:
+    """Return a tensor of a plain state as an array, which the structure keeps if it is in the tensor's own memory."""
+    array = structure.views.get(name)
+    if array is None:
+        assert structure.state is not None
+        tensor = structure.state[name]
+        array = array_of(name, tensor)
+        if tensor.is_cpu:
+            structure.views[name] = array
+    return array
+
+
+def load(structure: Structure, weights: Weights) -> list[str]:
     """Copy the arrays into the module's tensors, on whichever device these are.
 
     Tensors without an array stay as they are. Returns the names of the tensors that have other values afterwards,
     because of the module's own loading code. Raises ValueError if `load_state_dict()` refuses one of the module's own
     names, and the tensor cannot be written directly either.
     """
-    with training_mode(module):
-        state = plain_state(module)
+    with training_mode(structure):
+        state = structure.state
         if state is None or not _has_place_for(state, weights):
-            return _load_through_module(module, weights)
+            differing = _load_through_module(structure.module, weights)
+            structure.refresh()
+            return differing
         for name, tensor in state.items():
-            if name in weights:
-                _copy_into(tensor.detach(), np.asarray(weights[name]))
+            if name not in weights:
+                continue
+            array = np.asarray(weights[name])
+            # NumPy copies a small array in less time than it takes to make a tensor of a read-only one.
+            if tensor.is_cpu and tensor.dtype is torch.float32 and array.dtype == np.float32:
+                _plain_array(structure, name)[...] = array
+            else:
+                tensor.detach().copy_(tensor_of(array))
     # PyTorch does not notice what NumPy writes, and caches such as that of autocast rely on these counters.
     torch.autograd.graph.increment_version(tuple(state.values()))
     return []
@@ -56,18 +80,6 @@ def load(module: nn.Module, weights: Weights) -> list[str]:
 def _has_place_for(state: Mapping[str, Tensor], weights: Weights) -> bool:
     """Return whether `state` has a tensor of the same name and shape for each array."""
     return all(name in state and state[name].shape == np.shape(array) for name, array in weights.items())
-
-
-def _copy_into(tensor: Tensor, array: Array) -> None:
-    """Copy an array into a tensor.
-
-    For float32 on the CPU, NumPy does the copy, because making a tensor of a read-only array takes longer than copying
-    a small one.
-    """
-    if tensor.is_cpu and tensor.dtype is torch.float32 and array.dtype == np.float32:
-        tensor.numpy()[...] = array
-    else:
-        tensor.copy_(tensor_of(array))
 
 
 def _load_through_module(module: nn.Module, weights: Weights) -> list[str]:
