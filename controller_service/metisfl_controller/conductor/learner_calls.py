@@ -421,15 +421,16 @@ class LearnerCalls:
         uploads.end_grant(str(upload.task))
         return True
 
-    def lend(self, upload: Arriving, sections: Sequence[Buffer]) -> bool:
+    def lend(self, upload: Arriving, sections: Sequence[Buffer], *, is_sound: bool) -> bool:
         """Let an upload that has space use memory of this process as its data, instead of receiving it in chunks.
 
         The memory must not change while anything refers to it. Returns False if the chunks are needed after all. That
         is so if the upload may have to wait for others, because lent memory would then be outside the budget for long.
+        `is_sound` says that this machine has already found all values to be finite.
         """
         if not isinstance(upload, Upload) or upload.task.kind is not Kind.TRAIN or len(sections) != 1:
             return False
-        return self._conductor.versions.frees_on_arrival and upload.borrow(sections[0])
+        return self._conductor.versions.frees_on_arrival and upload.borrow(sections[0], is_sound=is_sound)
 
     def continue_upload(self, attempt: Attempt, upload: Arriving) -> None:
         """Check that the upload is still needed, and extend the learner's lease. Raises NotTakenError and

@@ -76,8 +76,8 @@ class Upload:
             self.sound = False
             await writing
 
-    def borrow(self, content: Buffer) -> bool:
-        """Use `content` as the only section without copying it, and search it for flaws.
+    def borrow(self, content: Buffer, *, is_sound: bool = False) -> bool:
+        """Use `content` as the only section without copying it, and search it for flaws unless it `is_sound`.
 
         Returns False, and does nothing, unless it can take the place of the slot's own memory.
         """
@@ -86,7 +86,7 @@ class Upload:
             return False
         self.slot.borrow(content)
         self.arriving.take_all()
-        if self.searches[0].finds(content, 0, content.size):
+        if not is_sound and self.searches[0].finds(content, 0, content.size):
             self.sound = False
         return True
 

@@ -12,7 +12,7 @@ import hashlib
 import json
 import math
 import sys
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
 from typing import Any
@@ -163,8 +163,14 @@ class Layout:
         """A zeroed buffer for this layout, aligned to 64 bytes."""
         return aligned_zeros(self.nbytes)
 
-    def pack(self, arrays: Mapping[str, NDArray[np.generic]], into: Buffer | None = None) -> Buffer:
-        """Copy arrays into a flat buffer. Raises LayoutError if they do not have this layout."""
+    def pack(
+        self,
+        arrays: Mapping[str, NDArray[np.generic]],
+        into: Buffer | None = None,
+        copy: Callable[[NDArray[Any], NDArray[Any]], object] = np.copyto,
+    ) -> Buffer:
+        """Copy arrays into a flat buffer, each with `copy(target, array)`. Raises LayoutError if they do not have this
+        layout."""
         buffer = self.allocate() if into is None else into
         problems = []
         for name, view in self.views(buffer).items():
@@ -176,8 +182,8 @@ class Layout:
                     f"tensor '{name}' is {array.dtype}{list(array.shape)}, expected {view.dtype}{list(view.shape)}"
                 )
             else:
-                view[...] = array
-        problems += [f"tensor '{name}' is not part of the model" for name in arrays if name not in self._offsets]
+                copy(view, array)
+        problems += [f"tensor '{name}' is not part of the model" for name in arrays if name not in self._places]
         if problems:
             raise LayoutError("; ".join(shortened(problems, 5)))
         return buffer
@@ -186,24 +192,19 @@ class Layout:
         """Named tensors as views of a flat buffer; writing to them writes to the buffer."""
         if buffer.dtype != np.uint8 or buffer.size < self.nbytes:
             raise LayoutError(f"a buffer of {self.nbytes} bytes is needed, and {buffer.nbytes} were given")
-        views = {}
-        for tensor in self.tensors:
-            start, dtype = self._offsets[tensor.name]
-            stop = start + tensor.elements * dtype.itemsize
-            views[tensor.name] = buffer[start:stop].view(dtype).reshape(tensor.shape)
-        return views
+        return {name: np.ndarray(shape, dtype, buffer, offset) for name, (shape, dtype, offset) in self._places.items()}
 
     @cached_property
-    def _offsets(self) -> dict[str, tuple[int, np.dtype[np.generic]]]:
-        """Byte offset and dtype of every tensor."""
+    def _places(self) -> dict[str, tuple[tuple[int, ...], np.dtype[np.generic], int]]:
+        """Shape, dtype and byte offset of every tensor."""
         next_offsets = {(_name_of(segment.dtype), segment.trainable): segment.offset for segment in self.segments}
-        offsets = {}
+        places = {}
         for tensor in self.tensors:
             key = (tensor.dtype, tensor.trainable)
             dtype = numpy_dtype(tensor.dtype)
-            offsets[tensor.name] = (next_offsets[key], dtype)
+            places[tensor.name] = (tensor.shape, dtype, next_offsets[key])
             next_offsets[key] += tensor.elements * dtype.itemsize
-        return offsets
+        return places
 
     def tensor_at(self, segment: Segment, element: int) -> str:
         """The name of the tensor that contains an element of a segment."""

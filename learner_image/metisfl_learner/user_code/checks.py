@@ -28,6 +28,7 @@ from metisfl_learner.user_code import frozen
 
 _METRIC_NAME = re.compile(METRIC_NAME)
 _BLOCK = 1 << 18
+"""The number of values that are checked at a time, and that fit into a processor's cache."""
 
 
 class LearnerError(ReportedError):
@@ -137,18 +138,40 @@ def pack(layout: Layout, source: str, weights: Weights, into: Buffer | None = No
     """Return weights as a flat buffer with this layout. Raises LearnerError if they do not match it or are not
     finite."""
     arrays = _arrays(source, weights)
+    findings: list[bool] = []
     try:
-        buffer = layout.pack(arrays, into)
+        # A small model is still in the cache after it was copied, and its segments take fewer calls than its tensors.
+        if layout.parameters <= _BLOCK:
+            buffer = layout.pack(arrays, into)
+            findings += (_is_finite(segment.of(buffer)) for segment in layout.segments)
+        else:
+            buffer = layout.pack(arrays, into, lambda target, array: findings.append(_copy_checked(target, array)))
     except LayoutError as error:
         raise LearnerError(f"{source} returned other weights than the model has: {error}") from error
-    if not all(_is_finite(segment.of(buffer)) for segment in layout.segments if is_float(segment.dtype)):
+    if not all(findings):
         _require_finite(source, arrays)  # This finds the tensor.
     return buffer
 
 
+def _copy_checked(target: np.ndarray[Any, Any], array: np.ndarray[Any, Any]) -> bool:
+    """Copy an array into a contiguous one, and return whether all values are finite.
+
+    Each block is checked while it is in the cache, which saves reading the model from memory again.
+    """
+    if not array.flags.c_contiguous:
+        np.copyto(target, array)
+        array = target
+    source, target = array.reshape(-1), target.reshape(-1)
+    is_finite = True
+    for start in range(0, target.size, _BLOCK):
+        block = target[start : start + _BLOCK]
+        block[:] = source[start : start + _BLOCK]
+        is_finite = is_finite and _is_finite(block)
+    return is_finite
+
+
 def _is_finite(values: np.ndarray[Any, Any]) -> bool:
-    """Return whether all values of a flat array are finite. It works in blocks, so that it needs little memory."""
-    return all(np.isfinite(values[start : start + _BLOCK]).all() for start in range(0, values.size, _BLOCK))
+    return not is_float(values.dtype) or bool(np.isfinite(values).all())
 
 
 def _require_finite(source: str, arrays: Weights) -> None:

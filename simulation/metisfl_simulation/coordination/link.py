@@ -26,7 +26,7 @@ from metisfl_learner.connection.transfers import Download
 from metisfl_simulation.errors import SimulationError
 from metisfl_simulation.workers.jobs import Executed, Introduction, Upload, Version
 
-_decode = frames.decoder(pb.DownloadResponse)
+_decode = frames.decoder(pb.DownloadResponse, verify=False)  # Nothing can be damaged within a process.
 _HEARTBEATS = {each: pb.LearnerMessage(heartbeat=pb.Heartbeat(activity=each)) for each in pb.Activity.values()}
 
 
@@ -126,7 +126,8 @@ class Link:
         try:
             upload = calls.begin_upload(attempt, task, sent.header)
             try:
-                if await calls.wait_for_space(attempt, upload) and not calls.lend(upload, sent.sections):
+                has_space = await calls.wait_for_space(attempt, upload)
+                if has_space and not calls.lend(upload, sent.sections, is_sound=sent.is_sound):
                     for chunk in _chunks(sent):
                         await upload.take(chunk)
                     await attempt.settled(upload)

@@ -115,6 +115,8 @@ class Execute:
 class Upload:
     header: pb.UploadHeader
     sections: Sequence[Buffer]
+    is_sound: bool = False
+    """Whether the worker has found all values of the sections to be finite."""
 
 
 @dataclass

@@ -29,6 +29,7 @@ from metisfl_learner.tasks.local import LocalTerms, local_context, local_steps, 
 from metisfl_learner.tasks.steps import TaskSteps
 from metisfl_learner.tasks.warnings import WarningSender
 from metisfl_learner.terms import Terms
+from metisfl_learner.updates.encoder import Content
 from metisfl_learner.updates.results import ReceivedModel, Result
 from metisfl_learner.user_code import checks
 from metisfl_learner.user_code.checks import Description, LearnerError
@@ -225,8 +226,7 @@ class Runner:
 
         `torch.from_numpy` can write even to read-only arrays, which would change the next client's model.
         """
-        modules = {getattr(method, "__module__", None) for method in (learner.train, learner.evaluate)}
-        if "torch" not in sys.modules or modules == {"metisfl_learner.adapters.torch.learner"}:
+        if "torch" not in sys.modules or learner._only_reads_weights:
             return shared
         copy = self._model_memory.allocate(shared.model.size)
         copy[:] = shared.model
@@ -356,7 +356,12 @@ def _state_dir(prepared: PreparedLearner) -> Path:
 
 def _uploads(result: Result) -> list[jobs.Upload]:
     contents = [content for content in (result.frozen, result.content) if content is not None]
-    return [jobs.Upload(result.header(content), content.buffers) for content in contents]
+    return [jobs.Upload(result.header(content), content.buffers, _is_sound(result, content)) for content in contents]
+
+
+def _is_sound(result: Result, content: Content) -> bool:
+    """Return whether an upload is only the model as it was packed, which has checked that its values are finite."""
+    return content.kind == pb.UPLOAD_KIND_MODEL and len(content.buffers) == 1 and result.share is None
 
 
 def _require_same_model(expected: Description, found: Description) -> None:
