@@ -10,7 +10,7 @@ The fold is limited by memory bandwidth, which explains these choices:
   others.
 - Kernels read uploads in their encoded form, directly from the staging slot.
 - The loops for float32 and bfloat16 use vectors of sixteen elements (`kernels/vectors.py`). LLVM would choose four, and
-  each addition would then wait for the previous one.
+  each addition would then wait for the previous one. They also prefetch each model.
 - Models are allocated in huge pages (`metisfl/wire/huge_pages.py`).
 
 Cached kernels are code, so the controller does not use a cache folder that belongs to another user or that everyone can

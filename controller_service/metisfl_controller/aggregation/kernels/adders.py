@@ -28,6 +28,9 @@ Weights = NDArray[np.float64]
 
 _FAST = {"contract"}
 
+PREFETCHED = (kinds.FLOAT32, kinds.BFLOAT16)
+"""The kinds whose loop prefetches the elements that follow."""
+
 
 def _grouped(dtype: type[Any], add_vector: Any, wide: Callable[[Any], Any]) -> Callable[..., None]:
     """Adds models in groups of eight, four, two and one. The sums are loaded and stored once for each group, and

@@ -2,6 +2,9 @@
 
 The outer loop is over blocks of elements, and the inner one over models. The sums of one block stay in the cache while
 all available models are added to it. So each model is read from memory once, and the sums once for all of them.
+
+Models whose loop prefetches are added in short pieces of a block. The next piece then arrives from memory while the
+results of the current one are written.
 """
 
 from __future__ import annotations
@@ -19,8 +22,9 @@ from metisfl.wire.layout import Buffer
 from metisfl.wire.segments import EncodedSegment
 from metisfl_controller.aggregation.kernels import kinds
 from metisfl_controller.aggregation.kernels.access import address_of, pointer, take
-from metisfl_controller.aggregation.kernels.adders import Addresses, Sums, Weights, add_block, adder
+from metisfl_controller.aggregation.kernels.adders import PREFETCHED, Addresses, Sums, Weights, add_block, adder
 from metisfl_controller.aggregation.kernels.schedule import Blockwise, Kernel
+from metisfl_controller.aggregation.kernels.vectors import AHEAD
 from metisfl_controller.aggregation.kernels.writers import write_block, writer
 
 BLOCK = 1 << 15
@@ -64,6 +68,7 @@ def _fold_blocks(
     ticket: int,
     step: int,
     stop: int,
+    piece: int,
     add: int,
     first: Addresses,
     second: Addresses,
@@ -77,30 +82,33 @@ def _fold_blocks(
     total: float,
     share: float,
 ) -> int:
-    """Fold blocks until none is left. Returns the number of results that are not finite. `add` and `write`: addresses
-    of inner loops, or 0 if there is nothing to add or write."""
+    """Fold blocks until none is left. Returns the number of results that are not finite. `piece`: the elements of a
+    block that are processed at a time. `add` and `write`: addresses of inner loops, or 0 if there is nothing to add or
+    write."""
     finishing = write != 0
-    scratch = np.empty(step if finishing else 0, np.float64)
+    scratch = np.empty(piece if finishing else 0, np.float64)
     bad = 0
     while True:
-        at = take(ticket, step)
-        if at >= stop:
+        start = take(ticket, step)
+        if start >= stop:
             return bad
-        n = min(step, stop - at)
-        standing = carray(pointer(sums + at * 8), n, np.float64)
-        # The sums are not needed any more after the result was written, so they are not stored. Uses loops, because
-        # array assignments include error messages that take seconds to compile.
-        here = scratch[:n] if finishing else standing
-        if empty:
-            for i in range(n):
-                here[i] = 0.0
-        elif finishing:
-            for i in range(n):
-                here[i] = standing[i]
-        if add != 0:
-            add_block(add, here, first, second, kept, weights, at)
-        if finishing:
-            bad += write_block(write, here, total, out, base, share, at)
+        end = min(start + step, stop)
+        for at in range(start, end, piece):
+            n = min(piece, end - at)
+            standing = carray(pointer(sums + at * 8), n, np.float64)
+            # The sums are not needed any more after the result was written, so they are not stored. Uses loops, because
+            # array assignments include error messages that take seconds to compile.
+            here = scratch[:n] if finishing else standing
+            if empty:
+                for i in range(n):
+                    here[i] = 0.0
+            elif finishing:
+                for i in range(n):
+                    here[i] = standing[i]
+            if add != 0:
+                add_block(add, here, first, second, kept, weights, at)
+            if finishing:
+                bad += write_block(write, here, total, out, base, share, at)
 
 
 @njit(nogil=True, cache=True)
@@ -117,7 +125,7 @@ def _fold_together(workers, *arguments):  # type: ignore[no-untyped-def]
 
 
 _NOTHING = np.zeros(0, np.int64)
-_FOLD = Blockwise(_fold_alone, _fold_together, 0, _NOTHING, _NOTHING, 0, np.zeros(0), True, 0, 0, 0, 0, 1.0, 1.0)
+_FOLD = Blockwise(_fold_alone, _fold_together, BLOCK, 0, _NOTHING, _NOTHING, 0, np.zeros(0), True, 0, 0, 0, 0, 1.0, 1.0)
 
 
 def fold(sums: Sums, source: Source, start: int, stop: int, *, empty: bool) -> None:
@@ -182,6 +190,7 @@ def _run(
             stop,
             BLOCK,
             (stop - start) * (models + 2),
+            AHEAD if source.kind in PREFETCHED else BLOCK,
             adder(source.kind).address if models else 0,
             source.first,
             source.second,

@@ -12,9 +12,14 @@ from typing import Any
 
 from llvmlite import ir
 from numba import types
+from numba.core import cgutils
 from numba.extending import intrinsic
 
 WIDTH = 16
+
+AHEAD = 512
+"""How many elements ahead of the current ones each model is prefetched. The processor's own prefetcher would pause
+while other models are added, and while results are written."""
 
 _DOUBLES = ir.VectorType(ir.DoubleType(), WIDTH)
 _SINGLES = ir.VectorType(ir.FloatType(), WIDTH)
@@ -42,7 +47,9 @@ def _adder(element: ir.VectorType, size: int, widen: Callable[[Any, Any], Any]) 
             target = at(sums, 8, _DOUBLES)
             total = builder.load(target, align=8)
             for k in range(signature.args[1].count):
-                elements = builder.load(at(builder.extract_value(models, k), size, element), align=size)
+                source = at(builder.extract_value(models, k), size, element)
+                _prefetch(builder, builder.gep(source, [ir.Constant(offset.type, AHEAD // WIDTH)]))
+                elements = builder.load(source, align=size)
                 weight = _repeated(builder, builder.extract_value(weights, k))
                 product = builder.fmul(weight, widen(builder, elements), flags=("contract",))
                 total = builder.fadd(total, product, flags=("contract",))
@@ -52,6 +59,15 @@ def _adder(element: ir.VectorType, size: int, widen: Callable[[Any, Any], Any]) 
         return types.void(types.int64, models, weights, types.int64), generate
 
     return add
+
+
+def _prefetch(builder: Any, address: Any) -> None:
+    """Begin to read an address into the level-2 cache. It may lie beyond the end of a model."""
+    word = ir.IntType(32)
+    kind = ir.FunctionType(ir.VoidType(), [cgutils.voidptr_t, word, word, word])
+    function = cgutils.get_or_insert_function(builder.module, kind, "llvm.prefetch.p0")
+    for_reading, level_2, of_data = word(0), word(2), word(1)
+    builder.call(function, [builder.bitcast(address, cgutils.voidptr_t), for_reading, level_2, of_data])
 
 
 def _single_to_double(builder: Any, singles: Any) -> Any:
