@@ -48,7 +48,7 @@ class Saved:
     value: str | None = None
     """A text that is equal for objects with the same content."""
     empty: Any = None
-    """The object itself, instead of `restore`, if it is a built-in collection that only has to be emptied."""
+    """A built-in collection that only has to be emptied, instead of `restore`."""
 
 
 class GlobalGenerator(NamedTuple):
@@ -152,6 +152,9 @@ def _saved(value: Any, path: str) -> list[Saved]:
     if not has_attributes:
         return [saved]
     attributes = vars(value)
+    # Most objects of a PyTorch module are ordered dictionaries, which could have attributes, but never change class.
+    if not attributes and kind.__flags__ & _IMMUTABLE_TYPE:
+        return [saved, Saved(empty=attributes)]
     saved_attributes = dict(attributes)
 
     def restore() -> None:

@@ -98,9 +98,11 @@ class Structure:
         yield [(name, id(member)) for by_name in filter(None, members) for name, member in by_name.items()]
 
         yield list(map(type, self._tensors))
-        yield list(map(attrgetter("requires_grad", "device"), self._tensors))
-        if self.state is not None:
-            # Assigning to a tensor's `data` replaces its memory, as `Module.half()` does.
+        yield list(map(attrgetter("requires_grad"), self.parameters))
+        if self.state is None:
+            yield list(map(attrgetter("device"), self.parameters))
+        else:
+            # Assigning to a tensor's `data` replaces its memory, as `Module.half()` and `Module.to()` do.
             tensors = self.state.values()
             yield list(map(attrgetter("dtype", "shape"), tensors))
             yield list(map(Tensor.stride, tensors))
