@@ -126,6 +126,7 @@ async def create_conductor(
         metrics=ControllerMetrics(CollectorRegistry(), federation.metadata.name, log, secret_rounds=secret_rounds),
         clock=clock,
         plan=plan,
+        simulated=simulated,
         log=log,
         open_given_model=_given_model_opener(federation, settings, memory.directory, log, committed.warnings),
         requested=RequestedRound.stored(request, clock()) if request else None,

@@ -78,11 +78,13 @@ def assemble_conductor(
     open_given_model: Callable[[], Awaitable[BinaryIO]] | None = None,
     requested: RequestedRound | None = None,
     plan: Plan | None = None,
+    simulated: bool = False,
 ) -> Conductor:
     """Return a conductor that has not been started yet. Call this on the event loop.
 
     `open_given_model` opens the initial model, if that does not come from a learner. `requested` is the round that an
-    aggregator requested from an earlier controller. `plan` replaces that of the configuration.
+    aggregator requested from an earlier controller. `plan` replaces that of the configuration. `simulated` learners
+    are in this process.
     """
     spec = configuration.federation.spec
     specs = Specs(configuration)
@@ -142,7 +144,7 @@ def assemble_conductor(
         uploads=uploads,
         accepted=validator.accepted,
         committed=committed,
-        serving=Serving(engine, committed, on_request=spec.parent is not None),
+        serving=Serving(engine, committed, on_request=spec.parent is not None, in_process=simulated),
         metrics=metrics,
         clock=clock,
         log=log,

@@ -51,6 +51,8 @@ class Download:
         self._header = frames.encode(pb.DownloadResponse(header=header))
         make = MappedChunks if on_demand else chunks_of
         self._chunks = [make(number, content, packer) for number, content in enumerate(contents)]
+        self.contents = contents if on_demand else ()
+        """The encoded sections, with `on_demand`. They must not be changed."""
         self._retired = False
         self._attachment: Attachment | None = None
 

@@ -17,7 +17,7 @@ from metisfl.wire.frames import Attached, Chunk, ChunkFrame, FrameError, PackedC
 from metisfl.wire.layout import Buffer, Layout, LayoutError, aligned_zeros
 from metisfl.wire.limits import ATTACHED_BYTES, CHUNK_BYTES
 from metisfl.wire.reassembly import Reassembly
-from metisfl.wire.sections import CONTROL_SECTION, MODEL_SECTION, Sections
+from metisfl.wire.sections import Sections
 from metisfl.wire.unsent import FrozenSection
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.updates.encoder import Content
@@ -115,8 +115,7 @@ class Download:
 
     def received(self) -> ReceivedModel:
         """Return the received model, decoded."""
-        parts = {name: encoding.decode(part) for name, encoding, part in self.sections.split(self.buffer)}
-        return ReceivedModel(parts[MODEL_SECTION], parts.get(CONTROL_SECTION))
+        return ReceivedModel.decoded(self.sections, [part for _, _, part in self.sections.split(self.buffer)])
 
     def request(self, lease_id: str) -> pb.DownloadRequest:
         """Return the request for the missing data."""

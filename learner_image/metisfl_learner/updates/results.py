@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.layout import Buffer
+from metisfl.wire.sections import CONTROL_SECTION, MODEL_SECTION, Sections
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
 from metisfl_learner.updates.encoder import Content
 from metisfl_learner.updates.share import NoisyGradients
@@ -17,6 +19,13 @@ class ReceivedModel:
 
     model: Buffer
     control: Buffer | None = None
+
+    @classmethod
+    def decoded(cls, sections: Sections, contents: Sequence[Buffer]) -> ReceivedModel:
+        """Decode the contents of a download's sections. With codec Float32, the result is in the same memory."""
+        encodings = zip(sections.encodings, contents, strict=True)
+        parts = {name: encoding.decode(content) for (name, encoding), content in encodings}
+        return cls(parts[MODEL_SECTION], parts.get(CONTROL_SECTION))
 
     @property
     def variate(self) -> Buffer:

@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterator
 from weakref import WeakValueDictionary
 
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.wire import frames
 from metisfl.wire.frames import ChunkFrame
 from metisfl.wire.limits import CHUNK_BYTES
 from metisfl.wire.transport import supported_codecs, supported_compressions
@@ -22,11 +21,10 @@ from metisfl_controller.conductor.learner_calls import (
     TooEarlyError,
     UploadError,
 )
-from metisfl_learner.connection.transfers import Download
+from metisfl_learner.updates.results import ReceivedModel
 from metisfl_simulation.errors import SimulationError
 from metisfl_simulation.workers.jobs import Executed, Introduction, Upload, Version
 
-_decode = frames.decoder(pb.DownloadResponse, verify=False)  # Nothing can be damaged within a process.
 _HEARTBEATS = {each: pb.LearnerMessage(heartbeat=pb.Heartbeat(activity=each)) for each in pb.Activity.values()}
 
 
@@ -96,15 +94,11 @@ class Link:
         if (version := self._versions.get(cache_key)) is not None:
             return version
 
-        # Receive and decode the version as a learner would.
         served = await self.calls.version(number, unrounded=unrounded)
         assert served is not None, "the controller serves the versions of its tasks"
-        download = Download(number, served.sections)
-        async for message in (held_model or served).stream((), lambda _: None):
-            if isinstance(message, bytes) and isinstance(chunk := _decode(message), ChunkFrame):
-                download.chunk(chunk)
-        assert download.arriving.received == download.arriving.nbytes
-        self._newest = self._versions[cache_key] = Version(download.received())
+        contents = (held_model or served).contents
+        received = ReceivedModel.decoded(served.sections, contents)
+        self._newest = self._versions[cache_key] = Version(received)
         return self._newest
 
     def report(self, learner: Learner, task: pb.Task, done: Executed) -> None:

@@ -42,11 +42,13 @@ class Serving:
     of less than half a step away again, and fine-tuning consists of such changes.
 
     `on_request`: learners only train on given models, and never on the versions that result from that.
+    `in_process`: learners read the contents of downloads directly, as in a simulation, so no messages are prepared.
     """
 
     engine: Engine
     committed: CommittedState
     on_request: bool = False
+    in_process: bool = False
     base: Buffer | None = field(default=None, init=False)
     """The version that updates are added to. None if learners upload whole models and the rule does not need it."""
     served: ServedVersions = field(init=False)
@@ -84,7 +86,8 @@ class Serving:
             raise CodecError(_encoding_error(encoding, flaw))
 
         contents = (content,) if control is None else (content, control)
-        travelling = GlobalModel(version, sections, contents, transport.packer, on_demand=transport.holds)
+        on_demand = transport.holds or self.in_process
+        travelling = GlobalModel(version, sections, contents, transport.packer, on_demand=on_demand)
         if self.served.held is None or (self.on_request and not given):
             return Encoded(model, travelling)
         held = await self.served.held.following(version, sections, *contents)
@@ -127,7 +130,7 @@ class Serving:
             if sections.control is not None:
                 # Learners do not train from older versions, but only evaluate them, which needs no control variate.
                 contents.append(await asyncio.to_thread(self.committed.allocate_mapped, sections.control.nbytes))
-            return GlobalModel(version, sections, contents, transport.packer)
+            return GlobalModel(version, sections, contents, transport.packer, on_demand=self.in_process)
 
     async def _read_unrounded(self, version: int) -> GlobalModel | None:
         """Return a version in full precision. A mapped file is preferred to the base, which a slow download would keep
@@ -140,7 +143,7 @@ class Serving:
         if model is None:
             return None
         sections = self.committed.download_of(version).unrounded()
-        return GlobalModel(version, sections, [model], self.committed.transport.packer)
+        return GlobalModel(version, sections, [model], self.committed.transport.packer, on_demand=self.in_process)
 
     async def may_hide_change(self, model: Buffer) -> bool:
         """Return whether `model` differs from the newest version, but the codec may round both to the same download.
