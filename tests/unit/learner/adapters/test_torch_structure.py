@@ -1,6 +1,7 @@
 """The description of a module follows every change, against PyTorch's own walks, state_dict() and load_state_dict()."""
 
 import copy
+import pickle
 import random
 from unittest import mock
 
@@ -128,6 +129,16 @@ def test_a_scripted_module_is_loaded_and_switched():
     np.testing.assert_equal(arrays(model), given)
     set_mode(structure, training=False)
     assert not any(layer.training for layer in model.modules())
+
+
+@pytest.mark.parametrize("copy_of", [copy.deepcopy, lambda value: pickle.loads(pickle.dumps(value))])
+def test_a_copy_has_no_views_and_describes_its_own_module(copy_of):
+    model = nn.Linear(100, 100)
+    structure = Structure(model)
+    views_of(structure, ["weight"])
+    assert len(pickle.dumps(structure)) < 1.1 * len(pickle.dumps(model))
+    other_model, other_structure = copy_of((model, structure))
+    assert_describes(other_structure.refresh(), other_model)
 
 
 def test_tasks_do_not_describe_an_unchanged_model_again(make_context):

@@ -54,6 +54,13 @@ class Structure:
     def __init__(self, module: nn.Module) -> None:
         self.describe(module)
 
+    def __getstate__(self) -> tuple[None, dict[str, Any]]:
+        """Return the slots of a copy, which describes its module at its first `refresh`.
+
+        A DataLoader may pickle a learner for its workers. That moves the tensors, after which `views` must not be read.
+        """
+        return None, {"module": self.module, "_fingerprint": None}
+
     def refresh(self) -> Self:
         """Describe the module again if it has changed, and return this object."""
         if self._fingerprint is None or not all(map(eq, self._fingerprint, self._take_fingerprint())):
