@@ -141,7 +141,10 @@ def _saved(value: Any, path: str) -> list[Saved]:
     has_saver = base in SAVERS and (kind is base or _belongs_to_process(kind))
     saved = SAVERS[base](value) if has_saver else None
     if saved is None:
-        raise SnapshotError(f"{path}, of type {kind.__qualname__}, cannot be reset; create it in load_client()")
+        raise SnapshotError(
+            f"{path}, of type {kind.__qualname__}, cannot be reset; unless it is a part of the model, create it in "
+            "load_client()"
+        )
     if method := _cached_method(kind):
         raise SnapshotError(
             f"{path}.{method}() has a cache, which would give a client the result of the one before; use "
