@@ -11,6 +11,7 @@ import torch
 from torch import nn
 
 from metisfl_learner.adapters.torch import TorchLearner
+from metisfl_learner.adapters.torch.tensors.buffers import restored_buffers
 from metisfl_learner.adapters.torch.tensors.modes import set_mode
 from metisfl_learner.adapters.torch.tensors.structure import Structure
 from metisfl_learner.adapters.torch.tensors.weights import load, views_of
@@ -129,6 +130,9 @@ def test_a_scripted_module_is_loaded_and_switched():
     np.testing.assert_equal(arrays(model), given)
     set_mode(structure, training=False)
     assert not any(layer.training for layer in model.modules())
+    with restored_buffers(model):
+        model.train()(torch.rand(4, 3))
+    np.testing.assert_equal(arrays(model), given)
 
 
 @pytest.mark.parametrize("copy_of", [copy.deepcopy, lambda value: pickle.loads(pickle.dumps(value))])
@@ -168,6 +172,28 @@ def test_tensors_that_a_forward_pass_replaces_are_loaded_and_sent(make_context):
         result = learner.train_without_copy(received, task())
         assert result.weights["calls"] == result.batches
         np.testing.assert_equal(result.weights, arrays(learner.model))
+
+
+def test_the_first_try_leaves_no_trace_in_a_replaced_buffer(make_context):
+    learner = TorchLearner(make_context(), Counting(), (INPUTS, LABELS), (INPUTS, LABELS))
+    learner.check_one_batch()
+    assert learner.initial_weights()["calls"] == 0
+
+
+def test_the_first_try_keeps_a_cache_that_has_grown(make_context):
+    class Caching(Counting):
+        cached_rows = 0
+
+        def forward(self, inputs):
+            if len(inputs) > self.cached_rows:
+                self.cached_rows = len(inputs)
+                self.register_buffer("ones", torch.ones(len(inputs), 1), persistent=False)
+            return super().forward(inputs) * self.ones[: len(inputs)]
+
+    model = Caching()
+    model.register_buffer("ones", torch.ones(0, 1), persistent=False)
+    TorchLearner(make_context(), model, (INPUTS, LABELS), (INPUTS, LABELS)).check_one_batch()
+    assert len(model.ones) == model.cached_rows > 0
 
 
 def test_a_model_that_a_subclass_replaces_is_trained(make_context):

@@ -32,8 +32,22 @@ def unexpanded(tensor: Tensor, like: Tensor | None = None) -> Tensor:
 
 @contextmanager
 def restored_buffers(module: nn.Module) -> Iterator[None]:
-    """Restore the present values of the module's buffers afterwards."""
+    """Restore the present values of the module's buffers afterwards.
+
+    That includes a statistic that the block replaces, as in `self.mean = 0.9 * self.mean + …`. A replaced cache stays,
+    because other attributes may describe it. A buffer counts as a cache if it is not persistent, or changes its shape.
+    """
     before = [(buffer, buffer.clone()) for buffer in map(unexpanded, module.buffers())]
+    persistent = [
+        (layer, name, buffer)
+        for layer in module.modules()
+        for name, buffer in layer._buffers.items()
+        if buffer is not None and name not in layer._non_persistent_buffers_set
+    ]
     yield
+    for layer, name, buffer in persistent:
+        current = getattr(layer, name, None)
+        if current is not buffer and isinstance(current, Tensor) and current.shape == buffer.shape:
+            layer._buffers[name] = buffer
     for buffer, value in before:
         buffer.copy_(value)
