@@ -11,7 +11,6 @@ from contextlib import suppress
 from metisfl import logs
 from metisfl.host.allocator import keep_chunk_memory
 from metisfl.host.garbage import rare_collections
-from metisfl.host.scheduling import schedule_as_batch
 from metisfl.variables import LearnerVariable
 from metisfl_simulation.children import connection_to_parent, restart_without_arguments
 from metisfl_simulation.workers.libraries import import_libraries_of
@@ -21,8 +20,10 @@ from metisfl_simulation.workers.processes import WHOLE_MODULE, WORKER_MODULE
 def main() -> None:
     logs.configure("text", os.environ.get(LearnerVariable.LOG_LEVEL, "WARNING").upper())
     keep_chunk_memory(one_arena=False)
-    # Otherwise, a worker that gets a job takes the sender's core at once, and the others wait for theirs.
-    schedule_as_batch()
+    with suppress(OSError):
+        # Otherwise, a worker that gets a job takes the sender's core at once, and the others wait for theirs.
+        if sys.platform == "linux" and os.sched_getscheduler(0) == os.SCHED_OTHER:
+            os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
 
     with rare_collections():
         from metisfl_simulation.workers.runner import Runner

@@ -118,12 +118,3 @@ def test_a_library_that_starts_threads_is_not_forked(tmp_path: Path, environment
         learner = start(group, environment, "x")
         assert not isinstance(learner, ForkedProcess)
         assert eventually(learner.exit_code, "it was started all the same") == 2
-
-
-def test_the_processes_of_a_run_do_not_preempt_each_other(group: ProcessGroup, environment: dict[str, str]) -> None:
-    own_policy = os.sched_getscheduler(0)
-    forked = start(group, environment, "0")
-    started = group.start(Launch("other", (sys.executable, "-c", "import signal; signal.pause()"), environment))
-    expected = os.SCHED_BATCH if own_policy == os.SCHED_OTHER else own_policy
-    assert [os.sched_getscheduler(pid) for pid in (forked.pid, started.pid, 0)] == [expected, expected, own_policy]
-    group.stop(0, lambda: True)

@@ -12,8 +12,6 @@ import time
 from collections.abc import Mapping
 from pathlib import Path
 
-from metisfl.host.scheduling import schedule_as_batch
-
 START_SECONDS = 60.0
 """Time limit for the server to import the libraries. Learners that are started separately need as long."""
 
@@ -51,7 +49,6 @@ class ForkServer:
             stderr=subprocess.DEVNULL,
             process_group=group,
         )
-        schedule_as_batch(self._process.pid)  # The learners inherit this.
         self._unread = b""
         self._started: list[int] = []
         self._ended: dict[int, int] = {}

@@ -14,7 +14,6 @@ from pathlib import Path
 from types import TracebackType
 from typing import Protocol, Self
 
-from metisfl.host.scheduling import schedule_as_batch
 from metisfl_driver.local.processes.forking import ForkError, ForkServer
 
 _TAIL_BYTES = 64 * 1024
@@ -92,8 +91,6 @@ class ChildProcess:
                 stderr=subprocess.STDOUT,
                 process_group=group,
             )
-        # Otherwise, each chunk of a transfer interrupts a training, whose data then leave the processor's cache.
-        schedule_as_batch(self._popen.pid)
 
     @property
     def pid(self) -> int:
