@@ -162,6 +162,45 @@ def test_a_figure_says_if_a_site_has_not_evaluated_the_result(browser: Browser, 
     assert browser.text("#figures").splitlines()[:3] == ["accuracy", "0.97", remark]
 
 
+def evaluated_without_a_site(versions: range) -> RunRecord:
+    """A run without a result, in which a site with 90 of the 360 held-out examples has not evaluated these versions."""
+
+    def reduced(document):
+        metrics = [
+            metric.model_copy(update={"examples": 270 if metric.version in versions else 360})
+            for metric in document.metrics
+        ]
+        return document.model_copy(update={"metrics": metrics})
+
+    run = record(12)
+    document = reduced(run.document).model_copy(update={"result": None})
+    history = {"rounds": list(map(reduced, run.rounds)), "models": list(map(reduced, run.models))}
+    return run.model_copy(update={"document": document, **history})
+
+
+@pytest.mark.parametrize(
+    ("versions", "subject"),
+    [
+        (range(12, 13), "Version 12 was"),
+        (range(10, 13), "Versions 10, 11, 12 were"),
+        (range(3, 13), "10 of the versions from 3 to 12 were"),
+    ],
+)
+def test_incomplete_metrics_are_marked_in_figures_curves_and_tables(browser, show, versions, subject):
+    show(evaluated_without_a_site(versions))
+    assert "version 12, mean over sites, on 270 of 360 held-out examples" in browser.text("#figures")
+    assert browser.text("#curves").count(f"{subject} evaluated on only some of the 360 held-out examples.") == 2
+    assert "270 of 360" in browser.text("#models tbody tr")
+    browser.run("document.querySelector('#rounds details').open = true")
+    browser.until(lambda: browser.text("#rounds").count("270 of 360") == len(versions), "the marked rounds")
+
+
+def test_complete_metrics_are_not_marked(browser, show):
+    show(evaluated_without_a_site(range(0)))
+    assert "only some" not in browser.text("#curves")
+    assert "held-out" not in browser.text("#figures") + browser.text("#models")
+
+
 def test_with_personal_tensors_the_figures_are_those_of_the_last_version(browser: Browser, show: Shown) -> None:
     show(overfitted(has_personal_tensors=True))
     assert browser.text("#figures").splitlines()[3:6] == ["loss", "0.555", "version 4, mean over sites"]

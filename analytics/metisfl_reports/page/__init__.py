@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from metisfl_reports.publication import Publication
 
 _MODULES = (
-    *("format", "elements", "activities", "state", "series", "spans", "charts", "table", "plot"),
+    *("format", "elements", "activities", "state", "coverage", "series", "spans", "charts", "table", "plot"),
     *("summary", "about", "warnings", "metrics", "flow", "statistics", "confusion", "roc", "calibration"),
     *("forest", "survival", "analyses"),
     *("sites", "timeline", "learners", "models", "rounds"),

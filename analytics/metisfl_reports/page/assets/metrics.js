@@ -1,9 +1,10 @@
 // Curves of losses and other metrics.
 
 import { LineChart } from "./charts.js";
+import { Coverage } from "./coverage.js";
 import { element, find, setText, show } from "./elements.js";
 import { sentence } from "./format.js";
-import { curves, describeCurve } from "./series.js";
+import { allMetrics, curves, describeCurve } from "./series.js";
 
 const LINES = { heldOut: ["held-out examples", "series-1"], training: ["training examples", "series-2"], evaluators: ["evaluators", "series-3"] };
 
@@ -19,13 +20,15 @@ export class MetricsSection {
     // The end of a curve needs no mark.
     const result = state.result?.version === state.federation.globalModel?.version ? undefined : state.result?.version;
     show(find("#curves"), found.length > 0);
+    const coverage = new Coverage(state), metrics = allMetrics(state, "metrics");
     const cards = found.map((curve) => {
       const card = this.cards.get(curve.name) ?? this.addCard(curve.name);
       const lines = Object.entries(LINES)
         .map(([key, [name, kind]]) => ({ name, kind, points: curve[key] }))
         .filter(({ points }) => points.length);
       card.chart.update({ lines, result, unit: state.unit, target: target?.metric === curve.name ? target.value : undefined });
-      setText(card.caption, sentence(describeCurve(curve, state.unit, result)));
+      const incomplete = coverage.caption(metrics.filter(({ name }) => name === curve.name));
+      setText(card.caption, `${sentence(describeCurve(curve, state.unit, result))} ${incomplete}`.trim());
       return card.node;
     });
     const list = find("#curves .cards");

@@ -1,5 +1,6 @@
 // The model versions that are stored.
 
+import { Coverage } from "./coverage.js";
 import { element, find, setText, show } from "./elements.js";
 import { decimals, size } from "./format.js";
 import { Table } from "./table.js";
@@ -32,6 +33,7 @@ export class ModelsSection {
     this.table.update([
       { title: "version", cell: ({ version }) => versionName(state, version) },
       ...[...names].slice(0, MAX_METRICS).map((name) => ({ title: name, number: true, cell: (model) => decimals(metric(model, name)) })),
+      ...new Coverage(state).columns(models),
       { title: "size", number: true, cell: ({ bytes }) => size(bytes) },
       { title: "SHA-256", kind: "checksum", cell: ({ sha256 }) => ({ text: sha256, title: sha256 }) },
       this.download

@@ -1,6 +1,7 @@
 // Where the time of rounds went, and all rounds as a table.
 
 import { BarChart } from "./charts.js";
+import { Coverage } from "./coverage.js";
 import { element, find, setText, show } from "./elements.js";
 import { decimals, exactDuration, plural, seconds, sentence, size } from "./format.js";
 import { describeBars, phaseBars } from "./series.js";
@@ -42,6 +43,7 @@ export class RoundsSection {
       { title: "learners", number: true, cell: (round) => `${round.contributors} of ${round.participants}` },
       { title: "lost", cell: (round) => (round.lost ?? []).join(", ") },
       ...(shown.some((round) => round.merger) ? [{ title: "merged by", cell: (round) => round.merger ?? "" }] : []),
+      ...new Coverage(this.state).columns(shown),
       ...[...names].map((name) => ({ title: name, number: true, cell: (round) => decimals(metricsOf(round)[name]) })),
       { title: "received", number: true, cell: (round) => size(round.bytesReceived) },
       { title: "sent", number: true, cell: (round) => size(round.bytesSent) },

@@ -8,17 +8,16 @@ const MAX_BARS = 120;
  * One entry for each metric that has finite values: {name, training, heldOut, evaluators}, each a list of [version,
  * value] or empty. Accuracy and its like come first, losses last.
  */
-export function curves({ rounds, models, federation }) {
+export function curves(state) {
   const training = new Map();
-  for (const round of rounds) {
+  for (const round of state.rounds) {
     for (const [name, value] of Object.entries(round.trainMetrics ?? {})) {
       put(training, name.replace(/^train_/, ""), round.number, value);
     }
   }
-  const documents = [...rounds, ...models, federation ?? {}];
   const [heldOut, evaluators] = ["metrics", "evaluatorMetrics"].map((key) => {
     const found = new Map();
-    for (const document of documents) for (const m of document[key] ?? []) put(found, m.name, m.version, m.value);
+    for (const m of allMetrics(state, key)) put(found, m.name, m.version, m.value);
     return found;
   });
   const evaluated = new Set([...heldOut.keys(), ...evaluators.keys()]);
@@ -29,6 +28,12 @@ export function curves({ rounds, models, federation }) {
       name, training: points(training.get(name)), heldOut: points(heldOut.get(name)), evaluators: points(evaluators.get(name)),
     }))
     .filter((curve) => curve.training.length || curve.heldOut.length || curve.evaluators.length);
+}
+
+/** The `metrics` or `evaluatorMetrics` of all versions. If a version was evaluated again, the newer values count. */
+export function allMetrics({ rounds, models, federation }, key) {
+  const metrics = [...rounds, ...models, federation ?? {}].flatMap((document) => document[key] ?? []);
+  return [...new Map(metrics.map((metric) => [`${metric.version} ${metric.name}`, metric])).values()];
 }
 
 /** Sorts accuracy and its like before losses. */

@@ -1,6 +1,7 @@
 // The top of the page: state, progress, the metrics, and what the run waits for.
 
 import { activityText } from "./activities.js";
+import { Coverage } from "./coverage.js";
 import { element, find, resize, setText, show } from "./elements.js";
 import { duration, number, plural, seconds, size, wholeDuration } from "./format.js";
 import { isHealthy } from "./state.js";
@@ -98,11 +99,9 @@ function showFigures(state) {
   const { metrics = [], evaluatorMetrics = [] } = state.measured;
   const metric = (label, { value, error, version, pooled }, coverage = "") =>
     ({ label, value: `${number(value)}${error ? ` ± ${number(error, 2)}` : ""}`, remark: `version ${version}, ${pooled ? "pooled" : "mean over sites"}${coverage}` });
-  // The metric of a result that an absent site has not evaluated can be much better than that of all sites.
-  const heldOut = [...learners.values()].reduce((sum, { contributions, testExamples }) => sum + (contributions ? testExamples : 0), 0);
-  const coverage = ({ examples }) => (result && examples > 0 && examples < heldOut ? `, on ${examples} of ${heldOut} held-out examples` : "");
+  const coverage = new Coverage(state);
   const figures = [
-    ...metrics.slice(0, MAX_LEARNER_METRICS).map((each) => metric(each.name, each, coverage(each))),
+    ...metrics.slice(0, MAX_LEARNER_METRICS).map((each) => metric(each.name, each, coverage.remark(each))),
     ...evaluatorMetrics.slice(0, MAX_EVALUATOR_METRICS + (hasRounds ? 0 : MAX_LEARNER_METRICS))
       .map((each) => metric(`evaluators' ${each.name}`, each)),
   ];
