@@ -326,7 +326,17 @@ class CommittedState:
         return self.version_metrics if source is MetricSource.LEARNERS else self.evaluator_metrics
 
     async def record_metrics(self, known: RecordMetrics) -> None:
-        """Record a version's metrics in memory and in the history, and determine the best version again."""
+        """Record a version's metrics in memory and in the history, and determine the best version again.
+
+        After a restart, the newest version is evaluated again. It keeps its metrics if some sites are not back yet.
+        """
+        if known.panel is not None and known.version in self.metrics_of(known.source):
+            has_fuller_metrics = partial(
+                self.store.history.has_fuller_metrics, known.version, known.source, known.panel
+            )
+            if await self.in_store(has_fuller_metrics):
+                return
+
         self.metrics_of(known.source)[known.version] = dict(known.means)
         if known.source is MetricSource.EVALUATORS and known.panel is not None:
             for name, examples in known.panel.sizes.items():
@@ -395,7 +405,7 @@ class CommittedState:
         return best, self.store.history.version(best.version)
 
     async def warn_if_best_is_missing(self) -> None:
-        """Warn if the metric of `evaluation.best` was never reported, or if the best version may be an earlier one."""
+        """Warn if the metric of `evaluation.best` was never reported, or if the best version may be another one."""
         criterion = self.store.best_by
         if criterion is None or self.latest is None:
             return
@@ -410,6 +420,24 @@ class CommittedState:
             message = (
                 f"version {self.best.version} is only the best since the evaluating sites changed; before that, "
                 f"{criterion.metric} was best in version {peak}, which may be the better model"
+            )
+            self.warnings.add(WarningReason.BEST_VERSION_MISSING, message)
+        elif criterion.source is MetricSource.LEARNERS and not self.has_personal_tensors:
+            self._warn_of_unequal_examples(self.best)
+
+    def _warn_of_unequal_examples(self, best: BestVersion) -> None:
+        """Warn if the best version has beaten the last one on fewer examples, as with a selection of learners."""
+        examples = {
+            version: means[best.metric].examples
+            for version, means in self.version_metrics.items()
+            if best.metric in means
+        }
+        last = max(examples, default=0)
+        if best.version in examples and examples[best.version] < examples[last]:
+            message = (
+                f"version {best.version} may only have the best {best.metric} because its held-out examples were "
+                f"easier: it was evaluated on {examples[best.version]:,}, and version {last} on {examples[last]:,}; "
+                "compare both on the same data, or add an evaluator and set evaluation.best.source to Evaluators"
             )
             self.warnings.add(WarningReason.BEST_VERSION_MISSING, message)
 

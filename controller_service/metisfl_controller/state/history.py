@@ -15,7 +15,7 @@ from metisfl.spec.best import BestSpec
 from metisfl.spec.termination import Goal, MetricSource
 from metisfl_controller.rounds.bookkeeping.termination import Observed
 from metisfl_controller.rounds.values.evaluation import Mean, Total, private_means
-from metisfl_controller.rounds.values.panels import LASTING_ABSENCE
+from metisfl_controller.rounds.values.panels import LASTING_ABSENCE, Panel
 from metisfl_controller.rounds.values.training_report import TrainingReport
 from metisfl_controller.state.data_sizes import ReportedSize, read_data_sizes
 from metisfl_controller.state.earlier_results import EarlierResults
@@ -103,6 +103,16 @@ class HistoryReader:
         repeated = self.earlier_results[source].panels()
         accepted = {version for version, panel in repeated.items() if comparison.accepts(panel)}
         return set(comparison.versions()).difference(repeated) | accepted
+
+    def has_fuller_metrics(self, version: int, source: MetricSource, panel: Panel) -> bool:
+        """Return whether a version's stored metrics cover this panel, and also sites that are only absent from it.
+
+        This is never true of an earlier result, which is evaluated without the absent sites on purpose.
+        """
+        stored = read_panels(self._database, source, version).get(version)
+        if stored is None or panel.is_sample or version in self.earlier_results[source].pending():
+            return False
+        return panel.sizes.items() < stored.sizes.items() and panel.gone.isdisjoint(stored.sizes)
 
     def uncompared_results(self, source: MetricSource) -> list[int]:
         """Return the earlier results that need new metrics, oldest first.

@@ -71,7 +71,8 @@ class WarningReason(StrEnum):
     BEST_VERSION_MISSING = "BestVersionMissing"
     """No model version has the metric of evaluation.best, or the best version was deleted before that field was set.
     Or the model had already peaked when the evaluating sites changed, and that version was not evaluated again.
-    Or the last versions have no masked metrics, because a site was absent."""
+    Or the last versions have no masked metrics, because a site was absent. Or the best version was evaluated on fewer
+    examples than the last one."""
     VALUES_CLIPPED = "ValuesClipped"
     """Secure aggregation: a learner's update exceeded clippingRange."""
     DOMINANT_WEIGHT = "DominantWeight"

@@ -208,6 +208,34 @@ async def test_the_result_stays_when_the_examples_change_until_a_version_beats_i
         reopen(tmp_path)
 
 
+@pytest.mark.parametrize(("optimum", "is_doubtful"), [(2, True), (4, False)])
+async def test_a_result_that_only_selected_sites_have_evaluated_gives_a_warning(tmp_path, optimum, is_doubtful):
+    selection = {"type": "Random", "random": {"fraction": "0.5"}}
+    made = federation(2, 4, evaluation={"best": LOSS}, selection=selection)
+    async with controller(tmp_path, made) as addresses:
+        await asyncio.gather(*(learn(addresses["grpc"], n, with_optimum(optimum, 20), tmp_path) for n in range(2)))
+        found = (await get(addresses, "/v1/federation")).json()
+    assert found["best"]["version"] == optimum
+    messages = [each["message"] for each in found["warnings"] if each["reason"] == "BestVersionMissing"]
+    assert len(messages) == is_doubtful
+    assert all("evaluated on 20, and version 4 on 40" in message for message in messages)
+
+
+async def test_the_newest_version_stays_the_best_if_a_site_is_not_back_after_a_restart(tmp_path):
+    def fail(_, weights):
+        raise RuntimeError("the volume is not mounted yet")
+
+    present = with_optimum(2, 20)
+    for rounds, other in ((2, present), (3, stepper(test_examples=20, evaluate=fail))):
+        async with controller(tmp_path, federation(2, rounds, evaluation={"best": LOSS})) as addresses:
+            await asyncio.gather(
+                learn(addresses["grpc"], 0, present, tmp_path), learn(addresses["grpc"], 1, other, tmp_path)
+            )
+            (loss,) = (await get(addresses, "/v1/federation")).json()["result"]["metrics"]
+        assert (loss["version"], loss["examples"]) == (2, 40)
+        reopen(tmp_path)
+
+
 async def test_evaluators_with_new_examples_evaluate_the_earlier_result_again(tmp_path):
     groups = [{"name": "site"}, {"name": "judge", "role": "Evaluator"}]
     for rounds, examples in ((1, 20), (3, 20), (5, 21)):
