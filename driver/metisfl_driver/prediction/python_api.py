@@ -146,6 +146,8 @@ def _opened(
     notify = _notifier()
     with open_result(Path(run), Path(project) if project else None, Path(key) if key else None) as result:
         notify(f"using {result.name}")
+        if labelled and result.provenance.coverage:
+            notify(f"note: the run has measured metrics of this version only {result.provenance.coverage}")
         request = Request(result, dict(parameters or {}), analysis, is_current, data, labelled)
         confinement = confinement_of(result.model)
         with confined_model(request, confinement, notify) if confinement else request.load(notify) as model:

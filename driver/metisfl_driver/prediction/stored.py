@@ -18,6 +18,7 @@ from metisfl.archive import ArchiveError, Manifest, unpack
 from metisfl.archive.history import stored_code, stored_statistics
 from metisfl.archive.manifest import HISTORY
 from metisfl.archive.reading import read_results
+from metisfl.display.rows import partial_coverage
 from metisfl.encryption.errors import EncryptionError
 from metisfl.encryption.files import is_encrypted
 from metisfl.encryption.keys import ModelKey, ModelKeyError
@@ -55,6 +56,9 @@ class Provenance:
     held_out_metrics: Mapping[str, float] = field(default_factory=dict)
     """The metrics of this version on the learners' held-out examples."""
 
+    coverage: str = ""
+    """How many held-out examples these metrics cover, in words, if the run's record shows that they lack some."""
+
     @classmethod
     def of_model(cls, file: Path) -> Provenance:
         """Return what the run around a model's file knows about it. Raises PredictionError."""
@@ -73,7 +77,9 @@ class Provenance:
             version = described.version if described else None
         models = known.record.models if known.record else ()
         metrics = next((model.metrics for model in models if model.version == version), ())
-        return replace(known, version=version, held_out_metrics={metric.name: metric.value for metric in metrics})
+        values = {metric.name: metric.value for metric in metrics}
+        remarks = partial_coverage(known.record.document, metrics).values() if known.record else ()
+        return replace(known, version=version, held_out_metrics=values, coverage=" or ".join(dict.fromkeys(remarks)))
 
     @classmethod
     def of_run(cls, folder: RunFolder) -> Provenance:

@@ -15,10 +15,12 @@ import torch
 from sklearn import metrics
 
 import metisfl
+from metisfl.api import MetricValue
 from metisfl.api.statistics import ColumnStatistics, StatisticsDocument
 from metisfl.tables.preparation import Preparation
 from metisfl_driver.prediction.far_inputs import FarInputs, Moments, moments_of
 from metisfl_learner.tables import pieces
+from tests.support.local_samples import record
 from tests.unit.prediction.stored_runs import NUMBERS, command, edit, inputs, network, project, table, train
 
 
@@ -52,6 +54,19 @@ def test_a_run_alone_predicts_with_its_code_for_missing_values(regression, patie
     literal = metisfl.predict("run", "new.csv", parameters={"table.missing.weight": ""}).columns["prediction"]
     np.testing.assert_allclose(literal, regression(patients.fillna({"weight": -999})), rtol=1e-4)
     np.testing.assert_allclose(metisfl.predict("run", patients).columns["prediction"], regression(patients), rtol=1e-5)
+
+
+@pytest.mark.parametrize("examples", [270, 360])
+def test_evaluate_says_if_the_metrics_of_the_run_lack_a_site(regression, patients, examples):
+    run = record(1)
+    rmse = MetricValue(name="rmse", value=20, version=1, examples=examples)
+    stored = run.models[0].model_copy(update={"version": 1, "metrics": [rmse]})
+    Path("run/summary.json").write_text(run.model_copy(update={"models": [stored]}).model_dump_json(by_alias=True))
+    patients.assign(outcome=100).to_csv("new.csv", index=False)
+    result = command("evaluate", "run", "new.csv")
+    assert "(held out in the run: 20)" in result.stdout
+    assert result.stderr.count("held-out") == result.stderr.count("only on 270 of 360 held-out") == (examples < 360)
+    assert "held-out" not in command("predict", "run", "new.csv").stderr
 
 
 def test_reading_options_in_the_code_apply_too(patients, capsys):

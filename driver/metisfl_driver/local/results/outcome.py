@@ -317,15 +317,20 @@ def _model_files(outcome: Outcome) -> dict[str, tuple[Path | None, str]]:
     best = outcome.best
     if best is None:
         return {"model": (outcome.model, "")}
-    best_file = (outcome.best_model, f" ({best_text(best)})")
+    best_remark = best_text(best)
     if outcome.has_personal_tensors:
-        return {"model": (outcome.model, f" (version {outcome.model_version})"), "best": best_file}
+        return {
+            "model": (outcome.model, f" (version {outcome.model_version})"),
+            "best": (outcome.best_model, f" ({best_remark})"),
+        }
 
     metric = evaluators_name(best.metric) if best.source == MetricSource.EVALUATORS else best.metric
+    if coverage := outcome.partial_coverage.get(metric):
+        best_remark += f", {coverage}"
     last_remark = f"version {outcome.model_version}, the last one"
     if outcome.metric_versions.get(metric) == outcome.model_version:
         last_remark += f", {metric} {number(_last_metrics(outcome)[metric])}"
-    return {"result": best_file, "model": (outcome.model, f" ({last_remark})")}
+    return {"result": (outcome.best_model, f" ({best_remark})"), "model": (outcome.model, f" ({last_remark})")}
 
 
 def _personal_lines(folder: RunFolder) -> list[str]:

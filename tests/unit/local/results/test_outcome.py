@@ -131,8 +131,10 @@ def test_a_metric_says_if_a_site_has_not_evaluated_the_result(tmp_path: Path, ab
     ]
     run = run.model_copy(update={"document": run.document.model_copy(update={"learners": learners})})
     folder = RunFolder(tmp_path)
-    line = result_lines(concluded(folder, run), folder, "")[1]
-    assert line == "  accuracy 0.97 (version 2), mean over sites" + remark.format(evaluated, evaluated + absent)
+    lines = result_lines(concluded(folder, run), folder, "")
+    remark = remark.format(evaluated, evaluated + absent)
+    assert lines[1] == f"  accuracy 0.97 (version 2), mean over sites{remark}"
+    assert lines[3].endswith(f"best.safetensors (version 2, loss 0.25{remark})")
 
 
 def test_the_best_version_is_the_result(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
