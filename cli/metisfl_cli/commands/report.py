@@ -29,8 +29,8 @@ if TYPE_CHECKING:
 def report(name: str, output: Path, namespace: str | None, kube_context: str | None) -> None:
     """Save the report of Federation NAME, or of the run in FOLDER, as one HTML file that needs no network.
 
-    The report describes the run's result. That of a federation that still trains describes the result so far. You need
-    the same permissions as for `metisfl model get`.
+    The report describes the run's result. A run in a folder must have ended or failed. In a cluster, you get the result
+    so far, and need the same permissions as for `metisfl model get`.
 
     \b
     Example:
