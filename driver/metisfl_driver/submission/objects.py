@@ -82,7 +82,7 @@ class Submission:
         if self.controller_source is not None:
             yield f"the controller gets {', '.join(self.project.controller_files)}, and installs nothing"
         if volume := self.project.model_volume:
-            yield f"the controller gets {volume.file.name} on the volume {volume.claim.name}"
+            yield f"the controller gets {volume.file.name} on the volume {volume.claim}"
         if self.pinned is not None:
             yield from _installation_lines(self.pinned, _pods(self.project))
         yield from self._notes_on_copy()

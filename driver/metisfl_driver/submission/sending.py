@@ -6,22 +6,28 @@ import re
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 
 from metisfl.federation.names import LABEL_QUEUE, create_key_secret_command, mounted_key_secret
 from metisfl.spec import Federation
 from metisfl_driver.cluster import federations
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
 from metisfl_driver.cluster.install import default_image
+from metisfl_driver.cluster.pod_runtime import PodChoices
+from metisfl_driver.cluster.put.files import SourceError, list_files
+from metisfl_driver.cluster.put.putting import PutRequest, put
 from metisfl_driver.cluster.put.transfer import Progress
+from metisfl_driver.cluster.volume_pods import Claim, collection
 from metisfl_driver.submission import NeedsImageError, SubmissionError, learner_image
 from metisfl_driver.submission.added_learners import check_added_learners
 from metisfl_driver.submission.changes import described
 from metisfl_driver.submission.egress import restriction
+from metisfl_driver.submission.model_volume import ModelVolume
 from metisfl_driver.submission.objects import Submission
 from metisfl_driver.submission.project import Project
 from metisfl_driver.submission.requirements import involves_torch
 
+_POD_START_SECONDS = 300
 _QUEUE_NAME = re.compile(r"[a-z0-9]([-.a-z0-9]{0,61}[a-z0-9])?")
 
 
@@ -107,7 +113,7 @@ def send(cluster: Cluster, submission: Submission, progress: Progress = lambda *
             check_added_learners(cluster, earlier, edited)
         model_volume = submission.project.model_volume
         if model_volume and (earlier is None or earlier["spec"].get("initialModel") != edited["spec"]["initialModel"]):
-            model_volume.fill(cluster, progress)
+            _copy_model(cluster, model_volume, progress)
         for config_map in submission.config_maps:
             _apply_config_map(cluster, config_map)
         applied = federations.apply(cluster, submission.federation)
@@ -118,8 +124,27 @@ def send(cluster: Cluster, submission: Submission, progress: Progress = lambda *
     for config_map in submission.config_maps:
         _apply_config_map(cluster, {**config_map, "metadata": {**config_map["metadata"], "ownerReferences": [owner]}})
     if model_volume:
-        model_volume.give_to(cluster, owner)
+        claim_path = f"{collection(cluster, 'persistentvolumeclaims')}/{model_volume.claim}"
+        cluster.merge(claim_path, {"metadata": {"ownerReferences": [owner]}})
     return applied, [] if earlier is None else described(earlier, submission.federation, applied)
+
+
+def _copy_model(cluster: Cluster, volume: ModelVolume, progress: Progress) -> None:
+    """Create the volume's claim, and copy the initial model to it. Raises ClusterError."""
+    request = PutRequest(
+        claim=volume.claim,
+        new_claim=Claim(volume.claim, volume.size, volume.storage_class),
+        overwrite=False,
+        node=None,
+        pod=PodChoices(image=None, pull_secret=None, start_seconds=_POD_START_SECONDS),
+    )
+    try:
+        put(cluster, list_files(volume.file, PurePosixPath(volume.file.name)), request, progress)
+    except (ClusterError, SourceError, OSError) as error:
+        raise ClusterError(
+            f"the initial model cannot be copied: {error}. For more options, copy it with `metisfl data put` to a "
+            "volume of spec.controller, and name its path there in spec.initialModel.file"
+        ) from error
 
 
 def _check_key_secret(cluster: Cluster, federation: Federation) -> None:
