@@ -162,7 +162,7 @@ def test_a_figure_says_if_a_site_has_not_evaluated_the_result(browser: Browser, 
     assert browser.text("#figures").splitlines()[:3] == ["accuracy", "0.97", remark]
 
 
-def evaluated_without_a_site(versions: range) -> RunRecord:
+def evaluated_without_a_site(versions: list[int]) -> RunRecord:
     """A run without a result, in which a site with 90 of the 360 held-out examples has not evaluated these versions."""
 
     def reduced(document):
@@ -181,9 +181,9 @@ def evaluated_without_a_site(versions: range) -> RunRecord:
 @pytest.mark.parametrize(
     ("versions", "subject"),
     [
-        (range(12, 13), "Version 12 was"),
-        (range(10, 13), "Versions 10, 11, 12 were"),
-        (range(3, 13), "10 of the versions from 3 to 12 were"),
+        ([12], "Version 12 was"),
+        ([3, 4, 5, 8, 11, 12], "Versions 3–5, 8, 11–12 were"),
+        ([4, 6, 8, 10, 12], "5 of the versions from 4 to 12 were"),
     ],
 )
 def test_incomplete_metrics_are_marked_in_figures_curves_and_tables(browser, show, versions, subject):
@@ -195,8 +195,16 @@ def test_incomplete_metrics_are_marked_in_figures_curves_and_tables(browser, sho
     browser.until(lambda: browser.text("#rounds").count("270 of 360") == len(versions), "the marked rounds")
 
 
+def test_the_best_value_is_marked_if_it_has_a_figure_of_its_own(browser, show):
+    run = overfitted()
+    names = [*"abcdefgh", "loss"]  # The page has no room for so many metrics.
+    metrics = [MetricValue(name=name, value=0.25, version=2, examples=270) for name in names]
+    show(run.model_copy(update={"models": [run.models[0].model_copy(update={"metrics": metrics})]}))
+    assert "best loss\n0.25\nversion 2, on 270 of 360 held-out examples" in browser.text("#figures")
+
+
 def test_complete_metrics_are_not_marked(browser, show):
-    show(evaluated_without_a_site(range(0)))
+    show(evaluated_without_a_site([]))
     assert "only some" not in browser.text("#curves")
     assert "held-out" not in browser.text("#figures") + browser.text("#models")
 

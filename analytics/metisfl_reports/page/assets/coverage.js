@@ -1,6 +1,6 @@
 // Metrics that lack held-out examples. A version that an absent site has not evaluated can seem much better than it is.
 
-const MAX_NAMED_VERSIONS = 8;
+const MAX_NAMED_RANGES = 4;
 
 /** Compares the learners' metrics with the held-out examples of all learners that have contributed. */
 export class Coverage {
@@ -25,7 +25,8 @@ export class Coverage {
     const predicate = `evaluated on only some of the ${this.heldOut} held-out examples.`;
     if (!versions.length) return "";
     if (versions.length === 1) return `Version ${versions[0]} was ${predicate}`;
-    if (versions.length <= MAX_NAMED_VERSIONS) return `Versions ${versions.join(", ")} were ${predicate}`;
+    const ranges = rangesOf(versions);
+    if (ranges.length <= MAX_NAMED_RANGES) return `Versions ${ranges.join(", ")} were ${predicate}`;
     return `${versions.length} of the versions from ${versions[0]} to ${versions.at(-1)} were ${predicate}`;
   }
 
@@ -40,4 +41,11 @@ export class Coverage {
     const isNeeded = rows.some(({ metrics = [] }) => metrics.some((metric) => this.isIncomplete(metric)));
     return isNeeded ? [{ title: "held-out examples", number: true, cell }] : [];
   }
+}
+
+/** Joins consecutive numbers of a sorted list: [3, 4, 5, 8] gives ["3–5", "8"]. */
+function rangesOf(numbers) {
+  const firsts = numbers.filter((each, index) => numbers[index - 1] !== each - 1);
+  const lasts = numbers.filter((each, index) => numbers[index + 1] !== each + 1);
+  return firsts.map((first, index) => (first === lasts[index] ? `${first}` : `${first}–${lasts[index]}`));
 }

@@ -112,7 +112,9 @@ function showFigures(state) {
   if (federation.best && !federation.hasPersonalTensors) {
     const { metric: name, source, value, version } = federation.best, title = `${source === "Evaluators" ? "evaluators' " : ""}${name}`;
     const isShown = result && figures.some(({ label }) => label === title);
-    if (!isShown) figures.push({ label: `best ${title}`, value: number(value), remark: `version ${version}` });
+    const measured = source === "Learners" && federation.result?.metrics?.find((each) => each.name === name);
+    const remark = `version ${version}${measured ? coverage.remark(measured) : ""}`;
+    if (!isShown) figures.push({ label: `best ${title}`, value: number(value), remark });
   }
   if (federation.privacy) {
     const { epsilon, budget, delta, unit, unknown, covers = [], notCovered = [] } = federation.privacy;
