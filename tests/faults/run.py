@@ -111,8 +111,9 @@ async def _inflict(federation: RunningFederation, fault: Fault) -> None:
             await _last(federation, fault, site)
             site.link.resume()
     if fault.kind.ends_controller:
-        federation.deaths.append([len(site.journal.read()) for site in federation.sites])
         await federation.start_controller()
+        # A learner can note the old controller's last answer after its death. No link has reached the new one yet.
+        federation.deaths.append([len(site.journal.read()) for site in federation.sites])
 
 
 async def _last(federation: RunningFederation, fault: Fault, site: Site) -> None:

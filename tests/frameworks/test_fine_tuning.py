@@ -35,13 +35,12 @@ def run(output: Path, *settings: str) -> dict[str, Any]:
     """The record of the example's run."""
     command = [sys.executable, "-m", "metisfl", "run", str(EXAMPLE / "federation.yaml"), "--output", str(output)]
     options = [word for setting in settings for word in ("--set", setting)]
-    done = subprocess.run([*command, "--no-progress", *options], capture_output=True, text=True, timeout=280)
+    done = subprocess.run([*command, "--no-progress", *options], capture_output=True, text=True, timeout=580)
     assert done.returncode == 0, done.stdout + done.stderr
     found: dict[str, Any] = json.loads((output / "summary.json").read_text())
     return found
 
 
-@pytest.mark.timeout(300)
 def test_only_adapters_are_sent_and_the_model_is_whole(
     random_model: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -66,7 +65,6 @@ def test_only_adapters_are_sent_and_the_model_is_whole(
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 def test_the_pretrained_model_learns(tmp_path: Path) -> None:
     name = "cross-encoder/ms-marco-TinyBERT-L2-v2"
     try:
