@@ -67,9 +67,11 @@ def test_a_phone_shows_the_values_of_all_runs_with_their_names(browser, tmp_path
 
 def test_a_report_has_the_terminals_time_the_best_version_and_the_confusion_matrix(browser, tmp_path):
     made = record(4)
+    held_out = sum(learner.test_examples for learner in made.document.learners)
+    f1 = MetricValue(name="f1", value=0.8, version=4, examples=held_out, pooled=True)
     document = made.document.model_copy(
         update={
-            "metrics": [*made.document.metrics, MetricValue(name="f1", value=0.8, version=4, examples=9, pooled=True)],
+            "metrics": [*made.document.metrics, f1],
             "best": BestVersion(version=2, metric="loss", source="Learners", value=0.25),
             "confusion_matrices": [
                 ConfusionMatrix(version=4, source="Learners", counts=[[5, 1], [0, 3]]),
