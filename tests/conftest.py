@@ -18,6 +18,7 @@ from itertools import count
 import pytest
 from hypothesis import HealthCheck, settings
 
+from metisfl.host.library_defaults import set_library_defaults
 from tests.support.clocks import stopped_clock, without_pauses  # noqa: F401 - fixtures
 from tests.support.deadlines import DEADLINES_VARIABLE, Deadlines
 from tests.support.folder_times import pytest_terminal_summary  # noqa: F401 - a hook
@@ -28,6 +29,8 @@ from tests.support.sharing import Shared
 settings.register_profile("local", deadline=None, suppress_health_check=[HealthCheck.too_slow], print_blob=True)
 settings.register_profile("ci", settings.get_profile("local"), derandomize=True)
 settings.load_profile("ci" if os.environ.get("CI") else "local")
+
+set_library_defaults()
 
 # Idle threads of PyTorch and NumPy would spin on the processors that other tests need.
 os.environ.setdefault("OMP_WAIT_POLICY", "passive")

@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from metisfl import __version__
+from metisfl.host.library_defaults import set_library_defaults
 from metisfl_cli.lazy_group import LazyGroup
 from metisfl_cli.terminal import replace_unsupported_characters
 
@@ -66,6 +67,7 @@ class _Commands(LazyGroup):
         return _SECTIONS
 
     def main(self, *arguments: Any, **options: Any) -> Any:
+        set_library_defaults()
         replace_unsupported_characters()
         return super().main(*arguments, **options)
 

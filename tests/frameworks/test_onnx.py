@@ -40,6 +40,10 @@ np.savez("answers.npz", *(np.array(answer.tolist()) for answer in answers))
 """
 
 
+def printed_program(result):
+    return "\n".join(line[4:] for line in result.stdout.splitlines() if line.startswith("    "))
+
+
 def served(**arrays):
     """Export the run, execute the printed program, and return the outputs for these inputs."""
     shutil.rmtree("project")
@@ -50,10 +54,18 @@ def served(**arrays):
     for package in (np, onnxruntime):
         Path(package.__name__).symlink_to(package.__path__[0])
     np.savez("inputs.npz", **arrays)
-    program = "\n".join(line[4:] for line in result.stdout.splitlines() if line.startswith("    "))
-    subprocess.run([sys.executable, "-S", "-E", "-c", program + SERVE], check=True)
+    subprocess.run([sys.executable, "-S", "-E", "-c", printed_program(result) + SERVE], check=True)
     with np.load("answers.npz") as answers:
         return list(answers.values())
+
+
+def test_the_printed_program_turns_telemetry_off_before_the_import(patients):
+    train_on_table(table(["0", "1"]), 4)
+    result = command("model", "export", "run", "--format", "onnx")
+    Path("numpy.py").touch()
+    Path("onnxruntime.py").write_text("import os; print(os.environ['ORT_DISABLE_TELEMETRY']); raise SystemExit")
+    output = subprocess.check_output([sys.executable, "-S", "-E", "-c", printed_program(result)], env={}, text=True)
+    assert output.strip() == "1"
 
 
 def train_on_table(declared, features, options=""):

@@ -317,6 +317,8 @@ def _how_to_run_onnx(output: Path, description: Mapping[str, Any]) -> str:
     """Return instructions for an ONNX export. The indented lines form a Python program."""
     inputs = description["inputs"]
     lines = [
+        "import os",
+        "os.environ.setdefault('ORT_DISABLE_TELEMETRY', '1')  # or the import reports to Microsoft",
         "import numpy as np, onnxruntime",
         f"session = onnxruntime.InferenceSession({str(output / 'model.onnx')!r})",
         f"[{', '.join(description['outputs'])}] = session.run(None, {{",
