@@ -18,6 +18,7 @@ import uvloop
 from metisfl.exits import ControllerExit
 from metisfl.host.allocator import keep_chunk_memory
 from metisfl.host.disks import disk_errors
+from metisfl.host.library_defaults import set_library_defaults
 from metisfl.logs import configure, logger
 from metisfl.settings import SettingsError
 from metisfl_controller import kernel_cache
@@ -42,6 +43,7 @@ def main() -> int:
     sys.setswitchinterval(0.001)
     raise_limit()
     configure_libraries(os.environ)
+    set_library_defaults()
 
     with ExitStack() as stack:
         try:

@@ -101,7 +101,6 @@ def launch(
     environment = learners_environment(scenario.federation, host)
     # This makes metisfl.run and metisfl.simulate refuse to run when a worker imports the module that calls them.
     environment[LearnerVariable.CONTROLLER] = "simulation"
-    environment.setdefault("RAY_USAGE_STATS_ENABLED", "0")
     request = SimulationRequest(
         scenario=scenario,
         folder=folder,

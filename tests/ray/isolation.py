@@ -8,11 +8,10 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from benchmarks.compare.isolation import offline_settings
+from tests.support.loopback_only import UNSHARE
 
 ROOT = Path(__file__).parents[2]
 
-# With its own process namespace, nothing that Ray starts can outlive the command.
-_UNSHARE = ["unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
 _WITH_LOOPBACK = ["sh", "-c", 'ip link set lo up && "$@"', "sh"]
 
 
@@ -21,7 +20,7 @@ def without_network(command: Sequence[str], seconds: float) -> subprocess.Comple
     with offline_settings() as offline:
         cache = os.environ.get("XDG_CACHE_HOME") or str(Path.home() / ".cache")
         return subprocess.run(
-            [*_UNSHARE, *_WITH_LOOPBACK, *command],
+            [*UNSHARE, *_WITH_LOOPBACK, *command],
             cwd=ROOT,
             env=os.environ | offline | {"RAY_TMPDIR": offline["HOME"], "XDG_CACHE_HOME": cache},
             stdout=subprocess.PIPE,

@@ -10,7 +10,14 @@ from typing import Annotated, Any, BinaryIO
 
 from fastapi import FastAPI, Header, HTTPException, Query, Request, Response
 from fastapi import Path as PathParameter
-from fastapi.responses import FileResponse, HTMLResponse, JSONResponse, PlainTextResponse, StreamingResponse
+from fastapi.responses import (
+    FileResponse,
+    HTMLResponse,
+    JSONResponse,
+    PlainTextResponse,
+    RedirectResponse,
+    StreamingResponse,
+)
 from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, generate_latest
 from pydantic import BaseModel, Field
 
@@ -80,10 +87,15 @@ def build_app(view: ConductorView, events: Events, metrics: CollectorRegistry) -
     app = FastAPI(
         title="MetisFL controller",
         version="v1",
-        docs_url="/docs",
+        docs_url=None,
         redoc_url=None,
         responses={401: {"description": "The token is missing or wrong"}, 503: {"description": "The disk fails"}},
     )
+
+    @app.get("/docs", include_in_schema=False)
+    async def docs() -> RedirectResponse:
+        # FastAPI's own page would make the browser load scripts from other hosts.
+        return RedirectResponse("openapi.json")
 
     @app.exception_handler(StateError)
     async def disk_failed(_: Request, error: StateError) -> JSONResponse:

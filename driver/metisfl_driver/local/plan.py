@@ -12,6 +12,7 @@ from pathlib import Path
 
 from metisfl.federation.groups import ENTRYPOINT as AGGREGATOR_ENTRYPOINT
 from metisfl.host.gpus import SHARING_VARIABLES, VISIBLE_GPUS
+from metisfl.host.library_defaults import LIBRARY_DEFAULTS
 from metisfl.host.search_path import python_path
 from metisfl.spec import Federation, LearnerGroup
 from metisfl.user_code.code_digest import code_of
@@ -243,7 +244,7 @@ def _module_command(name: str) -> tuple[str, ...]:
 
 def _base_environment(host: HostSettings) -> dict[str, str]:
     """Return the environment that all processes of a run start from."""
-    environment = inherited(host.environment, _INHERITED_VARIABLES)
+    environment = LIBRARY_DEFAULTS | inherited(host.environment, _INHERITED_VARIABLES)
 
     # gRPC would send even loopback traffic to a proxy from the environment.
     controller_host = from_this_machine(host.listen or ANY_PORT).rpartition(":")[0].strip("[]")

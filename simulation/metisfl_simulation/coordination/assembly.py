@@ -20,6 +20,7 @@ from metisfl.federation.earlier_defaults import began_with_earlier_defaults, wit
 from metisfl.federation.sources import Sources
 from metisfl.federation.terms import is_plain_mean, transport_of
 from metisfl.host.disks import DiskError, disk_errors
+from metisfl.host.library_defaults import LIBRARY_DEFAULTS
 from metisfl.logs import logger
 from metisfl.text import plural
 from metisfl.time_limits import HANG_SECONDS
@@ -197,8 +198,8 @@ class Coordination:
         if request.ray is not None:
             from metisfl_simulation.workers.on_ray import ray_workers
 
-            threads = {name: self._environment[name] for name in THREAD_VARIABLES}
-            return ray_workers(request.ray, setup, request.import_paths, threads)
+            variables = {name: self._environment[name] for name in (*THREAD_VARIABLES, *LIBRARY_DEFAULTS)}
+            return ray_workers(request.ray, setup, request.import_paths, variables)
 
         leader = LocalWorker(setup, self._processes[0])
         return nullcontext([leader, *(LocalWorker(setup, processes, leader) for processes in self._processes[1:])])

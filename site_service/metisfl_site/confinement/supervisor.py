@@ -19,6 +19,7 @@ from pathlib import Path
 
 from metisfl.exits import LearnerExit
 from metisfl.host.files import regular_file, remove_left_overs, replacing, write_private
+from metisfl.host.library_defaults import LIBRARY_DEFAULTS
 from metisfl.sites import ledger
 from metisfl.sites.outcome import (
     BEST_FILE,
@@ -105,7 +106,7 @@ class Inside:
 
 def confined_variables(around: Mapping[str, str], own: Mapping[str, str]) -> dict[str, str]:
     """Return the environment of confined code, without HOME and TMPDIR. `own` is added to what is kept of `around`."""
-    variables = {"USER": "metisfl", "HF_HUB_OFFLINE": "1", **system.variables(around), **own}
+    variables = {"USER": "metisfl", "HF_HUB_OFFLINE": "1", **LIBRARY_DEFAULTS, **system.variables(around), **own}
     if "HF_HOME" in variables:
         # Models are read from the site's cache. Data sets, modules and their locks are written to the study's home.
         variables.setdefault("HF_HUB_CACHE", str(Path(variables.pop("HF_HOME"), "hub")))

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from importlib.util import find_spec
 from pathlib import Path
 
+from metisfl.host.library_defaults import LIBRARY_DEFAULTS
 from metisfl.variables import PREFIX
 
 _SYSTEM = "usr bin sbin lib lib32 lib64 nix/store opt/rocm* proc sys var/cache/fontconfig dev/random dev/urandom"
@@ -67,7 +68,7 @@ def has_nvidia_gpu() -> bool:
 
 def variables(environment: Mapping[str, str]) -> dict[str, str]:
     """Return the variables that a confined learner keeps: its own, and those that are known to hold no secret."""
-    known = _VARIABLES.split()
+    known = {*_VARIABLES.split(), *LIBRARY_DEFAULTS}
     return {
         name: value
         for name, value in environment.items()

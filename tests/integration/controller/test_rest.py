@@ -47,6 +47,11 @@ async def first_round(table: Any) -> list[Any]:
     return players
 
 
+async def test_the_description_of_the_api_loads_nothing_from_other_hosts(local: Callable[..., Any]) -> None:
+    async with local() as (_, client):
+        assert "/v1/federation" in (await client.get("/docs", follow_redirects=True)).json()["paths"]
+
+
 async def test_the_page_is_open_and_its_data_are_not(local: Callable[..., Any]) -> None:
     async with local() as (_, client):
         async with plain_client(base_url=client.base_url) as anybody:

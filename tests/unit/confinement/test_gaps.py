@@ -339,6 +339,11 @@ def test_hugging_face_reads_the_sites_models_and_writes_to_the_studys_home(tmp_p
     assert (variables["HF_HUB_CACHE"], variables["NCCL_P2P_DISABLE"]) == ("/models/hub", "1")
 
 
+def test_libraries_stay_offline_unless_the_site_has_chosen_otherwise(tmp_path):
+    variables = Inside(tmp_path, tmp_path, {}).variables({"USE_HUB_KERNELS": "1"})
+    assert (variables["ORT_DISABLE_TELEMETRY"], variables["USE_HUB_KERNELS"]) == ("1", "1")
+
+
 @on_linux
 def test_with_a_gpu_a_script_names_its_threads_without_namespaces():
     code = """

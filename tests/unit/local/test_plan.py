@@ -36,6 +36,13 @@ def test_the_controller_gets_its_own_folder_and_free_loopback_ports() -> None:
     assert "METISFL_THREADS" not in launch.environment
 
 
+def test_libraries_stay_offline_unless_the_user_has_chosen_otherwise() -> None:
+    own = host(HF_UPDATE_DOWNLOAD_COUNTS="1")
+    controller = controller_launch(federation(), FOLDER, own, "a-uid", None)
+    for launch in (controller, *learner_launches(federation(), FOLDER, own, ENDPOINTS)):
+        assert (launch.environment["USE_HUB_KERNELS"], launch.environment["HF_UPDATE_DOWNLOAD_COUNTS"]) == ("0", "1")
+
+
 def test_a_controller_that_is_started_again_keeps_its_ports() -> None:
     launch = controller_launch(federation(), FOLDER, host(), "a-uid", ENDPOINTS)
     assert launch.environment["METISFL_GRPC_ADDRESS"] == ENDPOINTS.grpc
