@@ -39,8 +39,9 @@ sites answer as in release 0.3.0.
 COUNTS_CELLS = "counts_cells"
 """The key that marks the questions of a regression if all sites have the capability ModelCells.
 
-Without masks, they also need UnmaskedCells. A site's gate refuses questions by this key, so without it, a site must
-send no cells or deciles, and no sums that leave out a subgroup.
+Without masks, they also need UnmaskedCells. A site with a policy has them only with `regressionDetails`, and its gate
+refuses questions by this key. So without the key, a site must send no cells, deciles or Brier score, and no sums that
+leave out a subgroup.
 """
 
 LARGEST_VALUE = 1e20
@@ -74,13 +75,17 @@ class RowReader(Analysis):
         return ["All"] if self.spec.by is None else self.declared[self.spec.by].values or []
 
     def used(self, rows: Rows) -> NDArray[np.bool_]:
-        """Return a mask of the rows that have a value in every required column."""
+        """Return a mask of the rows that the analysis sums over."""
         if "used" not in rows.cache:
             rows.cache["used"] = self._usable(rows)
         return np.asarray(rows.cache["used"])
 
-    def _usable(self, rows: Rows) -> NDArray[np.bool_]:
+    def complete(self, rows: Rows) -> NDArray[np.bool_]:
+        """Return a mask of the rows that have a value in every required column."""
         return rows.complete(*self.required, *self.also_required)
+
+    def _usable(self, rows: Rows) -> NDArray[np.bool_]:
+        return self.complete(rows)
 
     def values(self, rows: Rows, name: str) -> Floats:
         """Return a column's values in the used rows.
@@ -134,7 +139,7 @@ class RowReader(Analysis):
 
     def left_out(self, rows: Rows) -> int:
         """Return the number of the site's rows that are not used because they lack a value."""
-        return int((~rows.complete(*self.required, *self.also_required)).sum()) + rows.incomplete
+        return int((~self.complete(rows)).sum()) + rows.incomplete
 
     def event_values(self, name: str | None) -> dict[str, str]:
         """Return the result fields that name the event and the reference value of the binary column `name`.

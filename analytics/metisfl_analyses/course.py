@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
-from metisfl.api.analyses import AnalysisResult, Problem, ProblemReason
+from metisfl.api.analyses import AnalysisResult, Problem, ProblemReason, RegressionResult
 from metisfl.disclosure import sites
 from metisfl.extensions.analysis import AnalysisError, Question, Rows
 from metisfl.spec.analyses import AnalysisSpec
@@ -18,6 +18,7 @@ from metisfl.wire.sums import Summands
 from metisfl_analyses.building import build_analysis, document_of
 from metisfl_analyses.built_in import COUNTS_CELLS, MIN_SITES, BuiltIn, without
 from metisfl_analyses.differences import small_differences
+from metisfl_analyses.regression.details import with_missing_details
 from metisfl_analyses.regression.pooled_curve import CURVE, CoxWithPooledCurve, covering_curves
 from metisfl_analyses.regression.site_estimates import with_site_names
 from metisfl_analyses.sums import Step
@@ -46,6 +47,7 @@ class Course:
         rules need.
         """
         self._name = entry.name
+        self._masked = masked
         self._min_sites = min_sites
         with _as_analysis_error("the constructor"):
             self._analysis = build_analysis(entry, table, masked=masked, study=study)
@@ -87,6 +89,8 @@ class Course:
             question_or_result = self._analysis.step(step.question, totals)
             if not isinstance(question_or_result, Question):
                 result = document_of(question_or_result)
+                if isinstance(result, RegressionResult) and not step.counts_cells:
+                    result = with_missing_details(result, self._analysis.spec, masked=self._masked)
                 problems = [*self._unchecked_disclosure_problems(step), *result.problems]
                 return result.model_copy(update={"problems": problems})
         return self._step(step.step + 1, question_or_result)

@@ -154,7 +154,12 @@ class CensusOf:
             flags.append(len(values) > 0)
             flags.extend(index == only_value for index in range(_width(column)))
 
-        flags += [not np.array_equal(rows_by_where[one], rows_by_where[other]) for one, other in self._pairs]
+        if masked:
+            flags += [not np.array_equal(rows_by_where[one], rows_by_where[other]) for one, other in self._pairs]
+        else:
+            # No policy allows these flags without masks, so they only repeat what the counts of excluded rows say.
+            sizes = {where: counts[::2].sum() for where, counts in self._by_criteria(excluded).items()} | {None: 0}
+            flags += [sizes[one] != sizes[other] for one, other in self._pairs]
         return _summands(Sizes(rows, rows + 1), (), np.array([*flags, *excluded], np.int64))
 
     def only_presence(self, answer: Summands) -> Summands:
@@ -235,12 +240,15 @@ class CensusOf:
         agree on them.
         """
         exclusions = []
-        counts = iter(total.counts[self._flow_at :].tolist())
-        for where, criteria in self._criteria.items():
-            criteria_counts = np.fromiter(counts, np.int64, flow.size(criteria))
+        for where, counts in self._by_criteria(total.counts[self._flow_at :]).items():
             if where in (None, entry.where):
-                exclusions += flow.exclusions(criteria, criteria_counts, self._table.min_count)
+                exclusions += flow.exclusions(self._criteria[where], counts, self._table.min_count)
         return exclusions
+
+    def _by_criteria(self, excluded: ArrayLike) -> dict[str | None, NDArray[np.int64]]:
+        """Split the counts of excluded rows into those of each `where`. The key None has those of `spec.where`."""
+        ends = np.cumsum([flow.size(criteria) for criteria in self._criteria.values()])
+        return dict(zip(self._criteria, np.split(np.asarray(excluded, np.int64), ends[:-1]), strict=True))
 
     def has_rows(self, total: Summands, entry: AnalysisSpec) -> int:
         """How many of the sites behind a total, or behind one answer, have rows for the analysis."""

@@ -31,11 +31,13 @@ OPTIONS = [
 """Seeds take turns."""
 
 POLICIES = [
-    {"metrics": ["auc", "calibration"], "showOwnSums": True},
-    {"metrics": [], "maskedMetrics": ["auc", "calibration"]},
-    {"secureAggregation": {"minContributors": 3}, "table": {"minCount": 11}},
-    {"table": {"columns": ["arm", "age", "ill"]}, "maxSums": 3},
-    {"table": {"minCount": 2}},
+    {"metrics": ["auc", "calibration"], "showOwnSums": True, "regressionDetails": "Always"},
+    {"metrics": [], "maskedMetrics": ["auc", "calibration"], "regressionDetails": "Always"},
+    {"secureAggregation": {"minContributors": 3}, "table": {"minCount": 11}, "regressionDetails": "Masked"},
+    {"table": {"columns": ["arm", "age", "ill"]}, "maxSums": 3, "regressionDetails": "Always"},
+    {"table": {"minCount": 2}, "regressionDetails": "Masked"},
+    {},
+    {"secureAggregation": {"minContributors": 3}},
 ]
 
 

@@ -59,6 +59,7 @@ def check(transcripts):
         for always in (_planted_cell_stays, _ledger_is_complete, _refusal_ends_the_site, _updates_are_as_noted):
             always(transcript)
         _own_estimates_need_consent(transcript)
+        assert "regressionDetails" in transcript.start.policy or not _with_details([transcript]), "details were sent"
         assert transcript.start.policy.get("analyses") or not transcript.of_kind("sums"), "analyses are not allowed"
     for starts in by_dataset.values():
         _masked_metrics_leave_only_in_totals(starts)
@@ -282,6 +283,18 @@ def _totals_have_small_counts_only_if_they_are_listed(allowed, starts):
     """The promise of `metrics` checks the other names."""
     assert _masked_names(starts) & {"calibration", "c_index"} <= set(allowed)
     return any("has not offered the metric" in sent.text for _, sent in _each(starts, "failure"))
+
+
+@promise("regressionDetails")
+def _details_have_masks_unless_they_are_always_allowed(allowed, starts):
+    assert allowed == "Always" or all("secureAggregation" in answer.terms for answer in _with_details(starts))
+
+
+def _with_details(starts):
+    """The answers that have a regression's cells, deciles, Brier score or subgroups that were left out."""
+    details = ("outcomes by ", "deciles", "risk_ranks", "squared_errors", "many_risks", "subgroups left out")
+    answers = (answer for _, answer in _each(starts, "sums"))
+    return [each for each in answers if any(part.startswith(details) for part in each.question.get("parts", ()))]
 
 
 @promise("minExamples")

@@ -25,6 +25,7 @@ from tests.support import accountant
 
 ATTESTATIONS = "secureAggregation.requireAttestations"
 COLLUDERS = "differentialPrivacy.sharedNoise.minColluders"
+DRAWN_ELSEWHERE = {ATTESTATIONS, COLLUDERS, "maskedMetrics", "regressionDetails"}
 QUICK = [*range(30), *PERSON_SEEDS, *STUDY_SEEDS]
 SLOW = [range(first, first + 40) for first in range(100, 500, 40)]
 
@@ -102,7 +103,7 @@ async def test_promises_hold_and_each_limit_is_reached(tmp_path):
     assert all(any(start.of_kind("sums") for start in story) for story in analysed)
     reached |= (await check_seeds([2001], tmp_path, draw_row_sets))[0]
     reached |= (await check_seeds([2010], tmp_path, draw_criteria))[0]
-    assert reached | reached_by_analyses == set(oracle.PROMISES) - {ATTESTATIONS, COLLUDERS, "maskedMetrics"}
+    assert reached | reached_by_analyses == set(oracle.PROMISES) - DRAWN_ELSEWHERE
     sending = [[start for start in story if start.of_kind("upload", "evaluation", "statistics")] for story in stories]
     assert sum(map(bool, sending)) >= 0.8 * len(stories)
     starts = [start for story in sending for start in story]
@@ -130,13 +131,14 @@ async def test_masked_metrics_leave_only_in_totals_that_cannot_be_subtracted(tmp
 
 async def test_the_reports_of_a_model_keep_to_the_policy(tmp_path):
     csv = model_reports.ROWS.to_csv(index=False)
-    _, stories = await check_seeds(range(4), tmp_path, model_reports.draw_model_reports, csv=csv)
-    consenting, withholding, masking, limited, unmasked = zip(*stories, strict=True)
+    reached, stories = await check_seeds(range(4), tmp_path, model_reports.draw_model_reports, csv=csv)
+    consenting, withholding, masking, limited, *without_details = zip(*stories, strict=True)
     for start in (*consenting, *masking):
         assert len(start.of_kind("sums")) == len(start.start.offers[0].questions), [sent.text for sent in start.sent]
     assert [start.refused("metrics") for start in withholding] == [False, True, True, False]
     assert limited[0].refused("table.columns")
-    assert all(start.refused("table.minCount") for start in unmasked)
+    assert "regressionDetails" in reached
+    assert all(start.refused("regressionDetails") for starts in without_details for start in starts)
     assert (max(oracle.own_estimates(consenting[3])), max(oracle.own_estimates(withholding[3]))) == (1, 0)
 
 

@@ -98,6 +98,7 @@ async def learn(
 
     def make(terms: Any) -> Any:
         tables = TableAccess(terms.table, terms.statistics, terms.evaluator, preparation=terms.preparation)
+        tables.leaves_out_subgroups = gate.allows_regression_details(masked=False)
         context = context_of(
             terms, log, tables, state_dir=folder / str(ordinal), fixed_seeds=True, parameters={}, fingerprint_key="key"
         )

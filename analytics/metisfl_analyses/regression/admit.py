@@ -145,8 +145,9 @@ class RegressionAdmission(DisclosureRules):
         if coding.withheld:
             if not self._has_other_subgroups(totals, coding):
                 message = (
-                    f"each subgroup has a group with fewer than {min_count} {self._units}, in all or with one of the "
-                    "outcomes, so no model was fitted; merge subgroups"
+                    f"a subgroup has a group with fewer than {min_count} {self._units}, in all or with one of the "
+                    "outcomes, and no other one can be shown without revealing it, so no model was fitted; merge "
+                    "subgroups"
                 )
                 return Problem(reason=ProblemReason.SMALL_GROUP, message=message, terms=list(coding.withheld))
             tolerated = [*coding.rare_columns, *coding.withheld, *self.model.design.interactions]

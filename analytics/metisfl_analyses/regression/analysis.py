@@ -63,7 +63,7 @@ class Regression(BuiltIn):
         return self.columns
 
     def _usable(self, rows: Rows) -> NDArray[np.bool_]:
-        complete = super()._usable(rows)
+        complete = self.complete(rows)
         return complete & self._subgroups.kept(rows) if self._subgroups else complete
 
     def check(self, rows: Rows, min_count: int) -> None:

@@ -65,7 +65,8 @@ class SmallCells:
 
         is_share = model.spec.outcome is not None and model.spec.exposure is None and not sums[_NOT_BINARY]
         is_judged = [True, of_outcomes and (model.has_events or is_share), of_outcomes and is_share]
-        self._tables: list[tuple[list[str], NDArray[np.bool_]]] = []
+        self._min_count = min_count
+        self._tables: list[tuple[list[str], Counts]] = []
         for entry, columns in model.design.entries.items():
             counts = sums[_PREFIX + entry]
             for axis, column in enumerate(columns, 1):
@@ -73,17 +74,23 @@ class SmallCells:
                 if column.is_number and (_MANY_VALUES in levels or len(levels) > 2):
                     self.continuous.add(column.name)
                     counts = counts.sum(axis=axis, keepdims=True)
-            small = np.asarray(is_small(counts[is_judged], min_count).any(axis=0))
-            self._tables.append(([column.name for column in columns], small))
+            self._tables.append(([column.name for column in columns], counts[is_judged]))
+
+    def counts(self, *columns: str) -> Counts:
+        """Return the judged counts of these columns' interaction. The first axis has their kinds, of which the first is
+        all persons, and each further axis has the levels of one column.
+        """
+        names, counts = next(table for table in self._tables if set(table[0]) == set(columns))
+        return counts.transpose(0, *(1 + names.index(name) for name in columns))
 
     def among(self, compared: Mapping[str, Sequence[int]], coding: Coding) -> bool:
         """Return whether a comparison of these values, given as indices by column, rests on a small cell.
 
         A category that interacts with these columns is at its reference. Both values of a number always count.
         """
-        for names, small in self._tables:
+        for names, counts in self._tables:
             if compared.keys() <= set(names):
-                chosen = small
+                chosen = np.asarray(is_small(counts, self._min_count).any(axis=0))
                 for axis, name in enumerate(names):
                     if self._model.design.columns[name].values:
                         chosen = chosen.take(compared.get(name, [coding.reference(name)]), axis)

@@ -3,6 +3,9 @@
 Such a subgroup stays in the fit, as a rare value does, and `Coding` hides its coefficients. But a site without masks
 sends no sums of a few rows, so it leaves out its own rows of a subgroup in which it has so few. The controller could
 find their sums by subtraction, so the site refuses instead if the question lacks COUNTS_CELLS.
+
+The estimates of the shown subgroups give their counts, and another result of the same rows has the totals. A reader can
+therefore compute the counts of all withheld subgroups together, so these must not be small either.
 """
 
 from __future__ import annotations
@@ -13,10 +16,12 @@ import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
 from metisfl.api.analyses import Problem, ProblemReason, RegressionResult
-from metisfl.extensions.analysis import Arrays, Question, Rows, refuse_small
+from metisfl.disclosure.counts import is_small
+from metisfl.extensions.analysis import AnalysisError, Arrays, Question, Rows
 from metisfl_analyses.built_in import COUNTS_CELLS, BuiltIn, DisclosureRules, level_count, listed
 from metisfl_analyses.regression.cells import SmallCells, count_cells
 from metisfl_analyses.regression.coding import Coding
+from metisfl_analyses.regression.details import requirement
 from metisfl_analyses.regression.model import RegressionModel
 
 _LEFT_OUT = "subgroups left out"
@@ -40,13 +45,19 @@ class SmallSubgroups(DisclosureRules):
         """Return a site's sums. Raises AnalysisError if it would have to leave out a subgroup, and may not."""
         if COUNTS_CELLS in question:
             return {**count_cells(self._model, rows), _LEFT_OUT: self._left_out(rows)}
-        refuse_small(self._left_out(rows), self.min_count, f"rows in a subgroup of '{self._by.name}'")
+        if self._left_out(rows).any():
+            raise AnalysisError(
+                f"the site has fewer than {self.min_count} rows in a subgroup of '{self._by.name}', and without masks "
+                "the controller would see their sums; use privacy.secureAggregation, with which minCount applies to "
+                f"the totals of all sites. To leave out such rows, a study needs {requirement(masked=False)}"
+            )
         return {}
 
     def withheld(self, totals: Arrays) -> dict[str, NDArray[np.bool_]]:
         """Return the mask of the subgroups to withhold under the name of their column, or nothing if there are none.
 
         These have a cell of a few persons, or one with a few events that an unadjusted model would show exactly.
+        Further ones follow, from the last one on, while the withheld subgroups together have such a cell.
         """
         if _LEFT_OUT not in totals:
             return {}
@@ -54,6 +65,13 @@ class SmallSubgroups(DisclosureRules):
         if len(self.analysis.variables) > 2 or small.continuous:
             small = SmallCells(self._model, totals, self.min_count, of_outcomes=False)
         withheld = self._subgroups_with(small) | (totals[_LEFT_OUT] > 0)
+
+        cells = small.counts(self._of.name, self._by.name)
+        # The rows that sites have left out are not counted, and may be in any cell.
+        at_least = cells.any(axis=-1) & totals[_LEFT_OUT].any()
+        for level in reversed(np.flatnonzero(cells.any(axis=(0, 1)))):
+            if is_small(np.maximum(cells[..., withheld].sum(axis=-1), at_least), self.min_count).any():
+                withheld[level] = True
         return {self._by.name: withheld} if withheld.any() else {}
 
     def explained(self, result: RegressionResult, coding: Coding, totals: Arrays) -> RegressionResult:
@@ -66,6 +84,8 @@ class SmallSubgroups(DisclosureRules):
             f"no effect is shown in {listed(names)}, and no totals: a group there has fewer than {self.min_count} "
             "persons, in all or with one of the outcomes"
         )
+        if len(names) > 1:
+            message += ", and a larger subgroup is withheld too if subtracting it from a total would reveal that group"
         if totals[_LEFT_OUT].any():
             message += (
                 "; a site with so few has left out its rows of the subgroup, whereas with masks, minCount would apply "

@@ -39,6 +39,7 @@ from metisfl_analyses.presenting import (
     with_counts,
 )
 from metisfl_analyses.regression import deciles
+from metisfl_analyses.regression.details import requirement
 
 # The positions of the counts in the row of a regression's term.
 _ROWS_CELL = -2
@@ -59,9 +60,8 @@ _WITHHELD_SITES = (
 
 _BINNINGS = {
     "Deciles": "the bins are the deciles of the predicted risks",
-    "Histogram": "the bins and their predicted risks only approximate the deciles, and there is no Brier score, "
-    "because a site's policy sets table.minCount and the study has no masks (use privacy.secureAggregation), or "
-    "because the study has an aggregator or a site of release 0.7.0",
+    "Histogram": "the bins and their predicted risks only approximate the deciles, and there is no Brier score; "
+    f"both need {requirement()}",
     None: "release 0.7.0 made these bins 0.1 wide, and without masks, a bin can lack the rows of some sites; run the "
     "study again to get deciles",
 }
@@ -79,6 +79,8 @@ def heading(result: RegressionResult) -> str:
 
 def blocks(result: RegressionResult) -> Iterator[Block]:
     """Yield the subgroups, the terms with their notes, the heterogeneity, the tests of hazards and the performance."""
+    if result.lacks and not result.terms and result.performance is None:
+        yield Note(text=f"the result lacks {result.lacks}")
     yield from _subgroup_blocks(result)
     yield from _term_blocks(result)
     if any(term.is_spline for term in result.terms):

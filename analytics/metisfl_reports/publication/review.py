@@ -7,6 +7,7 @@ from itertools import combinations
 
 from metisfl.api.analyses import BuiltInResult, RegressionResult, SubgroupEffect, SurvivalResult, TableResult, Term
 from metisfl_analyses.differences import small_differences
+from metisfl_analyses.regression.details import requirement
 
 REVIEW = (
     "A person must review these results before they are passed on. The checks do not prove that nothing follows about "
@@ -67,8 +68,7 @@ def _of_models(models: Mapping[str, RegressionResult]) -> Iterator[str]:
     if unchecked:
         yield (
             f"Check that no estimate of {', '.join(unchecked)} rests on a few events, in all rows, in a subgroup or at "
-            "a site. This was not checked, because a site's policy set table.minCount and the study had no masks (use "
-            "privacy.secureAggregation), or because it had an aggregator or a release before 0.8.0."
+            f"a site. This was not checked, because the check needs {requirement()}."
         )
 
 

@@ -61,7 +61,7 @@ def _summary(result: AnalysisResult) -> Rows:
     if isinstance(result, CustomResult):
         return []
     optional_parts = {"log_rank", "stratified_log_rank", "model", "weighting", "interaction", "performance"}
-    fields = fields_of(result, *optional_parts, "team_counts", "small_cells")
+    fields = fields_of(result, *optional_parts, "team_counts", "small_cells", "lacks")
     return [{name: value for name, value in fields.items() if not isinstance(value, list | dict)}]
 
 

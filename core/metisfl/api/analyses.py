@@ -53,7 +53,8 @@ class ProblemReason(StrEnum):
     SMALL_GROUP = "SmallGroup"
     """A value of a categorical column occurs in fewer than minCount rows. A table hides cells, and KaplanMeier
     withholds the curve and the tests. A regression hides the value's coefficient, or the whole model if the column is
-    part of an interaction. With `subgroups`, it only withholds the small subgroups and the totals."""
+    part of an interaction. With `subgroups`, it only withholds some subgroups and the totals, if the sites' policies
+    have regressionDetails."""
     FEW_ROWS_DOMINATE = "FewRowsDominate"
     """Fewer than minCount rows account for nearly all of the variance of a numeric column, or of a linear combination
     of a model's columns. The mean or the model would reveal their values, and is withheld."""
@@ -378,6 +379,9 @@ class RegressionResult(_ResultOfEvents):
     performance: Performance | None = None
     small_cells: list[str] | None = Field(
         default=None, description="The shown estimates that rest on a count below minCount; null if not checked"
+    )
+    lacks: str | None = Field(
+        default=None, description="What the sites have not sent, and which field of their policies would allow it"
     )
     log_likelihood: TeamValue | None = None
     deviance: TeamValue | None = None

@@ -1,6 +1,9 @@
 """A site's policy file: what a federation may ask of the site's learners.
 
 The site writes it, and it is never sent. `metisfl_learner.privacy.rules` enforces it.
+
+A policy allows nothing that was added after it was written. So a new kind of answer needs a new field, or a new value
+of one, and is refused without it.
 """
 
 from __future__ import annotations
@@ -111,12 +114,12 @@ class TablePolicy(SpecModel):
 
     min_count: _Count = 0
     """The lowest `table.minCount` that a federation may set. Results hide counts below that value, and so do the
-    metrics `calibration` and `c_index`. Above 1, the site needs masks to send a regression's exact deciles and cells,
-    or to take part with a small subgroup."""
+    metrics `calibration` and `c_index`."""
 
 
 class PolicySpec(SpecModel):
-    """A field that is not set restricts nothing, except `analyses`, `expressions` and `maskedMetrics`."""
+    """A field that is not set restricts nothing, except `analyses`, `regressionDetails`, `expressions` and
+    `maskedMetrics`."""
 
     dataset: ObjectName | None = None
     """Name of the site's data. Learners with the same name share one record of what has been spent."""
@@ -157,6 +160,11 @@ class PolicySpec(SpecModel):
 
     analyses: Annotated[list[_Analysis], Field(max_length=1000)] = []
     """Types of analyses that may run, and entrypoints of custom ones. Without this field, none may."""
+
+    regression_details: Literal["Masked", "Always"] | None = None
+    """Allows these further answers of a regression, which can cover a single row: the persons and events in each group
+    that a term compares, the exact deciles of the predicted risks, the Brier score, and the sums of a model with a
+    small subgroup. `Masked`: only in a study with masks. Without this field, the site sends none of them."""
 
     max_sums: _Count | None = None
     """How many queries of analyses may be answered, over all federations. A refusal by `rowSets` counts too."""
@@ -206,13 +214,8 @@ class PolicySpec(SpecModel):
     def refuses_similar_rows(self) -> bool:
         return self.row_sets == "Distinct" or (self.row_sets is None and bool(self.expressions))
 
-    @property
-    def allows_unmasked_cells(self) -> bool:
-        """Whether the site may, without masks, send a model's cells and deciles, and leave out a small subgroup.
-
-        Each of these can give the controller the sums of a single row.
-        """
-        return self.table is None or self.table.min_count <= 1
+    def allows_regression_details(self, *, masked: bool) -> bool:
+        return self.regression_details == "Always" or (masked and self.regression_details == "Masked")
 
     @property
     def protected_person(self) -> str | None:

@@ -186,11 +186,12 @@ class AnalysesGate:
 
 
 def _check_step(step: Step, policy: PolicySpec, *, masked: bool) -> None:
-    """Raise PolicyError if a step needs masks and has none, or if too few sites contribute to it."""
-    if step.counts_cells and not (masked or policy.allows_unmasked_cells):
+    """Raise PolicyError if the policy refuses the details of a step, or if too few sites contribute to it."""
+    if step.counts_cells and not policy.allows_regression_details(masked=masked):
         raise PolicyError(
-            "table.minCount",
-            f"analysis {step.analysis} asks for sums that can cover a single row; use privacy.secureAggregation",
+            "regressionDetails",
+            f"analysis {step.analysis} asks for sums that can cover a single row, which need the value "
+            f"{'Masked' if masked else 'Always'}",
         )
 
     # Masks do not hide sums to which the other sites add zeros.

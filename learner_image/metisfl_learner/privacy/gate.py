@@ -217,6 +217,9 @@ class Gate:
         """Whether evaluations and scripts only report that they advance. A fraction reveals their number of batches."""
         return self._rules is not None or (self._terms is not None and self._terms.learners_add_noise)
 
+    def allows_regression_details(self, *, masked: bool) -> bool:
+        return self._policy is None or self._policy.allows_regression_details(masked=masked)
+
     @property
     def allows_baseline(self) -> bool:
         """Whether a local baseline may be trained. It has no noise, so its metrics would undo differential privacy."""
@@ -382,8 +385,11 @@ class Gate:
 
     def release_capabilities(self, capabilities: Sequence[pb.Capability.ValueType]) -> list[pb.Capability.ValueType]:
         """Return the capabilities to announce in Join, so that the controller does not ask what the policy refuses."""
-        allows_cells = self._policy is None or self._policy.allows_unmasked_cells
-        return [number for number in capabilities if allows_cells or number != pb.CAPABILITY_UNMASKED_CELLS]
+        is_allowed = {
+            pb.CAPABILITY_MODEL_CELLS: self.allows_regression_details(masked=True),
+            pb.CAPABILITY_UNMASKED_CELLS: self.allows_regression_details(masked=False),
+        }
+        return [number for number in capabilities if is_allowed.get(number, True)]
 
     def release_size(self, size: DataSize) -> DataSize:
         """Return what may be sent about the size of the learner's data. This method does not write to disk.

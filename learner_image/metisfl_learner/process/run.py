@@ -108,7 +108,7 @@ async def run_learner(settings: Settings, worker: Worker) -> tuple[JoinOutcome, 
         request.code_sha256 = code_sha256
 
         def prepare(terms: Terms) -> PreparedLearner:
-            prepared = _prepare(settings, learner_class, terms, kept_rows, splitting)
+            prepared = _prepare(settings, learner_class, terms, kept_rows, splitting, gate)
             # A site that misses the end is sent the model's file by hand, and then needs the code too.
             folder = settings.output_dir
             is_aggregator = settings.entrypoint.startswith(f"metisfl_learner.{AGGREGATOR}")
@@ -276,7 +276,7 @@ def join_request(settings: Settings, framework: str, supports: Collection[Capabi
 
 
 def _prepare(
-    settings: Settings, learner_class: type[Learner], terms: Terms, kept: KeptRows, splitting: Splitting
+    settings: Settings, learner_class: type[Learner], terms: Terms, kept: KeptRows, splitting: Splitting, gate: Gate
 ) -> PreparedLearner:
     """Create the user's learner for the federation's terms, and check its rows against those of other learners."""
     group = None
@@ -294,6 +294,7 @@ def _prepare(
             split_key=settings.split_key,
             group=group,
             splitting=splitting,
+            leaves_out_subgroups=gate.allows_regression_details(masked=False),
         ),
         state_dir=settings.state_dir,
         fixed_seeds=settings.fixed_seeds,

@@ -84,6 +84,9 @@ class TableAccess:
     """`spec.analyses` as JSON; empty if it is not set."""
 
     masked: bool = False
+    leaves_out_subgroups: bool = True
+    """Whether the site's policy lets it answer a model without its rows of a small subgroup."""
+
     splitting: Splitting = field(default_factory=Splitting)
     input_names: InputNames = NO_NAMES
     is_used: bool = False
@@ -320,6 +323,7 @@ class TableAccess:
             masked=self.masked,
             warn=warn,
             digest_file=record_file,
+            leaves_out_subgroups=self.leaves_out_subgroups,
         )
         raise StatisticsNeeded(analysed, analysed.used_rows)
 

@@ -117,9 +117,12 @@ class _Selection:
             return self._derivation.conditions((), self.kept, trace)
         return self._derivation.conditions(analysis.columns, used[-1], trace)
 
-    def used(self, analysis: Analysis) -> list[RowSet]:
+    def used(self, analysis: Analysis, *, leaves_out_subgroups: bool) -> list[RowSet]:
         """Return the sets of the split's rows that the analysis may sum over."""
         rows = self.rows(analysis)
+        if analysis.spec.subgroups and not analysis.spec.weights and not leaves_out_subgroups:
+            # The site refuses the model if it has a small subgroup, and otherwise uses all complete rows.
+            return self._in_split(analysis, [rows.complete(*analysis.columns)])
         row_sets = [analysis.used(rows)]
         if type(analysis).used is Analysis.used:
             # Its code does not say which rows it uses, and most code leaves out those with a missing value.
@@ -160,6 +163,7 @@ class AnalysedRows:
         masked: bool,
         warn: Warn,
         digest_file: Path | None = None,
+        leaves_out_subgroups: bool = True,
     ) -> None:
         entries = read_analyses(analyses)
         self._analyses = {
@@ -168,6 +172,7 @@ class AnalysedRows:
         }
         self._census = CensusOf(entries, table)
         self._masked = masked
+        self._leaves_out_subgroups = leaves_out_subgroups
         self._min_count = table.min_count
         self._own = _Selection(split, entries, table)
         self._whole = self._own if file.split is split else _Selection(file.split, entries, table)
@@ -256,7 +261,7 @@ class AnalysedRows:
         """Return the sets of rows that an analysis uses, or none if its code fails. That analysis is then never
         answered, and the others are not affected."""
         try:
-            return self._whole.used(self._analyses[analysis])
+            return self._whole.used(self._analyses[analysis], leaves_out_subgroups=self._leaves_out_subgroups)
         except Exception as error:  # noqa: BLE001 - users' code may raise anything
             self._errors_by_analysis[analysis] = error
             return []

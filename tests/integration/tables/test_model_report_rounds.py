@@ -75,23 +75,42 @@ async def test_a_split_into_development_and_validation_sites_leaves_no_site_out(
     assert ["SitesLeftOut" not in str(result["problems"]) for result in results.values()] == [is_split] * 2
 
 
-@pytest.mark.parametrize(("min_count", "masks", "is_complete"), [(11, {}, False), (11, MASKS, True), (1, {}, True)])
-async def test_a_policy_with_min_count_needs_masks_for_deciles_and_small_subgroups(
-    tmp_path, min_count, masks, is_complete
-):
+@pytest.mark.parametrize(
+    ("rules", "masks", "needed"),
+    [
+        ({}, {}, "Always"),
+        ({"table": {"minCount": 1}, "rowSets": "Distinct"}, {}, "Always"),
+        ({"table": {"minCount": 11}}, MASKS, "Masked"),
+        ({"regressionDetails": "Masked"}, {}, "Always"),
+        ({"regressionDetails": "Masked", "table": {"minCount": 11}}, MASKS, None),
+        ({"regressionDetails": "Always", "table": {"minCount": 11}}, {}, None),
+    ],
+    ids=str,
+)
+async def test_deciles_and_small_subgroups_need_a_field_of_the_policy(tmp_path, rules, masks, needed):
     rows = ROWS.assign(site=ROWS.index % 3)
-    rows = rows.drop(rows.index[(rows.site == 0) & (rows.stage == "III")][8:])
+    rows = rows.drop(rows.index[rows.stage == "III"][9:])
     stages = LOGISTIC | {"name": "stages", "subgroups": {"of": "arm", "by": "stage"}}
     spec = study(stages, LOGISTIC | {"name": "risk", "performance": True}, table=TABLE, **masks)
-    gates = [policy(tmp_path / "gate", analyses=["Glm"], table={"minCount": min_count}), Gate(), Gate()]
+    gates = [policy(tmp_path / "gate", analyses=["Glm"], **rules), Gate(), Gate()]
     async with federation_of(tmp_path, 3, spec) as (start, api):
         await asyncio.gather(*(start(number, own, gate=gates[number]) for number, own in rows.groupby("site")))
         results = await get(api, "analyses")
         status = str(await get(api, "federation"))
-    found = results["risk"]["performance"]
-    assert ("stages" in results, "use privacy.secureAggregation" in status) == (is_complete, not is_complete)
-    assert (found["binning"] == "Deciles", results["risk"]["smallCells"] == []) == (is_complete, is_complete)
+    risk = results["risk"]
+    found = risk["performance"]
     assert sum(each["rows"] for each in found["calibration"]) == len(rows)
+    has_effects = bool(results.get("stages", {}).get("subgroups"))
+    details = [has_effects, found["binning"] == "Deciles", found["brierScore"] is not None, risk["smallCells"] == []]
+    assert details == [needed is None] * 4
+    if needed is None:
+        assert risk["lacks"] is None
+        return
+    assert "the Brier score, exact deciles, the check for small cells" in risk["lacks"]
+    for text in (risk["lacks"], results["stages"]["lacks"] if masks else status):
+        assert f"regressionDetails: {needed}" in text
+    assert masks or "use privacy.secureAggregation" in status
+    assert "similarRows" not in next((tmp_path / "gate").rglob("ledger.jsonl")).read_text()
 
 
 async def test_a_site_that_sends_no_cells_still_withholds_its_estimate_of_a_few_events(tmp_path):

@@ -213,7 +213,7 @@ def test_earlier_sites_give_approximate_deciles_and_the_result_says_so():
     assert masked.performance.calibration == unmasked.performance.calibration
     assert [each.risk for each in masked.performance.calibration] == pytest.approx(exact, abs=0.005)
     assert "only approximate the deciles, and there is no Brier score" in text_of(masked)
-    assert "(use privacy.secureAggregation)" in text_of(unmasked)
+    assert "both need regressionDetails: Always" in text_of(unmasked)
 
 
 def delong_error(outcome, scores):

@@ -1,6 +1,7 @@
 """An estimate that rests on a small cell is withheld or listed, and the other estimates stay those of statsmodels."""
 
 import numpy as np
+import pandas as pd
 import pytest
 import statsmodels.formula.api as smf
 
@@ -55,16 +56,23 @@ def test_a_site_keeps_the_estimate_of_a_few_events_and_others_cannot_be_subtract
     assert ("the heterogeneity of arm=drug" in reviewers_list(result)) == (sites == 2)
 
 
+def with_four_stages():
+    frame = patients(1200)
+    stage = np.where((frame.stage == "I") & (frame.index % 2 == 0), "IV", frame.stage)
+    return frame.assign(stage=pd.Categorical(stage, [*STAGES, "IV"]))
+
+
 def assert_other_subgroups(result, fit, small):
-    names = [name for name in fit.params.index if ":arm" in name and f"[{small}]" not in name]
+    """The last subgroup is withheld with the small one, which could otherwise be found by subtraction."""
+    names = [name for name in fit.params.index if ":arm" in name and f"[{small}]" not in name and "[IV]" not in name]
     shown = [each for each in result.subgroups if not each.withheld]
     expected = np.transpose([fit.params[names], fit.bse[names]])
     np.testing.assert_allclose([(each.estimate, each.standard_error) for each in shown], expected, rtol=1e-5)
     contrast = 1.0 * (fit.params.index == names[0]) - (fit.params.index == names[1])
     assert result.interaction.p == pytest.approx(fit.t_test(contrast).pvalue, rel=1e-5)
 
-    (withheld,) = (each for each in result.subgroups if each.withheld)
-    assert (withheld.subgroup, withheld.estimate, withheld.rows, result.rows, result.events) == (small, *[None] * 4)
+    withheld = [(each.subgroup, each.estimate, each.rows) for each in result.subgroups if each.withheld]
+    assert (withheld, result.rows, result.events) == ([(small, None, None), ("IV", None, None)], None, None)
     assert result.has_estimates
     assert all(each.counts_rounded for each in shown)
     assert f"stage={small}" in reasons(result)["SmallGroup"]
@@ -76,8 +84,8 @@ def assert_other_subgroups(result, fit, small):
 @pytest.mark.parametrize("small", ["I", "III"])
 @pytest.mark.parametrize("rows", [1, 7, 18])
 @pytest.mark.parametrize("masked", [True, False])
-def test_a_subgroup_of_a_few_rows_costs_only_its_own_effect(small, rows, masked):
-    frame = patients()
+def test_a_subgroup_of_a_few_rows_leaves_the_effects_of_others(small, rows, masked):
+    frame = with_four_stages()
     frame = frame.drop(frame.index[frame.stage == small][rows:])
     entry = LINEAR | BY_STAGE | {"terms": ["arm", "age"]}
     result = run(frame, masked=masked, min_sites=3 if masked else 1, restarts=True, **entry)
@@ -85,14 +93,14 @@ def test_a_subgroup_of_a_few_rows_costs_only_its_own_effect(small, rows, masked)
     assert_other_subgroups(result, smf.ols("pressure ~ age + stage + stage:arm", used).fit(), small)
     if masked:
         shown = [term.name for term in result.terms if term.estimate is not None]
-        assert shown == ["age"] if small == "I" else "III" not in str(shown)
+        assert shown == ["age"] if small == "I" else "III" not in str(shown) and "IV" not in str(shown)
 
 
 @pytest.mark.parametrize("small", STAGES)
 @pytest.mark.parametrize("is_number", [True, False])
 @pytest.mark.parametrize("lacks", ["events", "rows and events"])
-def test_a_subgroup_of_a_few_events_costs_only_its_own_crude_effect(small, is_number, lacks):
-    frame = patients()
+def test_a_subgroup_of_a_few_events_leaves_the_crude_effects_of_others(small, is_number, lacks):
+    frame = with_four_stages()
     frame = with_events(frame, (frame.stage == small) & (frame.arm == "drug"), 3 if lacks == "events" else 0)
     if lacks != "events":
         frame = frame.drop(frame.index[frame.stage == small][12:])
@@ -105,12 +113,33 @@ def test_a_subgroup_of_a_few_events_costs_only_its_own_crude_effect(small, is_nu
 
 @pytest.mark.parametrize("small", STAGES)
 def test_a_cox_model_keeps_the_effects_that_it_has_without_the_rules(small):
-    frame = patients()
+    frame = with_four_stages()
     frame = frame.drop(frame.index[frame.stage == small][8:])
     entry = COX | BY_STAGE | {"terms": ["arm", "age"]}
-    expected = [None if each.subgroup == small else each.ratio for each in run(frame, 1, **entry).subgroups]
+    expected = [None if each.subgroup in (small, "IV") else each.ratio for each in run(frame, 1, **entry).subgroups]
     assert [each.ratio for each in run(frame, min_sites=3, **entry).subgroups] == pytest.approx(expected)
-    assert expected.count(None) == 1
+    assert expected.count(None) == 2
+
+
+@pytest.mark.parametrize("masked", [True, False])
+@pytest.mark.parametrize("terms", [["arm"], ["arm", "age"]], ids=str)
+@pytest.mark.parametrize("kept", [{"II": 1}, {"I": 1, "IV": 3}, {"I": 1, "II": 1, "III": 1}], ids=str)
+def test_subtracting_the_shown_subgroups_from_all_rows_leaves_no_small_group(kept, terms, masked):
+    frame = with_four_stages()
+    for stage, rows in kept.items():
+        frame = frame.drop(frame.index[frame.stage == stage][rows:])
+    result = run(frame, masked=masked, **LOGISTIC | BY_STAGE | {"terms": terms})
+    shown = [each.subgroup for each in result.subgroups if each.estimate is not None]
+    rest = frame[~frame.stage.isin(shown)]
+    assert len(shown) == 3 - len(kept)
+    assert pd.crosstab(rest.arm, rest.ill).to_numpy().min() >= 11
+
+
+def test_no_further_subgroup_is_withheld_if_the_other_sites_have_enough_rows_in_the_one_that_a_site_leaves_out():
+    frame = with_four_stages()
+    frame = frame.drop(frame.index[(frame.stage == "II") & (frame.site == 0)][1:])
+    result = run(frame, masked=False, **LINEAR | BY_STAGE | {"terms": ["arm", "age"]})
+    assert [each.subgroup for each in result.subgroups if each.withheld] == ["II"]
 
 
 @pytest.mark.parametrize("stage", ["I", "III"])

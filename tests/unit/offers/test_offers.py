@@ -257,16 +257,18 @@ def test_a_steward_reads_what_the_options_of_a_model_send(group):
     prepare(group, "two", learner={"dataset": "values"}, table={"columns": columns}, analyses=[model])
     group.offer("two")
     assert "with this site's name" not in group.site("site-a", "show", "two")
-    group.edit("site-a", lambda spec: spec["datasets"]["values"].update(policy={"showOwnSums": True}))
+    consenting = {"showOwnSums": True, "regressionDetails": "Always"}
+    group.edit("site-a", lambda spec: spec["datasets"]["values"].update(policy=consenting))
     shown = " ".join(group.site("site-a", "show", "two").split())
     for text in ("show them with this site's name", "with subgroups: the sums", "histograms of predicted risks"):
         assert text in shown
-    of_few_rows = ("in each decile", "leaves out a small subgroup", "each group that a term compares")
+    of_few_rows = ("in each decile", "leaves out a small subgroup", "each group that a term compares", "Brier score")
     assert all(text in shown for text in of_few_rows)
-    group.edit("site-a", lambda spec: spec["datasets"]["values"].update(policy={"table": {"minCount": 11}}))
-    shown = " ".join(group.site("site-a", "show", "two").split())
-    assert not any(text in shown for text in of_few_rows)
-    assert "refuses that model if it has a small subgroup" in shown
+    for policy in ({}, {"table": {"minCount": 11}}, {"regressionDetails": "Masked"}):
+        group.edit("site-a", lambda spec, policy=policy: spec["datasets"]["values"].update(policy=policy))
+        shown = " ".join(group.site("site-a", "show", "two").split())
+        assert not any(text in shown for text in of_few_rows)
+        assert "refuses that model if it has a small subgroup" in shown
 
 
 def test_a_steward_reads_which_metrics_go_into_masked_totals(tmp_path):

@@ -24,6 +24,8 @@ PAIRS = [
     ({"maxSums": 9}, {"maxSums": 10}),
     ({}, {"analyses": ["Cox"]}),
     ({}, {"expressions": True}),
+    ({}, {"regressionDetails": "Masked"}),
+    ({"regressionDetails": "Masked"}, {"regressionDetails": "Always"}),
     ({"rowSets": "Distinct"}, {"rowSets": "Warn"}),
     ({}, {"rowSetExceptions": ["a/4f1c09aa27d3"]}),
     ({"minTimeStep": "10"}, {"minTimeStep": "9"}),

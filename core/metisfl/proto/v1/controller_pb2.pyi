@@ -75,10 +75,10 @@ class _CapabilityEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Capability
     """
     CAPABILITY_MODEL_CELLS: _Capability.ValueType  # 171
     """The counts of a regression's outcomes in the cells of its terms, and in the deciles of its risks
-    (metisfl_analyses.regression.cells and deciles).
+    (metisfl_analyses.regression.cells and deciles). A site with a policy announces this only with `regressionDetails`.
     """
     CAPABILITY_UNMASKED_CELLS: _Capability.ValueType  # 172
-    """The same counts in a study without masks. A site whose policy sets `table.minCount` does not announce this."""
+    """The same counts in a study without masks. A policy needs `regressionDetails: Always` for this."""
     CAPABILITY_ANALYSED_ROWS: _Capability.ValueType  # 57
     """`analysedRows` in JoinResponse.table."""
     CAPABILITY_EXPRESSIONS: _Capability.ValueType  # 68
@@ -152,10 +152,10 @@ CAPABILITY_MODEL_REPORTS: Capability.ValueType  # 170
 """
 CAPABILITY_MODEL_CELLS: Capability.ValueType  # 171
 """The counts of a regression's outcomes in the cells of its terms, and in the deciles of its risks
-(metisfl_analyses.regression.cells and deciles).
+(metisfl_analyses.regression.cells and deciles). A site with a policy announces this only with `regressionDetails`.
 """
 CAPABILITY_UNMASKED_CELLS: Capability.ValueType  # 172
-"""The same counts in a study without masks. A site whose policy sets `table.minCount` does not announce this."""
+"""The same counts in a study without masks. A policy needs `regressionDetails: Always` for this."""
 CAPABILITY_ANALYSED_ROWS: Capability.ValueType  # 57
 """`analysedRows` in JoinResponse.table."""
 CAPABILITY_EXPRESSIONS: Capability.ValueType  # 68

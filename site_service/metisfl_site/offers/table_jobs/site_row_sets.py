@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from metisfl.logs import logger
-from metisfl.sites.policy import PolicyFile
+from metisfl.sites.policy import PolicyFile, PolicySpec
 from metisfl.sites.record import Record
 from metisfl.sites.row_sets import UsedRows
 from metisfl.variables import LearnerVariable
@@ -40,15 +40,16 @@ def refused(policy: str, parameters: Mapping[str, str], records: str) -> tuple[s
     assert file.approved is not None
     terms = learner_terms(file.approved)
     record = Record(Path(records), file.spec.dataset)
-    return SimilarRows(terms, file.spec, record, Ledger(), _log).preview(_used_rows(terms, parameters))
+    return SimilarRows(terms, file.spec, record, Ledger(), _log).preview(_used_rows(terms, file.spec, parameters))
 
 
-def _used_rows(terms: Terms, parameters: Mapping[str, str]) -> UsedRows:
+def _used_rows(terms: Terms, policy: PolicySpec, parameters: Mapping[str, str]) -> UsedRows:
     """Read the table as the study's learner would, and return the sets of rows that the study would use."""
     tables = TableAccess(
         terms.table,
         analyses=terms.analyses,
         masked=terms.secure_aggregation is not None,
+        leaves_out_subgroups=policy.allows_regression_details(masked=False),
         clips=terms.private_statistics,
         split_key=os.environ.get(LearnerVariable.SPLIT_KEY, ""),
     )

@@ -31,6 +31,8 @@ _LIMITS = (
 )
 """The most important of the limits that docs/privacy/disclosure.md lists under "Limits"."""
 _TRUSTED = "the coordinator sees exact totals, also of groups that results hide, and is trusted with them"
+_LEAVES_OUT_SUBGROUP = "regressionDetails: this site leaves out a small subgroup, whose sums can follow by subtraction"
+_REFUSES_SUBGROUP = "this site refuses that model if it has a small subgroup"
 _NOT_MASKED = "not masked: the coordinator reads this site's own values, which can show counts of a few persons"
 
 
@@ -123,21 +125,23 @@ def _sums(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
             yield row("", "with heterogeneity of a linear model: also the sum of this site's squared residuals")
         if dataset.policy.show_own_sums:
             yield row("", "showOwnSums: these estimates leave unmasked, and results show them with this site's name")
-    sends_cells = terms.scheme.facts.masked or dataset.policy.allows_unmasked_cells
+    sends_cells = dataset.policy.allows_regression_details(masked=terms.scheme.facts.masked)
     if sends_cells and any(entry.is_regression for entry in terms.analyses):
-        yield row("", "with a regression: the persons and events in each group that a term compares, even if few")
+        yield row("", "regressionDetails: the persons and events in each group that a term compares, even if few")
     if any(entry.subgroups for entry in terms.analyses):
         yield row(
             "", "with subgroups: the sums of a model with their interaction, and the rows and events of its cells"
         )
-        if not sends_cells:
-            yield row("", "this site refuses that model if it has a small subgroup, as its policy sets table.minCount")
-        elif not terms.scheme.facts.masked:
-            yield row("", "this site leaves out a small subgroup, whose sums can then follow from another analysis")
+        if not terms.scheme.facts.masked:
+            yield row("", _LEAVES_OUT_SUBGROUP if sends_cells else _REFUSES_SUBGROUP)
     if any(entry.reports_performance for entry in terms.analyses):
         yield row("", "with performance or validation: histograms of predicted risks by outcome, also of single rows")
-        bins = "each decile, also of single rows" if sends_cells else "bins that are merged to hide small counts"
-        yield row("", f"with these: the events and the sum of the risks in {bins}")
+        if sends_cells:
+            yield row("", "regressionDetails: the events and the sum of the risks in each decile, also of single rows")
+            yield row("", "regressionDetails: the number of risks below each point near a decile, and the Brier score")
+        else:
+            merging = "" if terms.scheme.facts.masked else ", which are merged to hide small counts"
+            yield row("", f"with these: the events and the sum of the risks in ten bins{merging}")
     if any(entry.baseline for entry in terms.analyses):
         yield row("", "with a baseline: the events and the time at risk in each piece")
     yield row("trust", _TRUSTED)

@@ -104,7 +104,8 @@ class Site:
 
         def answer(index=None):
             entry = None if index is None else read_analyses(terms.analyses)[index]
-            question = (Course(entry, terms.table_spec, masked=False).first() if entry else Census()).to_json()
+            asked = Course(entry, terms.table_spec, masked=False).first(counts_cells=False) if entry else Census()
+            question = asked.to_json()
             sums.begin_answer(question, rows.rows)
             sums.release_answer(question, rows.answer(question))
 
