@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -11,9 +12,11 @@ import click
 
 if TYPE_CHECKING:
     from metisfl_driver.cluster.access import Cluster
+    from metisfl_driver.runs.interface import Run
 
 F = TypeVar("F", bound=Callable[..., Any])
 
+target_argument = click.argument("name", metavar="FOLDER|NAME")
 overrides_option = click.option(
     "overrides",
     "--set",
@@ -62,4 +65,21 @@ def connected_cluster(kube_context: str | None, namespace: str | None) -> Iterat
     try:
         yield connect(kube_context, namespace)
     except ClusterError as error:
+        raise click.ClickException(str(error)) from error
+
+
+@contextmanager
+def opened_run(
+    name: str, namespace: str | None, kube_context: str | None, *, prefer_path: bool = False
+) -> Iterator[Run]:
+    """Open the run that a command's argument names. Its errors in the block become a ClickException."""
+    from metisfl_driver.cluster import ClusterError
+    from metisfl_driver.runs import RunAccessError
+    from metisfl_driver.runs.opening import open_run
+
+    notify = partial(click.echo, err=True)
+    try:
+        with open_run(name, namespace, kube_context, notify=notify, prefer_path=prefer_path) as run:
+            yield run
+    except (RunAccessError, ClusterError) as error:
         raise click.ClickException(str(error)) from error

@@ -7,8 +7,7 @@ from pathlib import Path
 
 import click
 
-from metisfl_cli.options import cluster_options, connected_cluster
-from metisfl_cli.run_folders.choice import local_run, target_argument
+from metisfl_cli.options import cluster_options, connected_cluster, opened_run, target_argument
 
 
 @click.command(short_help="Save a federation to an archive.")
@@ -35,31 +34,16 @@ def export(name: str, output: Path | None, namespace: str | None, kube_context: 
       metisfl export digits
       metisfl export digits -n hospital -o backups/digits.tar
     """
-    from metisfl.archive import ArchiveError
     from metisfl.display.formatting import size
 
-    run = local_run(name, namespace, kube_context)
-    name = run.identity.federation if run else name
-    target = output or Path(f"{name}.tar")
-    try:
-        if run:
-            from metisfl_cli.run_folders.files import save_archive
-
-            encrypted = run.federation.spec.scheme.facts.encrypted
-            manifest, sha256 = save_archive(run, target)
-        else:
-            with connected_cluster(kube_context, namespace) as cluster:
-                from metisfl_driver.cluster.controller import fetch_archive
-                from metisfl_driver.cluster.federations import encrypts_models
-
-                encrypted = encrypts_models(cluster, name)
-                manifest, sha256 = fetch_archive(cluster, name, target)
-    except ArchiveError as error:
-        if run:
-            raise click.ClickException(f"the state in {run} is damaged: {error}") from error
-        raise click.ClickException(f"the archive arrived damaged: {error}; try again") from error
-    except OSError as error:
-        raise click.ClickException(f"{target} cannot be written: {error.strerror or error}") from error
+    with opened_run(name, namespace, kube_context) as run:
+        name = run.name
+        target = output or Path(f"{name}.tar")
+        encrypted = run.encrypts_models
+        try:
+            manifest, sha256 = run.save_archive(target)
+        except OSError as error:
+            raise click.ClickException(f"{target} cannot be written: {error.strerror or error}") from error
 
     click.echo(f"{target}: {manifest.content} of {name}, {size(target.stat().st_size)}, sha256 {sha256}")
     if encrypted:

@@ -7,13 +7,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from metisfl_cli.options import cluster_options, connected_cluster
-from metisfl_cli.run_folders.choice import local_run, target_argument
+from metisfl_cli.options import cluster_options, opened_run, target_argument
 
 if TYPE_CHECKING:
-    from metisfl_cli.run_folders.local_run import LocalRun
     from metisfl_driver.bundle import Bundle
     from metisfl_driver.cluster.access import Cluster
+    from metisfl_driver.runs.folder import FolderRun
 
 
 @click.command(short_help="Write the bundle with which a site joins.")
@@ -46,16 +45,14 @@ def bundle(
       metisfl bundle digits --group hospital-b --endpoint fl.example.org:443
     """
     from metisfl_driver.bundle import bundle_yaml, write_bundle
+    from metisfl_driver.runs.folder import FolderRun
 
-    if run := local_run(name, namespace, kube_context):
-        site_bundle = _bundle_of_run(run, group, endpoint)
-        encrypted = run.federation.spec.scheme.facts.encrypted
-    else:
-        with connected_cluster(kube_context, namespace) as cluster:
-            from metisfl_driver.cluster.federations import encrypts_models
-
-            encrypted = encrypts_models(cluster, name)
-            site_bundle = _bundle_of_federation(cluster, name, group, endpoint)
+    with opened_run(name, namespace, kube_context) as run:
+        encrypted = run.encrypts_models
+        if isinstance(run, FolderRun):
+            site_bundle = _bundle_of_run(run, group, endpoint)
+        else:
+            site_bundle = _bundle_of_federation(run.cluster, name, group, endpoint)
 
     if str(output) == "-":
         click.echo(bundle_yaml(site_bundle), nl=False)
@@ -83,7 +80,7 @@ def _bundle_of_federation(cluster: Cluster, name: str, group: str | None, endpoi
         raise click.UsageError(f"the bundle cannot be created: {'; '.join(problems)}") from error
 
 
-def _bundle_of_run(run: LocalRun, group: str | None, endpoint: str | None) -> Bundle:
+def _bundle_of_run(run: FolderRun, group: str | None, endpoint: str | None) -> Bundle:
     """Read the bundle that a local run has written for `group`, or for its only external group."""
     from metisfl_driver.bundle import BundleError, read_bundle
 

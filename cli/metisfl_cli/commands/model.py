@@ -3,23 +3,18 @@
 from __future__ import annotations
 
 import shlex
-from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Literal, TypeAlias
+from typing import TYPE_CHECKING
 
 import click
 
 from metisfl_cli.commands.key import key_option, read_key
 from metisfl_cli.lazy_group import LazyGroup
-from metisfl_cli.options import cluster_options, connected_cluster
-from metisfl_cli.run_folders.choice import local_run, target_argument
+from metisfl_cli.options import cluster_options, opened_run
 
 if TYPE_CHECKING:
     from metisfl.encryption.keys import ModelKey
-    from metisfl_driver.cluster.access import Cluster
-
-Choice: TypeAlias = int | Literal["best", "result"] | None
-"""The value of --version. None stands for the final version, or else the newest one."""
+    from metisfl_driver.runs.interface import Choice
 
 
 def parse_version(_context: click.Context, _option: click.Parameter, text: str | None) -> Choice:
@@ -42,7 +37,7 @@ def model() -> None:
 
 
 @model.command("get", short_help="Download a federation's model.")
-@target_argument
+@click.argument("name", metavar="FOLDER|FILE|NAME")
 @click.option(
     "-o",
     "--output",
@@ -70,7 +65,7 @@ def get(
     model_version: Choice,
     key_file: Path | None,
 ) -> None:
-    """Save the model of the run in FOLDER, or of Federation NAME, as a safetensors file.
+    """Save the model of the run in FOLDER, in the archive FILE, or of Federation NAME, as a safetensors file.
 
     The download goes through the Kubernetes API server, so you need no other access to the cluster. You need permission
     to get Federations and Secrets, and to use pods/portforward or services/proxy. A controller that was removed after
@@ -89,16 +84,9 @@ def get(
     from metisfl.host.downloads import DownloadError
 
     key = None if key_file is None else _read_key_unless_target(output, key_file)
-    version: int | None
-    result: int | None
     try:
-        if run := local_run(name, namespace, kube_context):
-            from metisfl_cli.run_folders.files import save_model
-
-            version, result = save_model(run, model_version, output, key)
-        else:
-            with connected_cluster(kube_context, namespace) as cluster:
-                version, result = _download(cluster, name, model_version, output, key)
+        with opened_run(name, namespace, kube_context) as run:
+            version, result = run.save_model(model_version, output, key)
         file_bytes = output.stat().st_size
         encrypted = is_encrypted(output)
     except (DownloadError, EncryptionError) as error:
@@ -113,27 +101,6 @@ def get(
         click.echo(f"the model is encrypted; to read it, run: {command}", err=True)
     elif key is not None and version == 0 and model_version != 0:  # Version 0 arrived without being asked for.
         click.echo("this is version 0, the initial model, which is not encrypted", err=True)
-
-
-def _download(
-    cluster: Cluster, name: str, choice: Choice, target: Path, key: ModelKey | None
-) -> tuple[int | None, int | None]:
-    """Download a version of a Federation's model. Returns its number and that of the result, if they are known."""
-    from metisfl_driver.cluster.access import ClusterError
-    from metisfl_driver.cluster.controller import fetch_model, progress
-    from metisfl_driver.cluster.waking import with_controller
-
-    result = None
-    if choice == "result":
-        with_controller(cluster, name)
-        result = progress(cluster, name).result_version
-        return fetch_model(cluster, name, result, target, key), result
-
-    version = fetch_model(cluster, name, choice, target, key)
-    if choice is None:
-        with suppress(ClusterError):  # The download has succeeded, and only a remark depends on this.
-            result = progress(cluster, name).result_version
-    return version, result
 
 
 @model.command(short_help="Decrypt a model.")

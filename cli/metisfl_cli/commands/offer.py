@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from metisfl_cli.options import cluster_options, connected_cluster
+from metisfl_cli.options import cluster_options, opened_run
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
@@ -270,16 +270,16 @@ def _find_source(
 
     from metisfl_cli.offer_making import OfferedFederation
     from metisfl_driver.local.folder.marker import RunIdentity
+    from metisfl_driver.runs.folder import FolderRun
 
-    names_cluster = bool(namespace or kube_context)
-    is_local_run = not names_cluster and ("/" in study or RunIdentity.of(Path(study)) is not None)
-    if is_local_run:
-        if endpoint:
-            raise click.UsageError("--endpoint is for a cluster; a run gets it from `metisfl run --endpoint`")
-        return OfferedFederation.of_run(Path(study))
-    with connected_cluster(kube_context, namespace) as cluster:
+    has_run = RunIdentity.of(Path(study)) is not None
+    with opened_run(study, namespace, kube_context, prefer_path=has_run) as run:
+        if isinstance(run, FolderRun):
+            if endpoint:
+                raise click.UsageError("--endpoint is for a cluster; a run gets it from `metisfl run --endpoint`")
+            return OfferedFederation.of_run(Path(study))
         try:
-            return OfferedFederation.in_cluster(cluster, study, endpoint)
+            return OfferedFederation.in_cluster(run.cluster, study, endpoint)
         except ValidationError as error:
             raise click.UsageError("--endpoint must be HOST:PORT") from error
 

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 import click
 
-from metisfl_cli.options import cluster_options, connected_cluster, overrides_option
-from metisfl_cli.run_folders.choice import local_run, target_argument
+from metisfl_cli.options import cluster_options, opened_run, overrides_option, target_argument
+
+if TYPE_CHECKING:
+    from metisfl_driver.cluster.access import Cluster
 
 
 @click.command(short_help="Print the log of a controller or learner.")
@@ -46,19 +50,9 @@ def logs(
     """
     if learner and controller:
         raise click.UsageError("choose one of --learner and --controller")
-    if run := local_run(name, namespace, kube_context):
-        from metisfl_cli.run_folders import logs as local
-
-        for text in local.read_log(run, learner, follow, tail):
+    with opened_run(name, namespace, kube_context) as run:
+        for text in run.log(learner, follow=follow, tail=tail, previous=previous, raw=raw):
             click.echo(text, nl=False)
-        return
-    with connected_cluster(kube_context, namespace) as cluster:
-        from metisfl_driver.cluster.federations import federation
-        from metisfl_driver.cluster.logs import located, read_log, readable
-
-        name, learner = located(federation(cluster, name), learner)
-        for line in read_log(cluster, name, learner, follow, tail, previous):
-            click.echo(line if raw else readable(line))
 
 
 @click.command(short_help="Pause a federation.")
@@ -73,12 +67,15 @@ def suspend(name: str, namespace: str | None, kube_context: str | None) -> None:
     Example:
       metisfl suspend digits
     """
-    if run := local_run(name, namespace, kube_context):
-        with run.controller() as controller:
-            controller.pause(True)
-        click.echo(f"{run}: pauses after the current round")
-        return
-    _set_suspended(name, namespace, kube_context, suspended=True)
+    from metisfl_driver.runs.folder import FolderRun
+
+    with opened_run(name, namespace, kube_context) as run:
+        if isinstance(run, FolderRun):
+            with run.controller() as controller:
+                controller.pause(True)
+            click.echo(f"{run}: pauses after the current round")
+        else:
+            _set_suspended(run.cluster, name, suspended=True)
 
 
 @click.command(short_help="Continue an interrupted run or a suspended federation.")
@@ -97,13 +94,16 @@ def resume(name: str, namespace: str | None, kube_context: str | None, overrides
       metisfl resume ./trained --set termination.maxRounds=30
       metisfl resume digits
     """
-    if run := local_run(name, namespace, kube_context):
-        from metisfl_cli.run_folders.resuming import resume_run
+    from metisfl_driver.runs.folder import FolderRun
 
-        click.get_current_context().exit(resume_run(run, overrides))
-    if overrides:
-        raise click.UsageError("--set is for the folder of a run; in a cluster, use `metisfl submit --set`")
-    _set_suspended(name, namespace, kube_context, suspended=False)
+    with opened_run(name, namespace, kube_context) as run:
+        if isinstance(run, FolderRun):
+            from metisfl_cli.run_folders.resuming import resume_run
+
+            click.get_current_context().exit(resume_run(run, overrides))
+        if overrides:
+            raise click.UsageError("--set is for the folder of a run; in a cluster, use `metisfl submit --set`")
+        _set_suspended(run.cluster, name, suspended=False)
 
 
 @click.command(short_help="Continue a federation that has failed.")
@@ -120,11 +120,14 @@ def retry(name: str, namespace: str | None, kube_context: str | None) -> None:
     Example:
       metisfl retry digits
     """
-    if run := local_run(name, namespace, kube_context):
-        from metisfl_cli.run_folders.resuming import resume_run
+    from metisfl_driver.runs.folder import FolderRun
 
-        click.get_current_context().exit(resume_run(run))
-    with connected_cluster(kube_context, namespace) as cluster:
+    with opened_run(name, namespace, kube_context) as run:
+        if isinstance(run, FolderRun):
+            from metisfl_cli.run_folders.resuming import resume_run
+
+            click.get_current_context().exit(resume_run(run))
+        cluster = run.cluster
         from metisfl_driver.cluster.federations import retry as request_retry
         from metisfl_driver.cluster.formatting import state_loss
 
@@ -135,15 +138,14 @@ def retry(name: str, namespace: str | None, kube_context: str | None) -> None:
         click.echo(f"{name}: continues from its last version")
 
 
-def _set_suspended(name: str, namespace: str | None, kube_context: str | None, *, suspended: bool) -> None:
-    with connected_cluster(kube_context, namespace) as cluster:
-        from metisfl.federation.continuation import DURATION_GOES_ON
-        from metisfl_driver.cluster.federations import federation
-        from metisfl_driver.cluster.federations import suspend as set_suspended
+def _set_suspended(cluster: Cluster, name: str, *, suspended: bool) -> None:
+    from metisfl.federation.continuation import DURATION_GOES_ON
+    from metisfl_driver.cluster.federations import federation
+    from metisfl_driver.cluster.federations import suspend as set_suspended
 
-        if suspended and "maxDurationSeconds" in federation(cluster, name)["spec"].get("termination", {}):
-            click.echo(f"warning: {DURATION_GOES_ON}", err=True)
-        changed = set_suspended(cluster, name, suspended)
+    if suspended and "maxDurationSeconds" in federation(cluster, name)["spec"].get("termination", {}):
+        click.echo(f"warning: {DURATION_GOES_ON}", err=True)
+    changed = set_suspended(cluster, name, suspended)
     if suspended:
         click.echo(f"{name}: suspended" if changed else f"{name}: already suspended")
     else:

@@ -3,15 +3,10 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
-from metisfl_cli.options import cluster_options, connected_cluster
-from metisfl_cli.run_folders.choice import local_run, target_argument
-
-if TYPE_CHECKING:
-    from metisfl_cli.run_folders.local_run import LocalRun
+from metisfl_cli.options import cluster_options, opened_run, target_argument
 
 
 @click.command(short_help="Save the report of a federation.")
@@ -38,32 +33,10 @@ def report(name: str, output: Path, namespace: str | None, kube_context: str | N
     """
     from metisfl.host.files import write_text
 
-    run = local_run(name, namespace, kube_context)
-    page = _page_of_run(run) if run else _page_of_federation(name, namespace, kube_context)
+    with opened_run(name, namespace, kube_context) as run:
+        page = run.report()
     try:
         write_text(output, page)
     except OSError as error:
         raise click.ClickException(f"{output} cannot be written: {error.strerror or error}") from error
     click.echo(f"written to {output}")
-
-
-def _page_of_run(run: LocalRun) -> str:
-    if run.is_running or not run.folder.report.exists():
-        raise click.ClickException(f"the run in {run} has no report until it ends or fails; see `metisfl status {run}`")
-    try:
-        return run.folder.report.read_text(encoding="utf-8")
-    except (OSError, ValueError) as error:
-        raise click.ClickException(f"{run.folder.report} cannot be read: {error}") from error
-
-
-def _page_of_federation(name: str, namespace: str | None, kube_context: str | None) -> str:
-    from metisfl.spec import SpecError
-
-    with connected_cluster(kube_context, namespace) as cluster:
-        from metisfl_driver.local.results.report import render
-        from metisfl_driver.submission.results import current_record
-
-        try:
-            return render(current_record(cluster, name))
-        except SpecError as error:
-            raise click.ClickException(f"Federation '{name}' is not valid: {error}") from error

@@ -4,25 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 import click
 
-from metisfl_cli.options import cluster_options, connected_cluster
+from metisfl_cli.options import cluster_options, opened_run
 
 if TYPE_CHECKING:
     from metisfl.api.analyses import AnalysesDocument
-    from metisfl.api.statistics import StatisticsDocument
-    from metisfl_driver.local.results.record import RunRecord
-
-
-class _Results(NamedTuple):
-    """The results that exist so far. `expected` has the names of all analyses, including those without a result."""
-
-    document: AnalysesDocument
-    expected: list[str]
-    statistics: StatisticsDocument | None = None
-    record: RunRecord | None = None
+    from metisfl_reports.publication import Publication
 
 
 @click.command(short_help="Show or save the results of a federation's analyses.")
@@ -59,30 +49,21 @@ def results(
     """
     from metisfl.display.formatting import printable
     from metisfl_driver.display.analyses import FOR_THE_TEAM
+    from metisfl_driver.runs.folder import FolderRun
     from metisfl_reports.result_files.tables import write_files
 
-    path = Path(name)
-    publication_folder = Path("publication")
-    names_cluster = namespace is not None or kube_context is not None
-    if names_cluster or not _looks_like_path(name):
-        available = _results_of_federation(name, namespace, kube_context, with_statistics=publication)
-    elif path.is_dir():
-        available = _results_of_run(path)
-        publication_folder = path / "publication"
-    else:
-        available = _results_of_file(path, with_statistics=publication)
-
-    document = available.document
-    missing = [analysis for analysis in available.expected if analysis not in document.root]
-    if missing:
+    with opened_run(name, namespace, kube_context, prefer_path=True) as run:
+        document, expected = run.analyses()
+        rounded = run.publication() if publication else None
+    if missing := [analysis for analysis in expected if analysis not in document.root]:
         click.echo(printable(f"warning: these analyses have no result: {', '.join(missing)}"), err=True)
-    has_results = document.root or (publication and available.statistics)
-    if not has_results:
-        explanation = "" if available.expected else ": spec.analyses is not set"
+    if not document.root and rounded is None:
+        explanation = "" if expected else ": spec.analyses is not set"
         raise click.ClickException(f"{name} has no results{explanation}")
 
-    if publication:
-        _publish(available, output or publication_folder, as_json=as_json)
+    if rounded is not None:
+        parent = Path(name) if isinstance(run, FolderRun) else Path()
+        _publish(rounded, output or parent / "publication", as_json=as_json)
         return
     _show(document, as_json=as_json)
     if not as_json and not any(getattr(result, "for_publication", False) for result in document.root.values()):
@@ -91,26 +72,16 @@ def results(
         _write_and_report(lambda: write_files(document.root, output), output)
 
 
-def _looks_like_path(name: str) -> bool:
-    return "/" in name or bool(Path(name).suffix) or Path(name).exists()
-
-
 def _show(document: AnalysesDocument, *, as_json: bool) -> None:
     from metisfl_driver.display.analyses import analyses_lines
 
     click.echo(document.to_json(indent=2) if as_json else "\n".join(analyses_lines(document.root)).rstrip())
 
 
-def _publish(found: _Results, folder: Path, *, as_json: bool) -> None:
-    """Round the results for publication, write them to `folder`, and print them."""
+def _publish(publication: Publication, folder: Path, *, as_json: bool) -> None:
+    """Write the rounded results to `folder`, and print them."""
     from metisfl.display.formatting import printable
-    from metisfl_driver.local.results.publication import check_folder, publication_of_run, write_publication
-    from metisfl_reports.publication import publication_of
-
-    if found.record is None:
-        publication = publication_of(found.document, found.statistics, found.expected)
-    else:
-        publication = publication_of_run(found.record)
+    from metisfl_driver.local.results.publication import check_folder, write_publication
 
     def write() -> list[Path]:
         check_folder(publication, folder)
@@ -120,63 +91,6 @@ def _publish(found: _Results, folder: Path, *, as_json: bool) -> None:
     _show(publication.analyses, as_json=as_json)
     for note in (*publication.similar_rows, *publication.checks, *publication.notes, publication.review):
         click.echo(printable(note), err=True)
-
-
-def _results_of_federation(
-    name: str, namespace: str | None, kube_context: str | None, *, with_statistics: bool
-) -> _Results:
-    """Fetch the results from a Federation's controller.
-
-    With `with_statistics`, a federation without analyses returns its statistics instead.
-    """
-    from metisfl.api.analyses import AnalysesDocument
-
-    with connected_cluster(kube_context, namespace) as cluster:
-        from metisfl_driver.cluster.controller import analyses, statistics
-        from metisfl_driver.cluster.waking import with_controller
-
-        expected = [entry["name"] for entry in with_controller(cluster, name)["spec"].get("analyses", ())]
-        if expected:
-            return _Results(analyses(cluster, name), expected)
-        return _Results(AnalysesDocument({}), [], statistics(cluster, name) if with_statistics else None)
-
-
-def _results_of_run(folder: Path) -> _Results:
-    """Read the results from a run's summary, or from its results file if it has no summary."""
-    from metisfl.api.analyses import AnalysesDocument
-    from metisfl_driver.local.folder.run_folder import RunFolder
-    from metisfl_driver.local.results.record import SummaryError, read_record
-
-    run = RunFolder(folder)
-    if run.results.exists() and not run.summary.exists():
-        return _results_of_file(run.results)
-    try:
-        record = read_record(run.summary)
-    except SummaryError as error:
-        raise click.ClickException(f"{error}; while a run continues, its web page shows the results") from error
-    expected = [entry.name for entry in record.federation.spec.analyses or ()]
-    return _Results(record.analyses or AnalysesDocument({}), expected, record.statistics, record)
-
-
-def _results_of_file(file: Path, *, with_statistics: bool = False) -> _Results:
-    """Read the results from a JSON file or an archive. Only an archive can also provide statistics."""
-    from codecs import BOM_UTF8
-
-    from metisfl.api.analyses import AnalysesDocument
-    from metisfl.archive import ArchiveError
-    from metisfl.archive.reading import read_results, read_statistics
-
-    try:
-        if file.suffix.lower() == ".json":
-            return _Results(AnalysesDocument.model_validate_json(file.read_bytes().removeprefix(BOM_UTF8)), [])
-        document, expected = read_results(file)
-        return _Results(document, expected, read_statistics(file) if with_statistics else None)
-    except OSError as error:
-        raise click.ClickException(f"{file} cannot be read: {error.strerror or error}") from error
-    except ArchiveError as error:
-        raise click.ClickException(f"{file} is not a usable archive: {error}") from error
-    except ValueError as error:
-        raise click.ClickException(f"{file} is damaged, or has no results of this or an earlier release") from error
 
 
 def _write_and_report(write: Callable[[], list[Path]], folder: Path) -> None:

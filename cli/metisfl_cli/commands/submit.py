@@ -67,6 +67,8 @@ def submit(
     from metisfl.spec.reading.documents import yaml_text
     from metisfl_cli.commands.data import copy_progress
     from metisfl_cli.commands.watch import follow
+    from metisfl_driver.runs import RunAccessError
+    from metisfl_driver.runs.cluster import ClusterRun
     from metisfl_driver.submission import SubmissionError
     from metisfl_driver.submission.sending import SubmitArguments, dockerfile, send
 
@@ -95,8 +97,8 @@ def submit(
                     click.echo(f"  {change}")
                 click.echo(_next_step(applied, watches), nl=False)
                 if watches:
-                    context.exit(follow(cluster, applied["metadata"]["name"]))
-    except SubmissionError as error:
+                    context.exit(follow(ClusterRun(cluster, applied["metadata"]["name"])))
+    except (SubmissionError, RunAccessError) as error:
         raise click.ClickException(str(error)) from error
 
 

@@ -6,11 +6,11 @@ from typing import TYPE_CHECKING
 
 import click
 
-from metisfl_cli.options import cluster_options, connected_cluster
-from metisfl_cli.run_folders.choice import local_run, target_argument
+from metisfl_cli.options import cluster_options, opened_run, target_argument
 
 if TYPE_CHECKING:
-    from metisfl_cli.run_folders.local_run import LocalRun
+    from metisfl_driver.cluster.access import Cluster
+    from metisfl_driver.runs.folder import FolderRun
 
 
 @click.command(short_help="Show the web page of a federation.")
@@ -28,39 +28,45 @@ def ui(name: str, namespace: str | None, kube_context: str | None, port: int, op
     Example:
       metisfl ui digits --open
     """
-    if run := local_run(name, namespace, kube_context):
-        _show_page_of(run, opens)
-        return
-    with connected_cluster(kube_context, namespace) as cluster:
-        from metisfl_driver.cluster.federations import federation
-        from metisfl_driver.cluster.page_server import PageServer
-        from metisfl_driver.local.browser import open_page
+    from metisfl_driver.runs.folder import FolderRun
 
-        federation(cluster, name)
+    with opened_run(name, namespace, kube_context) as run:
+        if isinstance(run, FolderRun):
+            _show(_page_of(run), opens)
+        else:
+            _serve(run.cluster, name, port, opens)
+
+
+def _serve(cluster: Cluster, name: str, port: int, opens: bool) -> None:
+    from metisfl_driver.cluster.federations import federation
+    from metisfl_driver.cluster.page_server import PageServer
+
+    federation(cluster, name)
+    try:
+        server = PageServer(cluster, name, port)
+    except OSError as error:
+        raise click.ClickException(f"port {port} cannot be used: {error.strerror or error}") from error
+    with server:
+        _show(server.address, opens, "\nPress Ctrl-C to end.")
         try:
-            server = PageServer(cluster, name, port)
-        except OSError as error:
-            raise click.ClickException(f"port {port} cannot be used: {error.strerror or error}") from error
-        with server:
-            click.echo(f"web page: {server.address}\nPress Ctrl-C to end.")
-            if opens and (problem := open_page(server.address)):
-                click.echo(f"the web page was not opened: {problem}", err=True)
-            try:
-                server.serve_forever()
-            except KeyboardInterrupt:
-                click.echo()
+            server.serve_forever()
+        except KeyboardInterrupt:
+            click.echo()
 
 
-def _show_page_of(run: LocalRun, opens: bool) -> None:
-    """Print the address of a local run's live page, or of its report if the run has ended. `opens` also opens it."""
+def _page_of(run: FolderRun) -> str:
+    """Return the address of a local run's live page, or of its report if the run has ended."""
     from metisfl.api.access import page_address
     from metisfl.api.client import read_token
-    from metisfl_driver.local.browser import open_page
 
     if run.folder.summary.exists() and not run.is_running:
-        page = run.folder.report.as_uri()
-    else:
-        page = page_address(run.address, read_token(run.folder.token))
-    click.echo(f"web page: {page}")
+        return run.folder.report.as_uri()
+    return page_address(run.address, read_token(run.folder.token))
+
+
+def _show(page: str, opens: bool, remark: str = "") -> None:
+    from metisfl_driver.local.browser import open_page
+
+    click.echo(f"web page: {page}{remark}")
     if opens and (problem := open_page(page)):
         click.echo(f"the web page was not opened: {problem}", err=True)

@@ -6,11 +6,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from metisfl_cli.options import cluster_options, connected_cluster
-from metisfl_cli.run_folders.choice import local_run, target_argument
+from metisfl_cli.options import cluster_options, opened_run, target_argument
 
 if TYPE_CHECKING:
-    from metisfl_driver.cluster.access import Cluster
+    from metisfl_driver.runs.interface import Run
 
 
 @click.command(short_help="Follow a federation until it ends.")
@@ -33,35 +32,15 @@ def watch(context: click.Context, name: str, namespace: str | None, kube_context
     Example:
       metisfl watch digits
     """
-    if run := local_run(name, namespace, kube_context):
-        from metisfl_cli.run_folders import status as local
-
-        try:
-            context.exit(local.follow(run))
-        except KeyboardInterrupt:
-            context.exit(130)
-    with connected_cluster(kube_context, namespace) as cluster:
-        context.exit(follow(cluster, name))
+    with opened_run(name, namespace, kube_context) as run:
+        context.exit(follow(run))
 
 
-def follow(cluster: Cluster, name: str) -> int:
-    """Show the progress until the end. Returns the exit status. Raises ClusterError."""
-    from contextlib import closing
-
-    from rich.console import Console
-
-    from metisfl.spec import SpecError
-    from metisfl_driver.cluster.formatting import holds, main_condition, result_lines
-    from metisfl_driver.cluster.watching import ClusterSource, Watch
-    from metisfl_driver.display.choice import display_for
-
-    with closing(display_for(Console())) as display:
-        watch = Watch(ClusterSource(cluster, name), display)
-        try:
-            resource = watch.run()
-        except SpecError as error:
-            raise click.ClickException(f"Federation '{name}' is not valid: {error}") from error
-        except KeyboardInterrupt:
-            return 130
-    click.echo("\n".join([*result_lines(resource), main_condition(resource), *watch.remaining_warnings(resource)]))
-    return 1 if holds(resource, "Failed") else 0
+def follow(run: Run) -> int:
+    """Show the progress until the end, and return the exit status. Raises RunAccessError and ClusterError."""
+    try:
+        lines, is_complete = run.follow()
+    except KeyboardInterrupt:
+        return 130
+    click.echo("\n".join(lines))
+    return 0 if is_complete else 1

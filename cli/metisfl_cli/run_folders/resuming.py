@@ -13,16 +13,20 @@ from metisfl.host.disks import DiskError
 from metisfl.host.extras import LOCAL
 from metisfl_cli.extras import require
 from metisfl_cli.options import DiskFailed
-from metisfl_cli.run_folders.local_run import LocalRun
 from metisfl_driver.display.choice import display_for
 from metisfl_driver.local.definition import Definition, DefinitionError
 from metisfl_driver.local.folder.origin import Origin
 from metisfl_driver.local.folder.run_folder import RunFolderError
 from metisfl_driver.local.results.outcome import result_lines
+from metisfl_driver.runs.folder import FolderRun
 
 
-def resume_run(run: LocalRun, overrides: Sequence[str] = ()) -> int:
-    """Continue a run, and return the exit status that `metisfl run` would. Raises click.ClickException."""
+def resume_run(run: FolderRun, overrides: Sequence[str] = ()) -> int:
+    """Continue a run, and return the exit status that `metisfl run` would.
+
+    Raises click.ClickException and RunAccessError.
+    """
+    _ = run.identity  # A folder with only the results of a run cannot continue it.
     if run.is_running:
         if overrides:
             raise click.UsageError(f"the run in {run} is in progress; to change it, first stop it with Ctrl-C")
@@ -53,7 +57,7 @@ def resume_run(run: LocalRun, overrides: Sequence[str] = ()) -> int:
     return outcome.exit_code
 
 
-def _read_origin(run: LocalRun) -> Origin:
+def _read_origin(run: FolderRun) -> Origin:
     """Return how the run was started, and note if its Federation file has changed since. Raises RunFolderError."""
     resume_options = f"--output {run} --resume"
     if run.folder.simulation.exists():

@@ -337,6 +337,14 @@ class HistoryReader:
     def data_sizes(self) -> dict[str, ReportedSize]:
         return read_data_sizes(self._database)
 
+    def held_out_examples(self) -> int:
+        """Return the number of held-out examples of all learners that have contributed to a round."""
+        row = self._database.execute(
+            "SELECT total(test_examples) FROM data_sizes "
+            "WHERE learner IN (SELECT learner FROM participants WHERE standing = 'contributed')"
+        ).fetchone()
+        return int(row[0])
+
     def evaluators(self) -> dict[str, dict[int, int]]:
         return read_evaluators(self._database)
 

@@ -3,19 +3,16 @@
 from __future__ import annotations
 
 import hashlib
-import json
 import os
 import shutil
 import tarfile
 import tempfile
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 from typing import BinaryIO, Protocol
 
-from metisfl.api.analyses import AnalysesDocument
-from metisfl.api.statistics import StatisticsDocument
-from metisfl.archive.history import check_history, stored_code, stored_results, stored_statistics
+from metisfl.archive.history import check_history, stored_code
 from metisfl.archive.manifest import HISTORY, MANIFEST, MAX_MANIFEST_BYTES, MODELS, ArchiveError, Manifest, Member
 from metisfl.archive.writing import PIECE_BYTES, padded
 from metisfl.host.durability import sync
@@ -40,26 +37,12 @@ def verify(path: Path) -> tuple[Manifest, str]:
 
     Raises ArchiveError if the archive is invalid, and OSError if it cannot be read.
     """
-    with _verify_and_extract_history(path) as (manifest, sha256, _):
-        return manifest, sha256
-
-
-def read_results(path: Path) -> tuple[AnalysesDocument, list[str]]:
-    """Return the results of `spec.analyses` in an archive, and the names of the analyses that have begun.
-
-    Raises the errors of `verify`, and ValueError if a result is damaged.
-    """
-    with _verify_and_extract_history(path) as (_, _, history):
-        stored = stored_results(history)
-    results = {name: json.loads(result) for name, result in stored.items() if result is not None}
-    return AnalysesDocument.model_validate(results), list(stored)
-
-
-def read_statistics(path: Path) -> StatisticsDocument | None:
-    """The statistics of `spec.table` in an archive, if it has any. Raises as `read_results` does."""
-    with _verify_and_extract_history(path) as (_, _, history):
-        stored = stored_statistics(history)
-    return None if stored is None else StatisticsDocument.model_validate_json(stored)
+    with path.open("rb") as file, tempfile.TemporaryDirectory() as folder:
+        hashed = _HashingReader(file)
+        history = Path(folder) / HISTORY
+        manifest = _read_archive(hashed, lambda member: history.open("xb") if member.name == HISTORY else None)
+        check_history(history, manifest)
+        return manifest, hashed.digest
 
 
 def read_code(source: ArchiveStream) -> CodeHistory:
@@ -75,17 +58,6 @@ def read_code(source: ArchiveStream) -> CodeHistory:
             if member.name == HISTORY:
                 break
         return stored_code(history)
-
-
-@contextmanager
-def _verify_and_extract_history(path: Path) -> Iterator[tuple[Manifest, str, Path]]:
-    """Check a whole archive, and yield its manifest, its SHA-256, and the path of a temporary copy of its history."""
-    with path.open("rb") as file, tempfile.TemporaryDirectory() as folder:
-        hashed = _HashingReader(file)
-        history = Path(folder) / HISTORY
-        manifest = _read_archive(hashed, lambda member: history.open("xb") if member.name == HISTORY else None)
-        check_history(history, manifest)
-        yield manifest, hashed.digest, history
 
 
 def unpack(source: ArchiveStream, directory: Path, sha256: str | None = None) -> Manifest:

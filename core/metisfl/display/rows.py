@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence, Set
+from collections.abc import Iterable, Mapping, Sequence, Set
 from itertools import zip_longest
 
 from metisfl.api.documents import FederationDocument, LearnerDocument, MetricValue
@@ -61,11 +61,14 @@ def partial_coverage(document: FederationDocument, metrics: Iterable[MetricValue
     `metrics` are by default those of the document.
     """
     held_out = sum(learner.test_examples for learner in document.learners if learner.contributions)
-    return {
-        metric.name: f"on {metric.examples:,} of {held_out:,} held-out examples"
-        for metric in (document.metrics if metrics is None else metrics)
-        if 0 < metric.examples < held_out
-    }
+    examples = {metric.name: metric.examples for metric in (document.metrics if metrics is None else metrics)}
+    return coverage_of(examples, held_out)
+
+
+def coverage_of(examples: Mapping[str, int], held_out: int) -> dict[str, str]:
+    """Describe the metrics that cover fewer than `held_out` examples. `examples` has those of each metric."""
+    incomplete = {name: count for name, count in examples.items() if 0 < count < held_out}
+    return {name: f"on {count:,} of {held_out:,} held-out examples" for name, count in incomplete.items()}
 
 
 def _is_in_result(learner: LearnerDocument) -> bool:

@@ -14,6 +14,7 @@ from urllib3 import Timeout
 from urllib3.exceptions import HTTPError
 
 from metisfl.spec.reading.documents import yaml_text
+from metisfl_driver.cluster import ClusterError as ClusterError
 from metisfl_driver.cluster.connection.building import Connection, Connector
 from metisfl_driver.cluster.connection.credentials import CredentialsError
 from metisfl_driver.cluster.connection.kubeconfig import (
@@ -38,10 +39,6 @@ _DISK_SECONDS = 600
 _SERVICE_ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 
 Json = dict[str, Any]
-
-
-class ClusterError(Exception):
-    """The cluster cannot be reached or refuses a request. The message says why and what to do."""
 
 
 class NoKubeconfigError(ClusterError):

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import base64
 import binascii
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
-from metisfl.api import ActivityDocument, EvaluationDocument, FederationDocument, ModelDocument, RoundDocument
+from metisfl.api import FederationDocument
 from metisfl.api.access import TOKEN_FILE
-from metisfl.api.analyses import AnalysesDocument
 from metisfl.api.client import ControllerClient, DocumentError, Version
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.api.transport import HttpRequest
@@ -28,8 +28,6 @@ from metisfl_driver.cluster.federations import federation
 from metisfl_driver.cluster.formatting import holds, main_condition
 from metisfl_driver.cluster.forwarding import ForwardingError
 from metisfl_driver.cluster.waking import with_controller
-
-T = TypeVar("T")
 
 _PORT = 8080
 _NOT_REACHED = "error trying to reach service"
@@ -107,60 +105,19 @@ def kept_code(cluster: Cluster, name: str) -> CodeHistory:
 
 def progress(cluster: Cluster, name: str) -> FederationDocument:
     """Fetch the controller's status document. Raises ClusterError if the controller does not respond."""
-    return _call_controller(cluster, name, ControllerClient.federation)
-
-
-def rounds(cluster: Cluster, name: str, after: int, limit: int) -> list[RoundDocument]:
-    """Fetch up to `limit` committed rounds after round `after`, oldest first. Raises ClusterError."""
-    return _call_controller(cluster, name, lambda client: client.rounds(after, limit))
-
-
-def evaluations(cluster: Cluster, name: str, since: int, limit: int) -> list[EvaluationDocument]:
-    """Fetch each learner's metrics of up to `limit` versions, from version `since` on. Raises ClusterError."""
-    return _call_controller(cluster, name, lambda client: client.evaluations(since, limit))
-
-
-def models(cluster: Cluster, name: str) -> list[ModelDocument]:
-    """Fetch the list of the model versions that the controller stores. Raises ClusterError."""
-    return _call_controller(cluster, name, ControllerClient.models)
-
-
-def activities(cluster: Cluster, name: str) -> list[ActivityDocument]:
-    """Fetch what the learners did most recently. Raises ClusterError."""
-    return _call_controller(cluster, name, ControllerClient.activities)
-
-
-def analyses(cluster: Cluster, name: str) -> AnalysesDocument:
-    """Fetch the results of spec.analyses that are known so far. Raises ClusterError."""
-    return _call_controller(cluster, name, ControllerClient.analyses)
+    with client(cluster, name) as controller:
+        return controller.federation()
 
 
 def statistics(cluster: Cluster, name: str) -> StatisticsDocument | None:
     """Fetch the statistics of spec.table, or return None if there are none. Raises ClusterError."""
-
-    def read(client: ControllerClient[Stream]) -> StatisticsDocument | None:
+    with client(cluster, name) as controller:
         try:
-            return client.statistics()
+            return controller.statistics()
         except RefusedError as error:
             if error.code == 404 and not error.by_api_server:
                 return None
             raise
-
-    return _call_controller(cluster, name, read)
-
-
-def fetch_statistics(cluster: Cluster, name: str) -> StatisticsDocument:
-    """Fetch the statistics of spec.table, after starting the controller again if it was removed.
-
-    Raises ClusterError if there are no statistics, or if the controller does not respond.
-    """
-    with_controller(cluster, name)
-    try:
-        return _client(cluster, name).statistics()
-    except RefusedError as error:
-        if error.code == 404 and not error.by_api_server:
-            raise ClusterError(f"the controller of '{name}' has no statistics: {error}") from error
-        raise ClusterError(_why_no_answer(error, cluster, name)) from error
 
 
 def event_lines(cluster: Cluster, name: str, last_id: str) -> Iterator[str]:
@@ -180,10 +137,11 @@ def event_lines(cluster: Cluster, name: str, last_id: str) -> Iterator[str]:
         yield from stream.lines()
 
 
-def _call_controller(cluster: Cluster, name: str, read: Callable[[ControllerClient[Stream]], T]) -> T:
-    """Call `read` with a client of the controller, and turn its errors into a ClusterError that explains them."""
+@contextmanager
+def client(cluster: Cluster, name: str) -> Iterator[ControllerClient[Stream]]:
+    """Yield a client of the controller, and turn its errors into a ClusterError that explains them."""
     try:
-        return read(_client(cluster, name))
+        yield _client(cluster, name)
     except RefusedError as error:
         raise ClusterError(_why_no_answer(error, cluster, name)) from error
     except DocumentError as error:

@@ -7,7 +7,7 @@ from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 
 from metisfl.federation.names import LABEL_FEDERATION, RESTORED_ANNOTATION, controller_name
-from metisfl.spec import API_GROUP, API_VERSION, PLURAL, SpecError, parse_federation
+from metisfl.spec import API_GROUP, API_VERSION, PLURAL
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
 from metisfl_driver.cluster.field_managers import taken_over
 from metisfl_driver.cluster.formatting import condition, holds, state_loss
@@ -213,11 +213,3 @@ def _not_installed(cluster: Cluster) -> ClusterError:
     return ClusterError(
         f"MetisFL is not installed in the cluster of context '{cluster.context}' (see `metisfl install`)"
     )
-
-
-def encrypts_models(cluster: Cluster, name: str) -> bool:
-    """Whether its learners need a model key; False if this release cannot read its spec. Raises ClusterError."""
-    try:
-        return parse_federation(federation(cluster, name)).spec.scheme.facts.encrypted
-    except SpecError:
-        return False

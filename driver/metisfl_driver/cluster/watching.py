@@ -57,7 +57,8 @@ class ClusterSource:
         return controller.progress(self.cluster, self.name)
 
     def rounds(self, after: int, limit: int) -> list[RoundDocument]:
-        return controller.rounds(self.cluster, self.name, after, limit)
+        with controller.client(self.cluster, self.name) as client:
+            return client.rounds(after, limit)
 
 
 @dataclass

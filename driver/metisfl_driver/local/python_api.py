@@ -20,7 +20,6 @@ from metisfl_driver.local.definition import Definition, DefinitionError
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
 from metisfl_driver.local.inputs.learner_code import LearnerCodeError, code_of, learner_of_program, program_paths
 from metisfl_driver.local.results.outcome import Outcome, result_lines, shown_path
-from metisfl_driver.local.results.record import RunRecord
 from metisfl_driver.local.results.result import BestModel, RunResult, as_data_frame, metrics_table
 
 __all__ = ["RunError", "RunResult", "run"]
@@ -104,11 +103,12 @@ def _check_call(*, resume: bool, has_output: bool, has_archive: bool) -> None:
 
 
 def result_of(outcome: Outcome, folder: RunFolder, summary: str) -> RunResult:
-    """Return the RunResult of a complete federation, from its outcome and the summary file in its folder."""
-    record = RunRecord.model_validate_json(folder.summary.read_bytes())
+    """Return the RunResult of a complete federation, from its outcome."""
+    record = outcome.record
+    assert record is not None
     best = None
-    if outcome.best and outcome.best_model:
-        best = BestModel(outcome.best.version, outcome.best.metric, outcome.best.value, outcome.best_model)
+    if (chosen := record.document.best) and outcome.best_model:
+        best = BestModel(chosen.version, chosen.metric, chosen.value, outcome.best_model)
     return RunResult(
         metrics=as_data_frame(metrics_table(record)),
         rounds=outcome.rounds,

@@ -3,33 +3,28 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import closing
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
-from typing import Any
 
-from metisfl.api import FederationDocument, FederationState, MetricValue
+from metisfl.api import FederationDocument, FederationState
 from metisfl.display.formatting import training_time
-from metisfl.display.rows import partial_coverage, rows_status
 from metisfl.exits import LearnerExit
 from metisfl.host.files import write_text
 from metisfl.spec import Federation
-from metisfl.spec.protocol import ProtocolType
 from metisfl_driver.display.interface import Display
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.plan import HostSettings, has_built_in_learners, learners_environment
 from metisfl_driver.local.processes.group import Launch, ProcessGroup
 from metisfl_driver.local.processes.interrupts import Interrupted, Interrupts
 from metisfl_driver.local.processes.supervisor import ProcessFailedError, Supervisor
-from metisfl_driver.local.results.baseline import trivial_baseline
-from metisfl_driver.local.results.gains import better_alone
-from metisfl_driver.local.results.metrics import by_shown_name
 from metisfl_driver.local.results.outcome import SCRIPT_UNFINISHED, FailedProcess, Outcome
 from metisfl_driver.local.results.publication import publication_of_run, write_publication
 from metisfl_driver.local.results.record import RunRecord, installed_versions
-from metisfl_driver.local.session import CollectedResults, Limits, RunFailedError, ScriptUnfinishedError, Session
+from metisfl_driver.local.session import Limits, RunFailedError, ScriptUnfinishedError, Session
 
 ReportWriter = Callable[[RunRecord, Path], None]
 
@@ -42,17 +37,6 @@ class Failure:
     process: FailedProcess | None = None
     of_script: bool = False
     """The federation has ended, but a script has not finished."""
-
-
-@dataclass(frozen=True)
-class _Ending:
-    """The fields of an `Outcome` that say how the run has ended."""
-
-    reason: str
-    message: str
-    complete: bool = False
-    final: bool = False
-    failed_process: FailedProcess | None = None
 
 
 def run_federation(
@@ -76,7 +60,6 @@ def run_federation(
     """
     began = time.monotonic()
     restarts: dict[str, int] = {}
-    findings: CollectedResults | None = None
     failure: Failure | None = None
     session: Session | None = None
     with Interrupts() as interrupts, closing(display):
@@ -103,7 +86,7 @@ def run_federation(
                     if failure is not None:
                         # If the disk fails, the processes that write to it fail first.
                         folder.check_room()
-                    findings = _collect(session, federation)
+                    record = _collect(session, federation)
                     refused_by = _refusing_learner(supervisor)
                 finally:
                     session.close()
@@ -111,21 +94,21 @@ def run_federation(
                     group.stop(limits.stop, lambda: interrupts.impatient)
 
             seconds = time.monotonic() - began
-            outcome = conclude(folder, findings, failure, restarts, seconds=seconds, write_report=write_report)
-            failed = outcome.failed_process or _failed_learner(findings, supervisor)
+            outcome = conclude(folder, record, session.saved, failure, restarts, seconds, write_report, session.unsaved)
+            failed = outcome.failed_process or _failed_learner(outcome.document, supervisor)
             return replace(outcome, failed_process=failed, refused_by=refused_by, shown_warnings=session.warnings.shown)
         except Interrupted as interrupt:
             return _conclude_interrupted(session, folder, f"stopped by {interrupt}", time.monotonic() - began)
 
 
-def _collect(session: Session, federation: Federation) -> CollectedResults | None:
+def _collect(session: Session, federation: Federation) -> RunRecord | None:
     """Return the controller's documents. Those of a mock run get a warning that says so."""
-    findings = session.collect()
-    if findings is None or not federation.is_mock:
-        return findings
+    record = session.collect()
+    if record is None or not federation.is_mock:
+        return record
     from metisfl_driver.local.inputs import mock
 
-    return replace(findings, document=mock.marked(findings.document))
+    return record.model_copy(update={"document": mock.marked(record.document)})
 
 
 def _conclude_interrupted(session: Session | None, folder: RunFolder, message: str, seconds: float) -> Outcome:
@@ -142,9 +125,7 @@ def interrupted(latest: FederationDocument | None, message: str, seconds: float)
     outcome = Outcome(
         complete=False, final=False, reason="Interrupted", message=message, rounds=0, seconds=seconds, interrupted=True
     )
-    if latest is None:
-        return outcome
-    return _with_status(replace(outcome, partial_coverage=partial_coverage(latest)), latest, datetime.now(UTC))
+    return outcome if latest is None else _with_status(outcome, latest)
 
 
 def _drive(session: Session, supervisor: Supervisor) -> Failure | None:
@@ -166,13 +147,13 @@ def _failed_process(name: str, supervisor: Supervisor) -> FailedProcess:
     return FailedProcess(name, supervisor.log(name), tuple(supervisor.log_end(name)))
 
 
-def _failed_learner(findings: CollectedResults | None, supervisor: Supervisor) -> FailedProcess | None:
+def _failed_learner(document: FederationDocument | None, supervisor: Supervisor) -> FailedProcess | None:
     """Return the first local learner that the message of a failed federation names, with the end of its log."""
-    if findings is not None and findings.document.state is FederationState.FAILED:
+    if document is not None and document.state is FederationState.FAILED:
         process_names = supervisor.restarts().keys()
         for name in process_names:
             # The spaces keep a name from matching the end of a longer one.
-            if f" {name}: " in f" {findings.document.message}":
+            if f" {name}: " in f" {document.message}":
                 return _failed_process(name, supervisor)
     return None
 
@@ -185,130 +166,80 @@ def _refusing_learner(supervisor: Supervisor) -> FailedProcess | None:
 
 def conclude(
     folder: RunFolder,
-    findings: CollectedResults | None,
+    record: RunRecord | None,
+    saved: Collection[Path],
     failure: Failure | None,
     restarts: dict[str, int],
     seconds: float,
     write_report: ReportWriter,
-    simulated_clients: int | None = None,
-    population: dict[str, Any] | None = None,
+    unsaved: str = "",
 ) -> Outcome:
-    """Write the results, the report and the summary, and return the run's outcome. Raises OSError."""
-    if findings is None:
-        return Outcome(
-            complete=False,
-            final=False,
-            reason="ProcessFailed" if failure else "NoAnswer",
-            message=failure.message if failure else "the controller did not answer at the end",
-            rounds=0,
-            seconds=seconds,
-            failed_process=failure.process if failure else None,
-        )
+    """Write the results, the report and the summary, and return the run's outcome. Raises OSError.
 
-    warnings = [*findings.document.warnings, *folder.changes.warnings()]
-    document = findings.document.model_copy(update={"warnings": warnings})
-    ending = _decide_ending(findings, failure)
-    record = RunRecord(
-        final=ending.final,
-        ending=ending.message or ending.reason,
-        federation_yaml=folder.federation.read_text(encoding="utf-8"),
-        warnings=document.warnings,
-        document=document,
-        rounds=findings.rounds,
-        models=findings.models,
-        activities=findings.activities,
-        evaluations=findings.evaluations,
-        statistics=findings.statistics,
-        analyses=findings.analyses,
-        simulated_clients=simulated_clients,
-        population=population,
-        restarts=restarts,
-        seconds=seconds,
-        created_at=datetime.now(UTC),
-        versions=installed_versions(),
+    `saved` has the files of the models that were saved, and `unsaved` says why one could not be.
+    """
+    outcome = _ending(record.document if record else None, failure, unsaved, seconds)
+    if record is None:
+        return outcome
+
+    warnings = [*record.document.warnings, *folder.changes.warnings()]
+    record = record.model_copy(
+        update={
+            "final": outcome.final,
+            "ending": outcome.message or outcome.reason,
+            "warnings": warnings,
+            "document": record.document.model_copy(update={"warnings": warnings}),
+            "restarts": restarts,
+            "seconds": seconds,
+            "versions": installed_versions(),
+        }
     )
-    _write_results(folder, record, findings, write_report)
-
-    outcome = Outcome(
-        complete=ending.complete,
-        final=ending.final,
-        reason=ending.reason,
-        message=ending.message,
-        rounds=document.committed_rounds,
-        seconds=seconds,
-        model=findings.model,
-        model_version=document.global_model.version if document.global_model else None,
-        best=document.best,
-        best_model=findings.best,
-        best_metrics=by_shown_name(record.best_model) if record.best_model else {},
-        result_version=document.result_version,
-        is_untrained=document.result is not None and document.result.untrained,
-        has_external_sites=any(group.external for group in record.federation.spec.learner_groups),
-        result_metrics=by_shown_name(record.result),
-        partial_coverage=partial_coverage(record.result),
-        baseline=trivial_baseline(record),
-        better_alone=better_alone(record),
-        output=document.output.url if document.output and document.output.delivered is not None else None,
-        analyses=findings.analyses,
-        results=None if findings.analyses is None else folder.results,
+    _write_results(folder, record, write_report)
+    return replace(
+        _with_status(outcome, record.document),
+        record=record,
+        model=folder.model if folder.model in saved else None,
+        best_model=folder.best if folder.best in saved else None,
+        results=None if record.analyses is None else folder.results,
         report=folder.report,
-        failed_process=ending.failed_process,
     )
-    return _with_status(outcome, document, record.created_at)
 
 
-def _decide_ending(findings: CollectedResults, failure: Failure | None) -> _Ending:
+def _ending(document: FederationDocument | None, failure: Failure | None, unsaved: str, seconds: float) -> Outcome:
     """Decide how the run has ended. It can be unfinished although its federation is complete."""
-    document = findings.document
-    if failure is not None and failure.of_script:
+    unfinished = partial(Outcome, complete=False, final=False, rounds=0, seconds=seconds)
+    if failure is not None and (document is None or failure.of_script or not document.state.final):
         # Resuming the run starts the scripts again, and gives them the published model.
-        ending = _Ending(SCRIPT_UNFINISHED, failure.message, failed_process=failure.process)
-    elif failure is not None and not document.state.final:
-        ending = _Ending("ProcessFailed", failure.message, failed_process=failure.process)
+        reason = SCRIPT_UNFINISHED if document and failure.of_script else "ProcessFailed"
+        outcome = unfinished(reason=reason, message=failure.message, failed_process=failure.process)
+    elif document is None:
+        outcome = unfinished(reason="NoAnswer", message="the controller did not answer at the end")
     else:
         is_complete = document.state is FederationState.COMPLETE
-        ending = _Ending(document.reason, document.message, complete=is_complete, final=document.state.final)
-    if document.state is FederationState.COMPLETE and findings.unsaved:
+        outcome = Outcome(is_complete, document.state.final, document.reason, document.message, 0, seconds)
+    if unsaved and document and document.state is FederationState.COMPLETE:
         # The run has not ended, so that resuming it saves the model.
-        return _Ending("ModelNotSaved", findings.unsaved, failed_process=ending.failed_process)
-    return ending
+        return unfinished(reason="ModelNotSaved", message=unsaved, failed_process=outcome.failed_process)
+    return outcome
 
 
-def _write_results(
-    folder: RunFolder, record: RunRecord, findings: CollectedResults, write_report: ReportWriter
-) -> None:
-    if findings.analyses is not None:
-        write_text(folder.results, findings.analyses.to_json(indent=2))
-    if findings.analyses is not None or findings.statistics is not None:
+def _write_results(folder: RunFolder, record: RunRecord, write_report: ReportWriter) -> None:
+    if record.analyses is not None:
+        write_text(folder.results, record.analyses.to_json(indent=2))
+    if record.analyses is not None or record.statistics is not None:
         write_publication(publication_of_run(record), folder.publication)
     write_report(record, folder.report)
     # Written last, because a run with a final summary counts as ended.
     write_text(folder.summary, record.model_dump_json(by_alias=True, indent=2, exclude={"activities"}))
 
 
-def _with_status(outcome: Outcome, document: FederationDocument, now: datetime) -> Outcome:
-    """Return the outcome with the rounds, metrics, warnings and privacy from the controller's status."""
+def _with_status(outcome: Outcome, document: FederationDocument) -> Outcome:
+    """Return the outcome with the controller's last status."""
+    seconds = training_time(document, datetime.now(UTC)).total_seconds() if document.start_time else None
     return replace(
         outcome,
+        document=document,
         rounds=document.committed_rounds,
-        unit=ProtocolType(document.protocol).unit,
-        metrics=_values_by_name(document.metrics),
-        evaluator_metrics=_values_by_name(document.evaluator_metrics),
-        metric_versions={name: metric.version for name, metric in by_shown_name(document).items()},
-        pooled={name: metric.pooled for name, metric in by_shown_name(document).items()},
-        training_seconds=_training_seconds(document, now),
+        training_seconds=seconds,
         warnings=document.warnings,
-        trained_on=document.trained_on,
-        rows=rows_status(document, has_stopped=True),
-        privacy=document.privacy,
-        has_personal_tensors=document.has_personal_tensors,
-        errors={metric.name: metric.error for metric in document.metrics if metric.error is not None},
     )
-
-
-def _values_by_name(values: Iterable[MetricValue]) -> dict[str, float]:
-    return {metric.name: metric.value for metric in values}
-
-
-def _training_seconds(document: FederationDocument, now: datetime) -> float | None:
-    return training_time(document, now).total_seconds() if document.start_time else None

@@ -13,18 +13,13 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from metisfl.api import (
-    ActivityDocument,
-    EvaluationDocument,
     FederationDocument,
     FederationState,
-    ModelDocument,
     RoundDocument,
 )
 from metisfl.api.access import page_address
-from metisfl.api.analyses import AnalysesDocument
-from metisfl.api.changes import evaluated_version
 from metisfl.api.client import ControllerClient, read_token
-from metisfl.api.rounds import RoundLog, read_rounds
+from metisfl.api.rounds import RoundLog
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.api.transport import ControllerApiError, HttpTransport, Response, http_client
 from metisfl.display.warnings import NewWarnings, during_run
@@ -50,6 +45,7 @@ from metisfl_driver.local.processes.group import Launch
 from metisfl_driver.local.processes.restarts import decide_controller, decide_evaluator, decide_learner
 from metisfl_driver.local.processes.supervisor import Supervisor
 from metisfl_driver.local.results.outcome import shown_path
+from metisfl_driver.local.results.record import RunRecord, collect_record
 
 _SHOWN_LEARNERS = 5
 
@@ -104,24 +100,6 @@ class ScriptUnfinishedError(RunFailedError):
     """The federation is complete, but the code after a script's loop has not run to its end."""
 
 
-@dataclass(frozen=True)
-class CollectedResults:
-    """What is collected from the controller at the end of a run: its documents, and the saved models."""
-
-    document: FederationDocument
-    rounds: Sequence[RoundDocument]
-    models: Sequence[ModelDocument]
-    activities: Sequence[ActivityDocument]
-    evaluations: Sequence[EvaluationDocument]
-    model: Path | None
-    best: Path | None
-    statistics: StatisticsDocument | None = None
-    unsaved: str = ""
-    """Why a model of the controller could not be saved; empty if all were."""
-
-    analyses: AnalysesDocument | None = None
-
-
 class Session:
     """Drives one run. `supervisor` manages the processes."""
 
@@ -155,7 +133,9 @@ class Session:
         self._has_noted_loading = False
         self._undelivered = ""
         """Why models could not be copied to spec.output at the last poll; empty if they could."""
-        self._unsaved = ""
+        self.saved: list[Path] = []
+        """The files of the models that `collect` has saved."""
+        self.unsaved = ""
         """Why a model could not be saved in the run's folder; empty if all were."""
         self.latest: FederationDocument | None = None
         """The last document that the controller returned."""
@@ -364,38 +344,21 @@ class Session:
                 return codes
             time.sleep(self._limits.poll / 50)
 
-    def collect(self) -> CollectedResults | None:
+    def collect(self) -> RunRecord | None:
         """Read all documents of the controller, and save the newest and the best model.
 
         Returns None if the controller does not respond. Raises DiskError.
         """
         if self._client is None:
             return None
+        federation_yaml = self._folder.federation.read_text(encoding="utf-8")
         try:
-            document = self._client.federation()
-            models = self._client.models()
-            rounds = read_rounds(self._client.rounds)
-            activities = self._client.activities()
-            evaluations = self._client.evaluations(evaluated_version(document), 1)
-            analyses = self._client.analyses() if self._federation.spec.analyses else None
+            record = collect_record(self._client, self._federation, federation_yaml, self._statistics)
         except ControllerApiError:
             return None
-
-        model = self._save_model(self._folder.model, document.global_model.version) if document.global_model else None
-        self._folder.best.unlink(missing_ok=True)  # A resumed run may have an earlier one.
-        best = self._save_model(self._folder.best, document.best.version) if document.best else None
-        return CollectedResults(
-            document=document,
-            rounds=rounds,
-            models=models,
-            activities=activities,
-            evaluations=evaluations,
-            model=model,
-            best=best,
-            statistics=self._statistics(),
-            unsaved=self._unsaved,
-            analyses=analyses,
-        )
+        for file, version in self._folder.models_to_save(record.document).items():
+            self._save_model(file, version)
+        return record
 
     def close(self) -> None:
         """Close the connection to the controller."""
@@ -405,25 +368,25 @@ class Session:
         return read_token(self._folder.token)
 
     def _statistics(self) -> StatisticsDocument | None:
-        """Fetch the table's statistics. Returns None if the federation has no table, or if the request fails."""
+        """Fetch the table's statistics. Returns None if the request fails."""
         assert self._client is not None
         try:
-            return self._client.statistics() if self._federation.spec.table else None
+            return self._client.statistics()
         except ControllerApiError:
             return None
 
-    def _save_model(self, file: Path, version: int) -> Path | None:
-        """Download a version into `file`, and return it. On failure, show and keep the reason, and return None."""
+    def _save_model(self, file: Path, version: int) -> None:
+        """Download a version into `file`. On failure, show and keep the reason."""
         assert self._client is not None
         try:
             key = None if self._host.model_key is None else ModelKey.read(self._host.model_key)
             with disk_errors(self._folder.root), decrypting(file, key, version) as destination:
                 self._client.save_model(destination, version)
         except (ControllerApiError, DownloadError, EncryptionError, ModelKeyError, OSError) as error:
-            self._unsaved = f"{file.name} could not be saved: {error}"
-            self._display.note(self._unsaved)
-            return None
-        return file
+            self.unsaved = f"{file.name} could not be saved: {error}"
+            self._display.note(self.unsaved)
+        else:
+            self.saved.append(file)
 
     def _controller_launch(self, endpoints: Endpoints | None) -> Launch:
         return controller_launch(self._federation, self._folder, self._host, self._uid, endpoints)

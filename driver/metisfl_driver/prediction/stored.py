@@ -3,41 +3,42 @@
 from __future__ import annotations
 
 import shlex
-import sqlite3
 import tarfile
 from collections.abc import Iterator, Mapping
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Literal, TypeAlias
+from typing import TYPE_CHECKING, Literal, TypeAlias
 
-from metisfl.api.analyses import AnalysesDocument, AnalysisResult
+from metisfl.api.analyses import AnalysisResult
 from metisfl.api.statistics import StatisticsDocument
-from metisfl.archive import ArchiveError, Manifest, unpack
-from metisfl.archive.history import stored_code, stored_statistics
+from metisfl.archive import ArchiveError
+from metisfl.archive.history import stored_statistics
 from metisfl.archive.manifest import HISTORY
-from metisfl.archive.reading import read_results
-from metisfl.display.rows import partial_coverage
+from metisfl.display.rows import coverage_of, partial_coverage
 from metisfl.encryption.errors import EncryptionError
 from metisfl.encryption.files import is_encrypted
 from metisfl.encryption.keys import ModelKey, ModelKeyError
 from metisfl.host.downloads import DownloadError
 from metisfl.result import is_untrained
-from metisfl.sites.outcome import BEST_FILE, CODE_FILE, MODEL_FILE, OUTCOME_FILE
+from metisfl.sites.outcome import BEST_FILE, CODE_FILE, CONFINEMENT_FILE, MODEL_FILE, OUTCOME_FILE
 from metisfl.spec import SpecError, load_federation
-from metisfl.spec.best import BestSpec
 from metisfl.user_code.kept_code import CodeCopy, CodeFiles, CodeHistory
 from metisfl.wire.model_files import PERSONAL_FILE, PUBLISHED_FOLDER, find_model, read_version
-from metisfl_controller.state.database import temporary_copy
-from metisfl_controller.state.records import StateError
 from metisfl_driver.local.definition import Definition, DefinitionError
 from metisfl_driver.local.folder.marker import RunIdentity
 from metisfl_driver.local.folder.origin import Origin
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
-from metisfl_driver.local.results.record import RunRecord, SummaryError, read_record
-from metisfl_driver.local.results.stored_versions import NoSuchVersionError, save_version
+from metisfl_driver.local.results.record import RunRecord
 from metisfl_driver.prediction import PredictionError
+from metisfl_driver.runs import NoStatisticsError, RunAccessError
+from metisfl_driver.runs.files import ArchiveRun, ResultsFile
+from metisfl_driver.runs.folder import FolderRun
+from metisfl_driver.runs.stored import StoredRun
+
+if TYPE_CHECKING:
+    from metisfl_controller.state.store import Store
 
 Choice: TypeAlias = Literal["result", "final", "best"]
 
@@ -57,7 +58,7 @@ class Provenance:
     """The metrics of this version on the learners' held-out examples."""
 
     coverage: str = ""
-    """How many held-out examples these metrics cover, in words, if the run's record shows that they lack some."""
+    """How many held-out examples these metrics cover, in words, if they lack some."""
 
     @classmethod
     def of_model(cls, file: Path) -> Provenance:
@@ -78,21 +79,22 @@ class Provenance:
         models = known.record.models if known.record else ()
         metrics = next((model.metrics for model in models if model.version == version), ())
         values = {metric.name: metric.value for metric in metrics}
-        remarks = partial_coverage(known.record.document, metrics).values() if known.record else ()
-        return replace(known, version=version, held_out_metrics=values, coverage=" or ".join(dict.fromkeys(remarks)))
+        coverage = partial_coverage(known.record.document, metrics) if known.record else {}
+        return known.of_version(version, values, coverage)
+
+    def of_version(self, version: int | None, metrics: Mapping[str, float], coverage: Mapping[str, str]) -> Provenance:
+        remarks = " or ".join(dict.fromkeys(coverage.values()))
+        return replace(self, version=version, held_out_metrics=metrics, coverage=remarks)
 
     @classmethod
     def of_run(cls, folder: RunFolder) -> Provenance:
         """Read the summary and the copies of the code in a run's folder. Raises PredictionError."""
-        record = None
-        with suppress(SummaryError):  # A run that goes on, or was interrupted, has none.
-            record = read_record(folder.summary)
-        return cls(
-            folder=folder,
-            history=_code_in_folder(folder),
-            record=record,
-            statistics=record.statistics if record else None,
-        )
+        run = FolderRun(folder.root)
+        record = run.record()
+        try:
+            return cls(folder, history=run.code(), record=record, statistics=record.statistics if record else None)
+        except RunAccessError as error:
+            raise PredictionError(str(error)) from error
 
     @property
     def copy(self) -> CodeCopy | None:
@@ -147,23 +149,38 @@ def open_result(
 ) -> Iterator[StoredResult]:
     """Yield the result in a run's folder, in an archive or in a model's file. Raises PredictionError.
 
-    `project` is a folder or its Federation file. `version` chooses among the models of an archive.
+    `project` is a folder or its Federation file. `version` chooses among the models of an archive or of a run that
+    has not ended.
     """
     if not path.exists():
         raise PredictionError(f"{path} does not exist; name the output folder of a run, an archive or a model's file")
     if project is not None and not project.exists():
         raise PredictionError(f"{project} is not a folder; name the folder of the project")
-    with TemporaryDirectory(prefix="metisfl-") as scratch:
+    with ExitStack() as stack:
         try:
             if path.is_file() and tarfile.is_tarfile(path):
-                result = _result_in_archive(path, Path(scratch), project or Path.cwd(), key_file, version)
+                with closing(ArchiveRun(path)) as archive:
+                    result = _result_in_archive(archive, project or Path.cwd(), key_file, version, stack)
+            elif is_unfinished(path):
+                result = _result_so_far(path, project, key_file, version, stack)
             else:
                 result = _result_in_files(path, project)
         except OSError as error:
             raise PredictionError(f"{error.filename or path} cannot be read: {error.strerror or error}") from error
+        except (RunAccessError, RunFolderError, ArchiveError) as error:
+            raise PredictionError(str(error)) from error
+        except DownloadError as error:
+            raise PredictionError(f"the model in {path} is damaged: {error}") from error
         except (EncryptionError, ModelKeyError) as error:
             raise PredictionError(str(error)) from None
         yield replace(result, project=result.project.parent) if result.project.is_file() else result
+
+
+def is_unfinished(path: Path) -> bool:
+    """Return whether a path is the folder of a run whose result is only in its state. Raises RunAccessError."""
+    # Code from a site's folder must not escape its confinement by means of a state that it has written itself.
+    is_sites_own = _is_learners_own(path.absolute()) or (path / CONFINEMENT_FILE).exists()
+    return path.is_dir() and not is_sites_own and FolderRun(path).has_unsaved_models()
 
 
 def _result_in_files(path: Path, project: Path | None) -> StoredResult:
@@ -172,18 +189,15 @@ def _result_in_files(path: Path, project: Path | None) -> StoredResult:
     analyses: Mapping[str, AnalysisResult] = {}
     if folder.results.is_file() and not folder.model.exists():
         provenance = Provenance.of_run(folder)
-        try:
-            analyses = AnalysesDocument.model_validate_json(folder.results.read_bytes()).root
-        except ValueError as error:
-            raise PredictionError(f"{folder.results} is damaged, or is of a newer release") from error
+        analyses = ResultsFile(folder.results).analyses()[0].root
     else:
         try:
             personal = path / PERSONAL_FILE  # Only this file of a site has all tensors.
             model = personal if personal.is_file() else find_model(path)
         except FileNotFoundError as error:
-            if folder.history.is_file():
+            if folder.history.is_file() and not folder.summary.exists():
                 raise PredictionError(
-                    f"the run in {path} is not complete, and has saved no model. To use its result so far, save an "
+                    f"the run in {path} is not complete, and has saved no model. To use its results so far, save an "
                     f"archive with `metisfl export {shlex.quote(str(folder.root))} -o run.tar`, and name that instead"
                 ) from error
             raise PredictionError(str(error)) from error
@@ -193,56 +207,66 @@ def _result_in_files(path: Path, project: Path | None) -> StoredResult:
     return StoredResult(str(model or path), provenance, settings, project, model, analyses)
 
 
-def _result_in_archive(
-    archive: Path, scratch: Path, project: Path, key_file: Path | None, choice: Choice
+def _result_so_far(
+    path: Path, project: Path | None, key_file: Path | None, choice: Choice, stack: ExitStack
 ) -> StoredResult:
-    try:
-        with archive.open("rb") as file:
-            manifest = unpack(file, scratch)
-        history = stored_code(scratch / HISTORY)
-        latest = history.latest or _settings_without_copy(archive, None, project)
-        statistics = stored_statistics(scratch / HISTORY)
-        known = Provenance(
-            history=history, statistics=StatisticsDocument.model_validate_json(statistics) if statistics else None
-        )
-        if manifest.version is None:
-            analyses, _ = read_results(archive)
-            return StoredResult(str(archive), known, latest, project, analyses=analyses.root)
-        model = scratch / "result.safetensors"
-        version, metrics = _save_version(scratch, manifest, latest.best, choice, model, key_file)
-    except NoSuchVersionError as error:
-        raise PredictionError(f"{archive}: {error}") from error
-    except (ArchiveError, StateError, DownloadError, sqlite3.Error, ValueError) as error:
-        raise PredictionError(f"{archive} is not a usable archive: {error}") from error
-    if is_encrypted(model):
-        raise PredictionError(f"the models in {archive} are encrypted; name the model key with --key")
-    provenance = replace(known, version=version, held_out_metrics=metrics)
-    settings = provenance.copy or latest
-    return StoredResult(f"version {version} in {archive}", provenance, settings, project, model)
+    """Return the result of a run that was interrupted or goes on."""
+    run = FolderRun(path)
+    known = Provenance.of_run(run.folder)
+    if key_file is None and run.encrypts_models:
+        origin = Origin.read(run.folder)
+        key_file = origin.key_file if origin and origin.key_file else run.folder.model_key
+        key_file = key_file if key_file.exists() else None
+    with run.store() as store:
+        model, provenance = _save_version(run, store, known, choice, key_file, stack)
+        best = store.best()
+        statistics = stored_statistics(store.directory / HISTORY)
+    if statistics:
+        provenance = replace(provenance, statistics=StatisticsDocument.model_validate_json(statistics))
+    kind = "best" if best and best.version == provenance.version else "newest"
+    name = f"version {provenance.version} in {path} (the {kind} so far of a run that is not complete)"
+    project = project or provenance.project or Path.cwd()
+    return StoredResult(name, provenance, provenance.copy or _settings_in(run.folder), project, model)
+
+
+def _result_in_archive(
+    run: ArchiveRun, project: Path, key_file: Path | None, choice: Choice, stack: ExitStack
+) -> StoredResult:
+    known = Provenance(history=run.code())
+    latest = known.history.latest or _settings_without_copy(Path(str(run)), None, project)
+    with suppress(NoStatisticsError):
+        known = replace(known, statistics=run.statistics())
+    if run.manifest.version is None:
+        return StoredResult(str(run), known, latest, project, analyses=run.analyses()[0].root)
+    with run.store() as store:
+        store.best_by = latest.best
+        model, provenance = _save_version(run, store, known, choice, key_file, stack)
+    return StoredResult(f"version {provenance.version} in {run}", provenance, provenance.copy or latest, project, model)
 
 
 def _save_version(
-    state: Path, manifest: Manifest, best_by: BestSpec | None, choice: Choice, target: Path, key_file: Path | None
-) -> tuple[int, dict[str, float]]:
-    """Save a version in an unpacked archive with all of its tensors, and return its number and its metrics."""
-    from metisfl_controller.state.store import Store  # Only archives need it, and it takes long to import.
-
+    run: StoredRun, store: Store, known: Provenance, choice: Choice, key_file: Path | None, stack: ExitStack
+) -> tuple[Path, Provenance]:
+    """Save a version in a file that lasts until `stack` is closed. Returns the file, and what is known about it."""
+    model = Path(stack.enter_context(TemporaryDirectory(prefix="metisfl-"))) / "result.safetensors"
     key = ModelKey.read(key_file) if key_file else None
-    with closing(Store(state, manifest.uid, manifest.federation)) as store:
-        store.best_by = best_by
-        version, _ = save_version(store, None if choice == "final" else choice, target, key)
-        return version, {name: mean.value for name, mean in store.history.metrics().get(version, {}).items()}
+    version, _ = run.save_from(store, None if choice == "final" else choice, model, key)
+    if is_encrypted(model):
+        raise PredictionError(f"the models in {run} are encrypted; name the model key with --key")
+    means = store.history.metrics().get(version, {})
+    coverage = coverage_of({name: mean.examples for name, mean in means.items()}, store.history.held_out_examples())
+    return model, known.of_version(version, {name: mean.value for name, mean in means.items()}, coverage)
+
+
+def _is_learners_own(folder: Path) -> bool:
+    """Return whether this is the published folder of a learner's state, into which confined code can write anything."""
+    return folder.name == PUBLISHED_FOLDER and (folder.parent / OUTCOME_FILE).exists()
 
 
 def _folder_around(file: Path) -> RunFolder | None:
     """Return the folder of the run that has written a model's file, or None if the file was put there by others."""
-    # A confined learner can write anything into the published folder of its state directory.
-    is_learners_own = file.parent.name == PUBLISHED_FOLDER and (file.parent.parent / OUTCOME_FILE).exists()
-    if (
-        file.name in (MODEL_FILE, BEST_FILE, PERSONAL_FILE)
-        and file.with_name(CODE_FILE).is_file()
-        and not is_learners_own
-    ):
+    has_code = file.name in (MODEL_FILE, BEST_FILE, PERSONAL_FILE) and file.with_name(CODE_FILE).is_file()
+    if has_code and not _is_learners_own(file.parent):
         return RunFolder.existing(file.parent)
     for root in file.parents[:4]:
         folder = RunFolder.existing(root)
@@ -251,17 +275,6 @@ def _folder_around(file: Path) -> RunFolder | None:
         if (is_own or is_personal) and (folder.summary.is_file() or RunIdentity.of(root)):
             return folder
     return None
-
-
-def _code_in_folder(folder: RunFolder) -> CodeHistory:
-    file = folder.history if folder.history.is_file() else folder.kept_code
-    try:
-        if file == folder.history:
-            with closing(temporary_copy(folder.root)) as history:
-                return CodeHistory.read(history)
-        return CodeHistory.model_validate_json(file.read_bytes()) if file.exists() else CodeHistory()
-    except (OSError, sqlite3.Error, ValueError) as error:
-        raise PredictionError(f"{file} cannot be read, and has the run's code: {error}") from error
 
 
 def _settings_in(folder: RunFolder) -> CodeCopy:

@@ -6,7 +6,7 @@ import os
 import warnings
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from datetime import datetime
 from pathlib import Path
 from typing import Any
@@ -19,10 +19,9 @@ from metisfl.encryption.keys import ModelKey, ModelKeyError
 from metisfl.host.downloads import DownloadError
 from metisfl.host.files import write_text
 from metisfl.spec import SpecError
-from metisfl_driver.cluster import controller, federations, formatting
+from metisfl_driver.cluster import federations, formatting
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json
 from metisfl_driver.cluster.logs import read_log, readable
-from metisfl_driver.cluster.waking import with_controller
 from metisfl_driver.cluster.watching import ClusterSource, Watch
 from metisfl_driver.display.choice import display_for
 from metisfl_driver.local.definition import RUNS
@@ -31,8 +30,9 @@ from metisfl_driver.local.python_api import RunError, RunResult, result_of
 from metisfl_driver.local.results.outcome import result_lines
 from metisfl_driver.local.results.report import write_report
 from metisfl_driver.local.run import conclude
+from metisfl_driver.runs import RunAccessError
+from metisfl_driver.runs.cluster import ClusterRun
 from metisfl_driver.submission import SubmissionError
-from metisfl_driver.submission.results import collect, federation_of, federation_yaml
 
 
 @contextmanager
@@ -42,7 +42,7 @@ def as_run_error() -> Iterator[None]:
         yield
     except TimeoutError:
         raise
-    except (ClusterError, SubmissionError, SpecError, RunFolderError, DownloadError, OSError) as error:
+    except (ClusterError, RunAccessError, SubmissionError, SpecError, RunFolderError, DownloadError, OSError) as error:
         raise RunError(str(error)) from error
     except (EncryptionError, ModelKeyError) as error:
         raise RunError(str(error)) from None
@@ -129,7 +129,7 @@ class SubmittedFederation:
                 self._warn_of_earlier_result(resource)
 
             root = Path(output) if output else new_folder(RUNS, f"{self.name}-{datetime.now():%Y%m%d-%H%M%S}")
-            return self._download(resource, root.absolute(), model_key)
+            return self._download(root.absolute(), model_key)
 
     def logs(self, learner: str | None = None, *, tail: int = 200, previous: bool = False) -> str:
         """Return the last `tail` lines of the controller's log. To read a learner's log instead, pass its name as
@@ -166,38 +166,25 @@ class SubmittedFederation:
             stacklevel=3,
         )
 
-    def _download(self, found: Json, root: Path, key: ModelKey | None) -> RunResult:
+    def _download(self, root: Path, key: ModelKey | None) -> RunResult:
         """Download the models and documents of a complete federation into `root`, and write its report."""
-        cluster = self._cluster
-        name = self.name
         root.mkdir(parents=True, exist_ok=True)
         # An existing federation.yaml may be the user's own, so it is not replaced.
         users_file = root / "federation.yaml"
         folder = RunFolder(root, given=users_file if users_file.exists() else None)
-        federation = federation_of(found)
 
-        with_controller(cluster, name)
-        findings = collect(cluster, federation)
-        document = findings.document
-        if document.global_model:
-            controller.fetch_model(cluster, name, None, folder.model, key)
+        run = ClusterRun(self._cluster, self.name)
+        record = run.record()
+        versions = folder.models_to_save(record.document)
+        for file, version in versions.items():
+            run.save_model(version, file, key)
+        if folder.model in versions:
             if is_encrypted(folder.model):
                 warnings.warn(f"{folder.model} is encrypted; to read it, call wait(key='model.key')", stacklevel=3)
-        folder.best.unlink(missing_ok=True)  # An earlier download may have left one.
-        if document.best:
-            controller.fetch_model(cluster, name, document.best.version, folder.best, key)
-        if document.global_model:
-            write_text(folder.kept_code, controller.kept_code(cluster, name).model_dump_json(by_alias=True))
+            write_text(folder.kept_code, run.code().model_dump_json(by_alias=True))
+        write_text(folder.federation, record.federation_yaml)
 
-        findings = replace(
-            findings, model=folder.model if document.global_model else None, best=folder.best if document.best else None
-        )
-
-        write_text(folder.federation, federation_yaml(federation))
-        seconds = 0.0
-        if document.start_time and document.completion_time:
-            seconds = (document.completion_time - document.start_time).total_seconds()
-        outcome = conclude(folder, findings, failure=None, restarts={}, seconds=seconds, write_report=write_report)
+        outcome = conclude(folder, record, versions, None, {}, record.seconds, write_report)
         summary = "\n".join(result_lines(outcome, folder, "retry()"))
         has_result = (outcome.model or outcome.results) is not None
         if not outcome.complete or not has_result:

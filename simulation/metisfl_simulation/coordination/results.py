@@ -15,7 +15,6 @@ from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.results.record import RunRecord
 from metisfl_driver.local.results.report import write_report
 from metisfl_driver.local.run import Failure, conclude
-from metisfl_driver.local.session import CollectedResults
 from metisfl_simulation.coordination.clock import SimulatedClock
 from metisfl_simulation.coordination.tally import Tally
 from metisfl_simulation.messages import Ended
@@ -36,7 +35,11 @@ async def write_results(
     failure: Failure | None,
 ) -> Ended:
     """Write the results of a simulation that took `seconds` of real time. Raises OSError and StateError."""
-    findings = await _findings(view, folder if scenario.training else None)
+    record = await _record(view, scenario, folder)
+    versions = folder.models_to_save(record.document) if scenario.training else {}
+    for model_file, version in versions.items():
+        await _save_version(view, version, model_file)
+
     never_chosen = {
         name: np.flatnonzero(~tally.chosen[rows.start : rows.stop]) for name, rows in scenario.clients.ranges.items()
     }
@@ -44,7 +47,7 @@ async def write_results(
         **dict(tally.counts),
         clients=len(scenario.clients),
         simulated_seconds=clock.now,
-        seconds_to_target=_seconds_to_target(findings, clock.epoch),
+        seconds_to_target=_seconds_to_target(record, clock.epoch),
         wasted_seconds=max(0.0, tally.counts.work_seconds - tally.counts.used_seconds),
         never_chosen={name: len(ordinals) for name, ordinals in never_chosen.items()},
     )
@@ -58,61 +61,42 @@ async def write_results(
         ending = "; ".join([record.ending, *summary.lines()])
         write_report(record.model_copy(update={"ending": ending}), target)
 
-    outcome = conclude(
-        folder,
-        findings,
-        failure,
-        restarts={},
-        seconds=seconds,
-        write_report=write_marked_report,
-        simulated_clients=summary.clients,
-        population=scenario.population.model_dump(mode="json", by_alias=True, exclude_none=True),
-    )
-    return Ended(outcome, summary)
+    return Ended(conclude(folder, record, versions, failure, {}, seconds, write_marked_report), summary)
 
 
-async def _findings(view: ConductorView, folder: RunFolder | None) -> CollectedResults:
-    """Return the controller's documents. With a `folder`, also save the published and the best model in it."""
+async def _record(view: ConductorView, scenario: Scenario, folder: RunFolder) -> RunRecord:
+    """Return the controller's documents, with only the learners that are listed."""
     document = await view.status(MAX_LISTED)
     listed = {learner.id for learner in (*document.learners, *document.evaluators)}
     evaluations = await view.evaluations(evaluated_version(document), 1)
-
-    model = best = None
-    if folder is not None and document.global_model is not None:
-        model = await _save_version(view, document.global_model.version, folder.model)
-    if folder is not None and document.best is not None:
-        best = await _save_version(view, document.best.version, folder.best)
-    elif folder is not None:
-        folder.best.unlink(missing_ok=True)  # A resumed simulation may have an earlier one.
-
-    return CollectedResults(
-        document=document,
+    return RunRecord.of(
+        folder.federation.read_text(encoding="utf-8"),
+        document,
         rounds=await view.rounds(),
         models=await view.models(),
         activities=[entry for entry in view.activities() if entry.learner in listed],
         evaluations=[entry for entry in evaluations if entry.learner in listed],
-        model=model,
-        best=best,
+        simulated_clients=len(scenario.clients),
+        population=scenario.population.model_dump(mode="json", by_alias=True, exclude_none=True),
     )
 
 
-async def _save_version(view: ConductorView, number: int, file: Path) -> Path:
-    """Write the published file of version `number` to `file`, and return that path."""
+async def _save_version(view: ConductorView, number: int, file: Path) -> None:
+    """Write the published file of version `number` to `file`."""
     version = await view.read(lambda history: history.version(number))
     assert version is not None
     content = view.model_file(version)
     source = content.open("rb") if isinstance(content, Path) else content
     with source, replacing(file) as target:
         shutil.copyfileobj(source, target)
-    return file
 
 
-def _seconds_to_target(findings: CollectedResults, epoch: float) -> float | None:
+def _seconds_to_target(record: RunRecord, epoch: float) -> float | None:
     """Return the simulated time at which the target metric was reached, or None if the run ended otherwise."""
-    model = findings.document.global_model
-    if findings.document.reason != RunReason.TARGET_METRIC_REACHED or model is None:
+    model = record.document.global_model
+    if record.document.reason != RunReason.TARGET_METRIC_REACHED or model is None:
         return None
-    for round_document in findings.rounds:
+    for round_document in record.rounds:
         if round_document.version == model.version:
             return round_document.ended_at.timestamp() - epoch
     return 0.0  # The initial version has no round.

@@ -36,7 +36,31 @@ def test_the_folder_does_not_replace_a_cluster_that_refuses(metisfl, server):
     server.answers = {OBJECT.format("lab"): status(403, "Forbidden")}
     result = metisfl("logs", "digits")
     assert (result.exit_code, result.stdout) == (1, "")
+    assert "a run on this machine, and perhaps a Federation" in result.stderr
     assert "write ./digits" in result.stderr
+
+
+@pytest.mark.parametrize("command", ["statistics", "results", "status", "logs"])
+def test_the_folder_of_a_project_is_not_a_run(metisfl, server, monkeypatch, command):
+    Path("heart").mkdir()
+    Path("heart/federation.yaml").touch()
+    server.answers = {OBJECT.format("lab").replace("digits", "heart"): status(404, "not found")}
+    assert "there is no Federation 'heart'" in metisfl(command, "heart").stderr
+    monkeypatch.setenv("KUBECONFIG", "missing")
+    assert "the folder ./heart holds no run, so 'heart' is taken for a Federation" in metisfl(command, "heart").stderr
+
+
+@pytest.mark.parametrize("command", ["statistics", "results"])
+def test_results_are_read_from_the_folder_without_asking_the_cluster(metisfl, server, command):
+    server.answers = {OBJECT.format("lab"): federation()}
+    assert "digits has no summary.json" in metisfl(command, "digits").stderr
+    assert not server.asked
+
+
+def test_a_folder_with_downloaded_results_is_not_continued(metisfl):
+    Path("downloaded").mkdir()
+    Path("downloaded/summary.json").touch()
+    assert "has only the results of a run" in metisfl("resume", "./downloaded").stderr
 
 
 @pytest.mark.parametrize("command", ["resume", "retry"])

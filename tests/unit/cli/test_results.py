@@ -133,11 +133,11 @@ def test_a_name_in_foreign_results_cannot_choose_the_file(tmp_path):
 @pytest.mark.parametrize(
     ("file", "content", "given", "message"),
     [
-        ("other", "", "", "has no summary.json"),
+        ("other", "", "", "nor the folder or archive of a run"),
         ("summary.json", record(1).model_dump_json(by_alias=True), "", "spec.analyses is not set"),
         ("results.json", "{", "", "is damaged"),
         ("a.tar", "text", "a.tar", "not a usable archive"),
-        ("other", "", "a.tar", "cannot be read"),
+        ("other", "", "a.tar", "nor the folder or archive of a run"),
     ],
     ids=["no run", "a run that trains", "damaged", "no archive", "no file"],
 )

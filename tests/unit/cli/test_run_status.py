@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from metisfl.api import MetricValue
-from metisfl_cli.run_folders.status import RunStatus, details
+from metisfl_driver.runs.folder_status import FolderStatus
 from tests.support.local_samples import federation_document, overfitted, record, rounds
 
 
@@ -13,8 +13,7 @@ from tests.support.local_samples import federation_document, overfitted, record,
 def test_a_metric_says_if_a_site_has_not_evaluated_the_result(examples, remark):
     accuracy = MetricValue(name="accuracy", value=0.9, version=2, examples=examples)
     document = federation_document(rounds(2)).model_copy(update={"metrics": [accuracy]})
-    run = SimpleNamespace(federation=record(2).federation, identity=SimpleNamespace(federation="a"), is_running=False)
-    lines = details(run, RunStatus("Complete", "", 2, document))
+    lines = FolderStatus("Complete", "", 2, document).lines("a", record(2).federation, "./a", is_running=False)
     assert f"accuracy 0.9 (version 2){remark}" in [" ".join(line.split()) for line in lines]
 
 
@@ -28,6 +27,5 @@ def test_a_metric_says_if_a_site_has_not_evaluated_the_result(examples, remark):
 def test_the_status_says_which_version_and_rows_its_metrics_describe(run_record, is_mock, expected):
     document = run_record.document.model_copy(update={"result": run_record.result.result})
     federation = SimpleNamespace(spec=run_record.federation.spec, is_mock=is_mock)
-    run = SimpleNamespace(federation=federation, identity=SimpleNamespace(federation="a"), is_running=False)
-    lines = details(run, RunStatus("Complete", "", 4, document))
+    lines = FolderStatus("Complete", "", 4, document).lines("a", federation, "./a", is_running=False)
     assert expected in [" ".join(line.split()) for line in lines]

@@ -95,7 +95,7 @@ def test_the_options_in_the_code_apply_although_only_the_sites_know_their_files(
     with pytest.raises(metisfl.PredictionError, match="or a pandas DataFrame"):
         metisfl.predict("run", patients.to_numpy())
     Path("run/model.safetensors").unlink()
-    assert "is not complete, and has saved no model. To use" in command("predict", "run", "new.csv").stderr
+    assert "so far of a run that is not complete" in command("predict", "run", "new.csv").stderr
 
 
 def test_an_option_of_one_site_is_named_and_not_applied(patients):

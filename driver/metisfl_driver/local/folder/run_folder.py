@@ -6,7 +6,7 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from metisfl.archive.manifest import MODELS
 from metisfl.host.disks import check_room
@@ -16,6 +16,9 @@ from metisfl_driver.local.folder.certificates import CertificateFolder
 from metisfl_driver.local.folder.changes import SettingChanges
 from metisfl_driver.local.folder.marker import MARKER
 from metisfl_driver.local.folder.partitions import StoredPartitions
+
+if TYPE_CHECKING:
+    from metisfl.api import FederationDocument
 
 CHOOSE_ANOTHER = "choose another folder with --output"
 
@@ -205,6 +208,12 @@ class RunFolder:
     def group(self, aggregator: str) -> RunFolder:
         """Return the folder for the controller and the learners behind an aggregator."""
         return RunFolder(self.root / "groups" / aggregator)
+
+    def models_to_save(self, document: FederationDocument) -> dict[Path, int]:
+        """Return the versions that the folder gets at the end of a run, by file, and remove an earlier best one."""
+        self.best.unlink(missing_ok=True)
+        described = {self.model: document.global_model, self.best: document.best}
+        return {file: model.version for file, model in described.items() if model}
 
     def has_model(self) -> bool:
         """Whether the controller has stored a model version."""

@@ -7,7 +7,8 @@ from collections.abc import Iterable, Iterator
 from itertools import chain
 
 from metisfl.api import FederationDocument, MetricValue, ModelDocument, RoundDocument
-from metisfl.display.formatting import evaluators_name
+from metisfl.display.formatting import evaluators_name, number
+from metisfl.display.rows import partial_coverage
 from metisfl_driver.local.results.record import RunRecord
 
 
@@ -35,6 +36,21 @@ def by_shown_name(document: FederationDocument | ModelDocument) -> dict[str, Met
     return learner_metrics | {evaluators_name(metric.name): metric for metric in document.evaluator_metrics}
 
 
+def metric_texts(document: FederationDocument, *, says_if_pooled: bool = True) -> dict[str, str]:
+    """Describe each metric by its shown name: its value, error and version, and the held-out examples that it lacks."""
+    coverage = partial_coverage(document)
+    texts = {}
+    for name, metric in by_shown_name(document).items():
+        error = f" ± {metric.error:.2g}" if metric.error else ""
+        parts = [f"{number(metric.value)}{error} (version {metric.version})"]
+        if says_if_pooled:
+            parts.append("pooled" if metric.pooled else "mean over sites")
+        if name in coverage:
+            parts.append(coverage[name])
+        texts[name] = ", ".join(parts)
+    return texts
+
+
 def _name_version_value(lists: Iterable[Iterable[MetricValue]]) -> Iterator[tuple[str, int, float]]:
     """Flatten lists of metrics to one tuple of name, model version and value for each metric."""
     return ((metric.name, metric.version, metric.value) for metric in chain.from_iterable(lists))
@@ -43,8 +59,8 @@ def _name_version_value(lists: Iterable[Iterable[MetricValue]]) -> Iterator[tupl
 def _columns(prefix: str, values: Iterable[tuple[str, int, float]]) -> dict[str, dict[int, float]]:
     """Group finite values by name and round, with losses last. If a round has several values, the last one counts."""
     by_name: dict[str, dict[int, float]] = {}
-    for name, number, value in values:
+    for name, round_number, value in values:
         if math.isfinite(value):
-            by_name.setdefault(name, {})[number] = value
+            by_name.setdefault(name, {})[round_number] = value
     names_with_losses_last = sorted(by_name, key=lambda name: ("loss" in name, name))
     return {prefix + name: by_name[name] for name in names_with_losses_last}

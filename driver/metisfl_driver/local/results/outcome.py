@@ -3,25 +3,31 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
 from datetime import timedelta
 from pathlib import Path
 
-from metisfl.api import BestVersion, MetricValue, PrivacyDocument, TrainedOn, WarningDocument
-from metisfl.api.analyses import AnalysesDocument
-from metisfl.api.changes import TrivialBaseline
+from metisfl.api import (
+    FederationDocument,
+    ModelDocument,
+    WarningDocument,
+)
 from metisfl.api.warnings import WarningReason
 from metisfl.display.formatting import best_text, duration, evaluators_name, number
-from metisfl.display.rows import rows_facts
+from metisfl.display.rows import partial_coverage, rows_facts, rows_status
 from metisfl.display.warnings import closing_lines
 from metisfl.result import UNIMPROVED, UNTRAINED
-from metisfl.spec.status import RowsStatus
+from metisfl.spec.protocol import ProtocolType
 from metisfl.spec.termination import MetricSource
 from metisfl.text import plural
 from metisfl.wire.model_files import PERSONAL_FILE, PUBLISHED_FOLDER
 from metisfl_driver.display.analyses import analyses_lines
 from metisfl_driver.local.folder.run_folder import RunFolder
+from metisfl_driver.local.results.baseline import trivial_baseline
+from metisfl_driver.local.results.gains import better_alone
+from metisfl_driver.local.results.metrics import by_shown_name, metric_texts
+from metisfl_driver.local.results.record import RunRecord
 
 _SHOWN_FILES = 5
 
@@ -53,46 +59,19 @@ class Outcome:
     seconds: float
     """The duration of the whole command."""
 
-    unit: str = field(default="round", kw_only=True)
-    """What the protocol calls a round."""
-
-    metrics: dict[str, float] = field(default_factory=dict)
-    evaluator_metrics: dict[str, float] = field(default_factory=dict)
-    metric_versions: dict[str, int] = field(default_factory=dict)
-    """The version that each metric belongs to, by the name that `result_lines` shows."""
-
-    pooled: dict[str, bool] = field(default_factory=dict)
-    """Whether each metric is pooled, by the same names."""
-
     training_seconds: float | None = None
     """See `training_time`. None if no round has begun."""
 
+    document: FederationDocument | None = None
+    """The controller's last status, if the run has seen one."""
+
+    record: RunRecord | None = None
+    """All documents, unless the run was interrupted or its controller did not answer at the end."""
+
     model: Path | None = None
-    model_version: int | None = None
-    trained_on: TrainedOn | None = None
-    rows: RowsStatus | None = field(default=None, kw_only=True)
-    best: BestVersion | None = None
     best_model: Path | None = None
-    best_metrics: Mapping[str, MetricValue] = field(default_factory=dict)
-    """The best version's metrics, by their shown names."""
-
-    result_version: int | None = field(default=None, kw_only=True)
-    is_untrained: bool = field(default=False, kw_only=True)
-    has_external_sites: bool = field(default=False, kw_only=True)
-    result_metrics: Mapping[str, MetricValue] = field(default_factory=dict, kw_only=True)
-    """The metrics of the run's result, by their shown names."""
-
-    partial_coverage: Mapping[str, str] = field(default_factory=dict, kw_only=True)
-    """How many held-out examples each shown metric covers, in words, unless it covers all."""
-
-    baseline: TrivialBaseline | None = None
-    better_alone: str = ""
-    has_personal_tensors: bool = False
-    analyses: AnalysesDocument | None = None
     results: Path | None = None
     report: Path | None = None
-    output: str | None = None
-    """Folder at spec.output that contains the model."""
 
     interrupted: bool = False
     failed_process: FailedProcess | None = None
@@ -103,10 +82,6 @@ class Outcome:
     shown_warnings: Sequence[WarningDocument] = ()
     """The warnings that were printed during the run."""
 
-    privacy: PrivacyDocument | None = None
-    errors: Mapping[str, float] = field(default_factory=dict)
-    """The standard errors of private metrics."""
-
     @property
     def exit_code(self) -> int:
         if self.interrupted:
@@ -115,105 +90,116 @@ class Outcome:
 
     def as_json(self) -> dict[str, object]:
         """The summary that `--json` prints."""
+        document = self.document
+        metrics = document.metrics if document else []
+        evaluator_metrics = document.evaluator_metrics if document else []
         summary: dict[str, object] = {
             "complete": self.complete,
             "rounds": self.rounds,
-            "metrics": self.metrics,
-            "evaluatorMetrics": self.evaluator_metrics,
+            "metrics": {metric.name: metric.value for metric in metrics},
+            "evaluatorMetrics": {metric.name: metric.value for metric in evaluator_metrics},
             "seconds": round(self.seconds, 3),
             "model": str(self.model) if self.model else None,
             "trainingSeconds": None if self.training_seconds is None else round(self.training_seconds, 3),
-            "pooledMetrics": [name for name in self.metrics if self.pooled.get(name)],
+            "pooledMetrics": [metric.name for metric in metrics if metric.pooled],
             "best": self._best_as_json(),
             "reason": self.reason,
             "message": self.message,
             "report": str(self.report) if self.report else None,
         }
-        if self.result_version is not None:
-            summary["result"] = self._result_as_json()
-        if self.trained_on:
-            summary["trainedOn"] = self.trained_on.model_dump()
-        if self.rows:
-            summary["rows"] = self.rows.model_dump(by_alias=True)
+        if self.record and self.record.document.result_version is not None:
+            summary["result"] = self._result_as_json(self.record)
+        if document and document.trained_on:
+            summary["trainedOn"] = document.trained_on.model_dump()
+        if document and (rows := rows_status(document, has_stopped=True)):
+            summary["rows"] = rows.model_dump(by_alias=True)
         if self.results:
             summary["results"] = str(self.results)
-        if self.errors:
-            summary["metricErrors"] = dict(self.errors)
-        if self.privacy:
-            summary["privacy"] = self.privacy.model_dump(by_alias=True)
+        if errors := {metric.name: metric.error for metric in metrics if metric.error is not None}:
+            summary["metricErrors"] = errors
+        if document and document.privacy:
+            summary["privacy"] = document.privacy.model_dump(by_alias=True)
         summary["warnings"] = [warning.model_dump(by_alias=True) for warning in self.warnings]
         return summary
 
-    @property
-    def has_earlier_result(self) -> bool:
-        """Whether the run's result is another version than the last one."""
-        return self.result_version not in (None, self.model_version)
-
-    def _result_as_json(self) -> dict[str, object]:
-        model = self.best_model if self.has_earlier_result else self.model
-        metrics = {name: metric.value for name, metric in self.result_metrics.items()}
+    def _result_as_json(self, record: RunRecord) -> dict[str, object]:
+        model = self.best_model if record.has_earlier_result else self.model
         result: dict[str, object] = {
-            "version": self.result_version,
+            "version": record.document.result_version,
             "model": str(model) if model else None,
-            "metrics": metrics,
+            "metrics": _values(record.result),
         }
-        return {**result, "untrained": True} if self.is_untrained else result
+        return {**result, "untrained": True} if record.is_untrained else result
 
     def _best_as_json(self) -> dict[str, object] | None:
-        if self.best is None:
+        if self.record is None or (best := self.record.document.best) is None:
             return None
         model = str(self.best_model) if self.best_model else None
-        metrics = {name: metric.value for name, metric in self.best_metrics.items()}
-        return {**self.best.model_dump(), "model": model, "metrics": metrics}
+        metrics = _values(self.record.best_model) if self.record.best_model else {}
+        return {**best.model_dump(), "model": model, "metrics": metrics}
+
+
+def _values(document: FederationDocument | ModelDocument) -> dict[str, float]:
+    return {name: metric.value for name, metric in by_shown_name(document).items()}
 
 
 def result_lines(outcome: Outcome, folder: RunFolder, resume_command: str) -> list[str]:
     """The result, and where the files are, as lines for a terminal."""
-    lines = list(analyses_lines(outcome.analyses.root)) if outcome.analyses else []
+    record = outcome.record
+    lines = list(analyses_lines(record.analyses.root)) if record and record.analyses else []
     lines.append(_ending_line(outcome))
     if outcome.failed_process:
         lines.append(f"the last lines of {shown_path(outcome.failed_process.log)}:")
         lines += [f"  {line}" for line in outcome.failed_process.lines] or ["  (empty)"]
-    lines += _metric_lines(outcome)
-    lines += [f"  note     {verdict}" for verdict in _verdicts(outcome)]
-    if outcome.trained_on:
-        lines.append(f"  data     {outcome.trained_on}")
-    lines += [f"  {label:<8} {text}" for label, text in rows_facts(outcome.rows)]
-    if outcome.privacy:
-        lines.append(f"  privacy  {outcome.privacy}")
-        if outcome.privacy.noise:
-            lines.append(f"           {outcome.privacy.noise}")
-        if outcome.privacy.scope:
-            lines.append(f"           {outcome.privacy.scope}")
+    if record:
+        lines += _result_metric_lines(record)
+        lines += [f"  note     {verdict}" for verdict in _verdicts(record)]
+    elif outcome.document:
+        lines += _metric_lines(metric_texts(outcome.document).items())
+    if outcome.document:
+        lines += _data_lines(outcome.document)
     lines += _file_lines(outcome, folder)
     lines += closing_lines(outcome.warnings, outcome.shown_warnings)
     lines += _next_steps(outcome, folder, resume_command)
     return lines
 
 
-def _verdicts(outcome: Outcome) -> list[str]:
+def _data_lines(document: FederationDocument) -> list[str]:
+    """Return lines on the data behind the result, and on the privacy that it has cost."""
+    lines = [f"  data     {document.trained_on}"] if document.trained_on else []
+    lines += [f"  {label:<8} {text}" for label, text in rows_facts(rows_status(document, has_stopped=True))]
+    if privacy := document.privacy:
+        lines.append(f"  privacy  {privacy}")
+        lines += [f"           {text}" for text in (privacy.noise, privacy.scope) if text]
+    return lines
+
+
+def _verdicts(record: RunRecord) -> list[str]:
     """Return what a user must know before relying on the result."""
-    if outcome.is_untrained:
+    if record.is_untrained:
         return [UNTRAINED]
+    document = record.document
+    rows = rows_status(document, has_stopped=True)
     verdicts = []
-    if outcome.result_version == 0 and outcome.rounds:
+    if document.result_version == 0 and document.committed_rounds:
         verdicts.append(UNIMPROVED)
-    elif outcome.has_earlier_result and outcome.trained_on and outcome.rows:
-        examples_now = sum(source.train_examples for source in outcome.rows.sources)
-        if outcome.trained_on.examples < examples_now:
+    elif record.has_earlier_result and document.trained_on and rows:
+        examples_now = sum(source.train_examples for source in rows.sources)
+        if document.trained_on.examples < examples_now:
             verdicts.append(
-                f"the result was trained on {outcome.trained_on.examples:,} of today's {examples_now:,} training "
+                f"the result was trained on {document.trained_on.examples:,} of today's {examples_now:,} training "
                 "examples, and no later version has beaten it; a new run with it as initialModel may do better"
             )
-    if outcome.baseline and outcome.baseline.verdict:
-        verdicts.append(outcome.baseline.verdict)
+    if (baseline := trivial_baseline(record)) and baseline.verdict:
+        verdicts.append(baseline.verdict)
     return verdicts
 
 
 def _ending_line(outcome: Outcome) -> str:
     line = _ending_word(outcome)
     if outcome.rounds:
-        line += f" after {plural(outcome.rounds, outcome.unit)}"
+        unit = ProtocolType(outcome.document.protocol).unit if outcome.document else "round"
+        line += f" after {plural(outcome.rounds, unit)}"
     seconds = outcome.seconds if outcome.training_seconds is None else outcome.training_seconds
     line += f" in {duration(timedelta(seconds=seconds))}"
     if explanation := ": ".join(filter(None, [outcome.reason, outcome.message])):
@@ -224,40 +210,45 @@ def _ending_line(outcome: Outcome) -> str:
 def _ending_word(outcome: Outcome) -> str:
     if not outcome.complete:
         return "interrupted" if outcome.interrupted else "failed"
-    if outcome.analyses and outcome.analyses.without_estimates():
+    if outcome.record and outcome.record.analyses and outcome.record.analyses.without_estimates():
         return "finished with missing results"
     return "complete"
 
 
 def _file_lines(outcome: Outcome, folder: RunFolder) -> list[str]:
     """Return the lines that say where the run's files are."""
+    record = outcome.record
     files = {
-        **_model_files(outcome),
+        **(_model_files(outcome, record) if record else {}),
         "results": (outcome.results, ""),
         "report": (outcome.report, ""),
-        "logs": (folder.logs, "" if outcome.analyses else " (with what the learners print)"),
+        "logs": (folder.logs, "" if outcome.results else " (with what the learners print)"),
         "history": (folder.history, ""),
     }
     lines = []
     for label, (path, remark) in files.items():
         if path and path.exists():
             lines.append(f"  {label:<8} {shown_path(path)}{remark}")
-    if outcome.output:
-        lines.append(f"  output   {outcome.output}")
-    if outcome.has_personal_tensors and outcome.model:
+    if record is None:
+        return lines
+
+    document = record.document
+    if document.output and document.output.delivered is not None:
+        lines.append(f"  output   {document.output.url}")
+    if document.has_personal_tensors and outcome.model:
         lines += _personal_lines(folder)
-    is_study = outcome.has_external_sites or outcome.model_version is None
-    if is_study and outcome.report and folder.publication.exists():
-        lines.append(_publication_line(outcome, folder))
+    has_external_sites = any(group.external for group in record.federation.spec.learner_groups)
+    if (has_external_sites or document.global_model is None) and folder.publication.exists():
+        lines.append(_publication_line(document, folder))
     return lines
 
 
-def _publication_line(outcome: Outcome, folder: RunFolder) -> str:
+def _publication_line(document: FederationDocument, folder: RunFolder) -> str:
     """Say where the rounded results are. For a model, these are only the statistics of the table."""
-    if outcome.privacy and "statistics" in outcome.privacy.covers:
-        noisy = f"the table's statistics have noise, within the study's ε of {outcome.privacy.budget:g}"
+    if document.privacy and "statistics" in document.privacy.covers:
+        noisy = f"the table's statistics have noise, within the study's ε of {document.privacy.budget:g}"
         return f"{noisy}; a copy to pass on is in {shown_path(folder.publication)}"
-    exact = "the report's exact statistics of the table" if outcome.model_version is not None else "these results"
+    exact = "the report's exact statistics of the table" if document.global_model else "these results"
     return f"{exact} are for the study's team; review {shown_path(folder.publication)} before you share it"
 
 
@@ -273,63 +264,44 @@ def _next_steps(outcome: Outcome, folder: RunFolder, resume_command: str) -> lis
     return lines
 
 
-def _metric_lines(outcome: Outcome) -> list[str]:
-    """Return a line for each metric of the run's result, and one for the trivial baseline."""
-    texts = {}
-    for name, metric in outcome.result_metrics.items():
-        texts[name] = _metric_text(metric.value, metric.error, metric.version, metric.pooled)
-    for name, value in _last_metrics(outcome).items():
-        version = outcome.metric_versions.get(name)
-        if not outcome.has_earlier_result:
-            texts.setdefault(name, _metric_text(value, outcome.errors.get(name), version, outcome.pooled.get(name)))
-        else:
-            texts.setdefault(name, f"not measured for version {outcome.result_version}")
-    for name, coverage in outcome.partial_coverage.items():
-        texts[name] += f", {coverage}"
-
+def _result_metric_lines(record: RunRecord) -> list[str]:
+    """Return a line for each metric of the run's result, and lines on what it can be compared with."""
+    texts = metric_texts(record.result)
+    unmeasured = f"not measured for version {record.document.result_version}"
+    for name, text in metric_texts(record.document).items():
+        texts.setdefault(name, unmeasured if record.has_earlier_result else text)
     rows = list(texts.items())
-    if baseline := outcome.baseline:
+    if baseline := trivial_baseline(record):
         rows.append(("baseline", f"{baseline.metric} {number(baseline.value)} by {baseline.method}"))
-    if outcome.better_alone:
-        rows.append(("alone", outcome.better_alone))
-    width = max([8, *map(len, texts)])
+    if alone := better_alone(record):
+        rows.append(("alone", alone))
+    return _metric_lines(rows)
+
+
+def _metric_lines(rows: Collection[tuple[str, str]]) -> list[str]:
+    width = max([8, *(len(name) for name, _ in rows)])
     return [f"  {name:<{width}} {text}" for name, text in rows]
 
 
-def _last_metrics(outcome: Outcome) -> dict[str, float]:
-    return outcome.metrics | {evaluators_name(name): value for name, value in outcome.evaluator_metrics.items()}
-
-
-def _metric_text(value: float, error: float | None, version: int | None, pooled: bool | None) -> str:
-    text = number(value)
-    if error is not None:
-        text += f" ± {error:.2g}"
-    if version is not None:
-        text += f" (version {version})"
-    if pooled is not None:
-        kind = "pooled" if pooled else "mean over sites"
-        text += f", {kind}"
-    return text
-
-
-def _model_files(outcome: Outcome) -> dict[str, tuple[Path | None, str]]:
+def _model_files(outcome: Outcome, record: RunRecord) -> dict[str, tuple[Path | None, str]]:
     """Return the last and the best model file, each with a remark, by label. The run's result comes first."""
-    best = outcome.best
-    if best is None:
+    document = record.document
+    best, last = document.best, document.global_model
+    if best is None or last is None:
         return {"model": (outcome.model, "")}
     best_remark = best_text(best)
-    if outcome.has_personal_tensors:
+    if document.has_personal_tensors:
         return {
-            "model": (outcome.model, f" (version {outcome.model_version})"),
+            "model": (outcome.model, f" (version {last.version})"),
             "best": (outcome.best_model, f" ({best_remark})"),
         }
 
-    metric = evaluators_name(best.metric) if best.source == MetricSource.EVALUATORS else best.metric
-    if coverage := outcome.partial_coverage.get(metric):
+    name = evaluators_name(best.metric) if best.source == MetricSource.EVALUATORS else best.metric
+    if coverage := partial_coverage(record.result).get(name):
         best_remark += f", {coverage}"
-    last_remark = f"version {outcome.model_version}, the last one"
-    if outcome.metric_versions.get(metric) == outcome.model_version:
-        last_remark += f", {metric} {number(_last_metrics(outcome)[metric])}"
+    last_remark = f"version {last.version}, the last one"
+    if (metric := by_shown_name(document).get(name)) and metric.version == last.version:
+        last_remark += f", {name} {number(metric.value)}"
     return {"result": (outcome.best_model, f" ({best_remark})"), "model": (outcome.model, f" ({last_remark})")}
 
 

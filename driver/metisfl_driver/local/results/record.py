@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import platform
 from codecs import BOM_UTF8
-from collections.abc import Sequence
-from datetime import datetime
+from collections.abc import Callable, Sequence
+from datetime import UTC, datetime
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from typing import Any
@@ -25,7 +25,11 @@ from metisfl.api import (
     WarningDocument,
 )
 from metisfl.api.analyses import AnalysesDocument
+from metisfl.api.changes import evaluated_version
+from metisfl.api.client import ControllerClient
+from metisfl.api.rounds import read_rounds
 from metisfl.api.statistics import StatisticsDocument
+from metisfl.display.formatting import training_time
 from metisfl.spec import Federation, SpecError, parse_federation
 
 _REPORTED_PACKAGES = ("numpy", "numba", "grpcio", "torch", "scikit-learn")
@@ -66,6 +70,23 @@ class RunRecord(BaseModel):
     created_at: datetime
     versions: dict[str, str]
 
+    @classmethod
+    def of(cls, federation_yaml: str, document: FederationDocument, **documents: Any) -> RunRecord:
+        """Return the record of a federation as it is now, without what only the command that runs it knows."""
+        now = datetime.now(UTC)
+        return cls(
+            final=document.state.final,
+            ending=document.message or document.reason,
+            warnings=document.warnings,
+            federation_yaml=federation_yaml,
+            document=document,
+            restarts={},
+            seconds=training_time(document, now).total_seconds(),
+            created_at=now,
+            versions={},
+            **documents,
+        )
+
     @property
     def best_model(self) -> ModelDocument | None:
         """The best version with its metrics, if one is kept."""
@@ -79,8 +100,7 @@ class RunRecord(BaseModel):
         """The document with the metrics, matrices and curves of the run's result."""
         document = self.document
         best = self.best_model
-        last = document.global_model
-        if document.result is None and best and last and document.result_version != last.version:
+        if document.result is None and best and self.has_earlier_result:
             # Releases up to 0.6.0 only have the metrics of the best version.
             result = ResultDocument(
                 version=best.version, sha256=best.sha256, metrics=best.metrics, evaluator_metrics=best.evaluator_metrics
@@ -89,9 +109,42 @@ class RunRecord(BaseModel):
         return document.of_result()
 
     @property
+    def has_earlier_result(self) -> bool:
+        """Whether the run's result is another version than the last one."""
+        last = self.document.global_model
+        return last is not None and self.document.result_version != last.version
+
+    @property
+    def is_untrained(self) -> bool:
+        return self.document.result is not None and self.document.result.untrained
+
+    @property
     def federation(self) -> Federation:
         """The Federation that was run. Raises SpecError."""
         return parse_federation(yaml.safe_load(self.federation_yaml))
+
+
+def collect_record(
+    client: ControllerClient[Any],
+    federation: Federation,
+    federation_yaml: str,
+    statistics: Callable[[], StatisticsDocument | None],
+) -> RunRecord:
+    """Read all documents of a controller. Raises the client's errors.
+
+    The caller reads the `statistics`, because the error that says that there are none depends on its transport.
+    """
+    document = client.federation()
+    return RunRecord.of(
+        federation_yaml,
+        document,
+        rounds=read_rounds(client.rounds),
+        models=client.models(),
+        activities=client.activities(),
+        evaluations=client.evaluations(evaluated_version(document), 1),
+        statistics=statistics() if federation.spec.table else None,
+        analyses=client.analyses() if federation.spec.analyses else None,
+    )
 
 
 class SummaryError(Exception):
@@ -99,7 +152,7 @@ class SummaryError(Exception):
 
 
 def read_record(summary: Path) -> RunRecord:
-    """Read the summary of a run, and check that its Federation is valid. Raises RecordError."""
+    """Read the summary of a run, and check that its Federation is valid. Raises SummaryError."""
     try:
         record = RunRecord.model_validate_json(summary.read_bytes().removeprefix(BOM_UTF8))
         _ = record.federation

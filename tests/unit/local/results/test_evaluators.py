@@ -10,6 +10,7 @@ from typing import Any
 import yaml
 from rich.console import Console
 
+from metisfl.api import MetricValue
 from metisfl.display.formatting import goal, shape
 from metisfl.spec import Federation, parse_federation
 from metisfl_driver.display.interface import Snapshot
@@ -57,17 +58,10 @@ def test_trends_and_the_frame_show_them_apart() -> None:
 
 
 def test_the_end_of_a_run_tells_both(tmp_path: Path) -> None:
-    outcome = Outcome(
-        complete=True,
-        final=True,
-        reason="Plateau",
-        message="",
-        rounds=3,
-        seconds=1.0,
-        metrics={"accuracy": 0.5},
-        evaluator_metrics={"accuracy": 0.75},
-    )
+    accuracy = MetricValue(name="accuracy", value=0.5, version=3, examples=360)
+    document = judged().document.model_copy(update={"metrics": [accuracy]})
+    outcome = Outcome(True, True, "Plateau", "", 3, 1.0, document=document)
     assert outcome.as_json()["evaluatorMetrics"] == {"accuracy": 0.75}
     lines = result_lines(outcome, RunFolder(tmp_path), "metisfl run")
-    assert "  accuracy             0.5" in lines
-    assert "  evaluators' accuracy 0.75" in lines
+    assert "  accuracy             0.5 (version 3), mean over sites" in lines
+    assert "  evaluators' accuracy 0.75 (version 3), mean over sites" in lines

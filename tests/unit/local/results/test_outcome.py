@@ -8,32 +8,28 @@ from pathlib import Path
 import pytest
 
 from metisfl import find_model
-from metisfl.api import MetricValue, PrivacyDocument, TrainedOn, WarningDocument
+from metisfl.api import MetricValue, PrivacyDocument, ResultDocument, TrainedOn, WarningDocument
 from metisfl.display.warnings import NewWarnings
-from metisfl.spec.status import RowsStatus, SourceStatus
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.results.comparison import compare
 from metisfl_driver.local.results.outcome import Outcome, result_lines
 from metisfl_driver.local.results.record import RunRecord
 from metisfl_driver.local.run import conclude, interrupted
-from metisfl_driver.local.session import CollectedResults
-from tests.support.local_samples import federation_document, overfitted, rounds
+from tests.support.local_samples import by_evaluators, federation_document, learner, overfitted, record, rounds
+
+
+def changed(run: RunRecord, **fields: object) -> RunRecord:
+    return run.model_copy(update={"document": run.document.model_copy(update=fields)})
 
 
 def test_metrics_are_told_with_their_versions(tmp_path: Path) -> None:
-    outcome = Outcome(
-        complete=True,
-        final=True,
-        reason="MaxRoundsReached",
-        message="",
-        rounds=3,
-        seconds=1.0,
-        metrics={"accuracy": 0.5},
-        evaluator_metrics={"accuracy": 0.75},
-        metric_versions={"accuracy": 3, "evaluators' accuracy": 2},
-    )
-    lines = result_lines(outcome, RunFolder(tmp_path), "")
-    assert lines[1:3] == ["  accuracy             0.5 (version 3)", "  evaluators' accuracy 0.75 (version 2)"]
+    accuracy = MetricValue(name="accuracy", value=0.5, version=3, examples=360)
+    run = changed(record(3), metrics=[accuracy], evaluator_metrics=by_evaluators(2, 0.75))
+    folder = RunFolder(tmp_path)
+    assert result_lines(concluded(folder, run), folder, "")[1:3] == [
+        "  accuracy             0.5 (version 3), mean over sites",
+        "  evaluators' accuracy 0.75 (version 2), mean over sites",
+    ]
 
 
 @pytest.mark.parametrize(
@@ -66,16 +62,19 @@ def test_a_run_whose_tracker_failed_says_how_to_send_its_metrics(tmp_path: Path)
 
 @pytest.mark.parametrize(("is_untrained", "told"), [(True, "is untrained"), (False, "is the initial model")])
 def test_a_result_on_which_no_round_has_improved_is_named(tmp_path: Path, is_untrained: bool, told: str) -> None:
-    outcome = Outcome(True, True, "", "", 3, 1.0, result_version=0, is_untrained=is_untrained)
-    assert f"the result {told}" in result_lines(outcome, RunFolder(tmp_path), "")[1]
+    best = overfitted().document.best.model_copy(update={"version": 0})
+    run = changed(record(3), best=best, result=ResultDocument(version=0, sha256="cd" * 32, untrained=is_untrained))
+    folder = RunFolder(tmp_path)
+    assert f"  note     the result {told}" in "\n".join(result_lines(concluded(folder, run), folder, ""))
 
 
 @pytest.mark.parametrize("examples", [400, 900])
 def test_a_result_from_before_the_data_grew_is_named(tmp_path: Path, examples: int) -> None:
-    rows = RowsStatus(sources=[SourceStatus(learners="a-0", train_examples=examples, test_examples=100)])
-    trained_on = TrainedOn(examples=400, learners=1, members=1)
-    outcome = Outcome(True, True, "", "", 9, 1.0, model_version=9, result_version=3, trained_on=trained_on, rows=rows)
-    assert ("on 400 of today's" in result_lines(outcome, RunFolder(tmp_path), "")[1]) == (examples > 400)
+    site = learner("a-0").model_copy(update={"train_examples": examples, "usable_rows": examples + 90})
+    run = changed(overfitted(), learners=[site], trained_on=TrainedOn(examples=400, learners=1, members=1))
+    folder = RunFolder(tmp_path)
+    text = "\n".join(result_lines(concluded(folder, run), folder, ""))
+    assert ("on 400 of today's" in text) == (examples > 400)
 
 
 def test_an_asynchronous_run_counts_versions(tmp_path: Path) -> None:
@@ -117,8 +116,7 @@ def test_the_text_of_a_warning_is_printed_once(tmp_path: Path) -> None:
 def concluded(folder: RunFolder, run: RunRecord) -> Outcome:
     for file in (folder.federation, folder.model, folder.best):
         file.write_text(run.federation_yaml)
-    findings = CollectedResults(run.document, run.rounds, run.models, [], [], folder.model, folder.best, run.statistics)
-    return conclude(folder, findings, None, {}, 1.0, lambda *_: None)
+    return conclude(folder, run, [folder.model, folder.best], None, {}, 1.0, lambda *_: None)
 
 
 @pytest.mark.parametrize(("absent", "remark"), [(0, ""), (34, ", on {0:,} of {1:,} held-out examples")])
@@ -179,5 +177,5 @@ def test_with_personal_tensors_the_last_version_is_the_result(tmp_path: Path) ->
     outcome = concluded(folder, run)
     assert "  loss     0.555 (version 4), mean over sites" in result_lines(outcome, folder, "")
     assert compare(["run"], [run]).results["loss (mean over sites)"] == ["0.555"]
-    assert outcome.best_metrics["loss"].value == 0.25
+    assert outcome.as_json()["best"]["metrics"]["loss"] == 0.25
     assert find_model(tmp_path) == folder.model

@@ -1,16 +1,14 @@
-"""Reads the logs of a local run."""
+"""Reads the logs in the folder of a run."""
 
 from __future__ import annotations
 
 import re
 import time
 from collections import deque
-from collections.abc import Iterator
-
-import click
+from collections.abc import Callable, Iterator
+from pathlib import Path
 
 from metisfl.text import listed
-from metisfl_cli.run_folders.local_run import LocalRun
 from metisfl_driver.local.plan import CONTROLLER
 from metisfl_driver.local.processes.group import last_lines
 
@@ -19,29 +17,23 @@ _LAST_LINES = 20
 _ERROR = re.compile(r"\d\d:\d\d:\d\d ERROR |(your code|advice): |\w+Error: ")
 
 
-def read_log(run: LocalRun, learner: str | None, follow: bool, tail: int) -> Iterator[str]:
-    """Yield the last `tail` lines of a log.
-
-    With `follow`, also yield new text until the run ends. Raises click.ClickException.
-    """
-    name = (learner or CONTROLLER).replace("/", "-")
-    logs = {file.stem: file for file in sorted(run.folder.logs.glob("*.log"))}
-    if name not in logs:
-        raise click.ClickException(f"the run in {run} has no log of {name}; it has: {listed(logs) or 'none'}")
-    with logs[name].open(encoding="utf-8", errors="replace") as file:
+def read_log(log: Path, tail: int, grows: Callable[[], bool] | None) -> Iterator[str]:
+    """Yield the last `tail` lines of a log, and then new text for as long as it `grows`."""
+    with log.open(encoding="utf-8", errors="replace") as file:
         yield from deque(file, maxlen=tail)
-        while follow:
-            follow = run.is_running  # After the run has ended, the file is read one more time.
+        while grows:
+            if not grows():
+                grows = None  # The file is read one more time.
             time.sleep(_POLL_SECONDS)
             yield file.read()
 
 
-def last_error(run: LocalRun) -> list[str]:
+def last_error(folder: Path) -> list[str]:
     """Return the last lines of the first log that ends with an error, and the names of other such logs.
 
     The learners' logs are searched before the controller's.
     """
-    logs = sorted(run.folder.logs.glob("*.log"), key=lambda file: (file.stem == CONTROLLER, file))
+    logs = sorted(folder.glob("*.log"), key=lambda file: (file.stem == CONTROLLER, file))
     failed = [file for file in logs if any(map(_ERROR.match, last_lines(file, _LAST_LINES)))]
     if not failed:
         return []

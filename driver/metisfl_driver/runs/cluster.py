@@ -1,0 +1,177 @@
+"""A Federation in a cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, suppress
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import TypeVar
+
+from rich.console import Console
+
+from metisfl.api import EvaluationDocument, FederationDocument
+from metisfl.api.analyses import AnalysesDocument
+from metisfl.api.changes import evaluated_version
+from metisfl.api.statistics import StatisticsDocument
+from metisfl.archive import ArchiveError, Manifest
+from metisfl.display.work import work_lines
+from metisfl.encryption.keys import ModelKey
+from metisfl.spec import SpecError, parse_federation
+from metisfl.spec.reading.documents import yaml_text
+from metisfl.user_code.kept_code import CodeHistory
+from metisfl_driver.cluster import controller, federations, formatting
+from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
+from metisfl_driver.cluster.diagnosis import ClusterFindings, diagnosis
+from metisfl_driver.cluster.logs import located, read_log, readable
+from metisfl_driver.cluster.sites import site_states
+from metisfl_driver.cluster.waking import with_controller
+from metisfl_driver.cluster.watching import ClusterSource, Watch
+from metisfl_driver.display.choice import display_for
+from metisfl_driver.local.results.record import RunRecord, collect_record
+from metisfl_driver.runs import NoStatisticsError, RunAccessError
+from metisfl_driver.runs.interface import Choice, Run
+
+T = TypeVar("T")
+
+
+class ClusterRun(Run):
+    """Reads the Federation object, and asks its controller, which is started again if it was removed after the end."""
+
+    def __init__(self, cluster: Cluster, name: str) -> None:
+        self._cluster = cluster
+        self._name = name
+
+    def __str__(self) -> str:
+        return self._name
+
+    @property
+    def name(self) -> str:
+        return self._name
+
+    @property
+    def cluster(self) -> Cluster:
+        return self._cluster
+
+    def _invalid(self, error: SpecError) -> RunAccessError:
+        return RunAccessError(f"Federation '{self}' is not valid: {error}")
+
+    # ---- status
+
+    def status_json(self) -> Json:
+        return federations.federation(self.cluster, self.name)
+
+    def status_lines(self) -> list[str]:
+        return formatting.details(self.status_json())
+
+    def sites(self) -> tuple[FederationDocument, Sequence[EvaluationDocument], list[str]]:
+        with_controller(self.cluster, self.name)
+        with controller.client(self.cluster, self.name) as client:
+            document = client.federation()
+            evaluations = client.evaluations(evaluated_version(document), 1)
+        return document, evaluations, [*site_states(document), *work_lines(document)]
+
+    def diagnosis(self) -> list[str]:
+        cluster, name = self.cluster, self.name
+        unread: list[str] = []
+
+        def read_or_default(what: str, read: Callable[[], T], otherwise: T) -> T:
+            try:
+                return read()
+            except ClusterError as error:
+                unread.append(f"{what}: {error}")
+                return otherwise
+
+        resource = self.status_json()
+        no_objects: list[Json] = []
+        document = None
+        if formatting.holds(resource, "ControllerAvailable"):
+            document = read_or_default("controller", lambda: controller.progress(cluster, name), None)
+        findings = ClusterFindings(
+            federation=resource,
+            pods=read_or_default("pods", lambda: federations.pods(cluster, name), no_objects),
+            events=read_or_default("events", lambda: federations.events(cluster, name), no_objects),
+            document=document,
+            unread=unread,
+            groups=read_or_default("groups", lambda: federations.groups(cluster, resource), no_objects),
+        )
+        return diagnosis(findings, datetime.now(UTC))
+
+    def follow(self) -> tuple[list[str], bool]:
+        with closing(display_for(Console())) as display:
+            watch = Watch(ClusterSource(self.cluster, self.name), display)
+            try:
+                resource = watch.run()
+            except SpecError as error:
+                raise self._invalid(error) from error
+        lines = [*formatting.result_lines(resource), formatting.main_condition(resource)]
+        return [*lines, *watch.remaining_warnings(resource)], not formatting.holds(resource, "Failed")
+
+    def log(self, learner: str | None, *, follow: bool, tail: int, previous: bool, raw: bool) -> Iterator[str]:
+        name, learner = located(self.status_json(), learner)
+        for line in read_log(self.cluster, name, learner, follow, tail, previous):
+            yield f"{line if raw else readable(line)}\n"
+
+    # ---- documents
+
+    def record(self) -> RunRecord:
+        """Return the record of the federation as it is now, whether or not it has ended."""
+        resource = with_controller(self.cluster, self.name)
+        metadata = {key: resource["metadata"][key] for key in ("name", "namespace")}  # Kubernetes has added the rest.
+        try:
+            federation = parse_federation({**resource, "metadata": metadata})
+        except SpecError as error:
+            raise self._invalid(error) from error
+        text = yaml_text(federation.model_dump(mode="json", by_alias=True, exclude_unset=True))
+        with controller.client(self.cluster, self.name) as client:
+            return collect_record(client, federation, text, lambda: controller.statistics(self.cluster, self.name))
+
+    def report(self) -> str:
+        from metisfl_driver.local.results.report import render
+
+        return render(self.record())
+
+    def statistics(self) -> StatisticsDocument:
+        with_controller(self.cluster, self.name)
+        with controller.client(self.cluster, self.name) as client:
+            try:
+                return client.statistics()
+            except RefusedError as error:
+                if error.code == 404 and not error.by_api_server:
+                    raise NoStatisticsError(f"the controller of '{self}' has no statistics: {error}") from error
+                raise
+
+    def analyses(self) -> tuple[AnalysesDocument, list[str]]:
+        expected = [entry["name"] for entry in with_controller(self.cluster, self.name)["spec"].get("analyses", ())]
+        with controller.client(self.cluster, self.name) as client:
+            return client.analyses() if expected else AnalysesDocument({}), expected
+
+    # ---- models and code
+
+    @property
+    def encrypts_models(self) -> bool:
+        with suppress(SpecError):  # This release may be unable to read the spec of a newer one.
+            return parse_federation(self.status_json()).spec.scheme.facts.encrypted
+        return False
+
+    def save_model(self, version: Choice, target: Path, key: ModelKey | None) -> tuple[int | None, int | None]:
+        result = None
+        if version == "result":
+            with_controller(self.cluster, self.name)
+            result = controller.progress(self.cluster, self.name).result_version
+            return controller.fetch_model(self.cluster, self.name, result, target, key), result
+
+        saved = controller.fetch_model(self.cluster, self.name, version, target, key)
+        if version is None:
+            with suppress(ClusterError):  # The download has succeeded, and only a remark depends on this.
+                result = controller.progress(self.cluster, self.name).result_version
+        return saved, result
+
+    def save_archive(self, target: Path) -> tuple[Manifest, str]:
+        try:
+            return controller.fetch_archive(self.cluster, self.name, target)
+        except ArchiveError as error:
+            raise RunAccessError(f"the archive arrived damaged: {error}; try again") from error
+
+    def code(self) -> CodeHistory:
+        return controller.kept_code(self.cluster, self.name)

@@ -1,0 +1,104 @@
+"""A run in a file: an archive of `metisfl export`, or the results of its analyses."""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+from codecs import BOM_UTF8
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import TYPE_CHECKING
+
+from metisfl.api.analyses import AnalysesDocument
+from metisfl.api.statistics import StatisticsDocument
+from metisfl.archive import ArchiveError, Manifest, unpack
+from metisfl.archive.history import stored_code, stored_results, stored_statistics
+from metisfl.archive.manifest import HISTORY
+from metisfl.encryption.keys import ModelKey
+from metisfl.user_code.kept_code import CodeHistory
+from metisfl_controller.state.records import StateError
+from metisfl_driver.runs import RunAccessError
+from metisfl_driver.runs.interface import Choice, Run
+from metisfl_driver.runs.stored import StoredRun
+
+if TYPE_CHECKING:
+    from metisfl_controller.state.store import Store
+
+
+class ResultsFile(Run):
+    """A results.json."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+
+    def __str__(self) -> str:
+        return str(self._path)
+
+    def analyses(self) -> tuple[AnalysesDocument, list[str]]:
+        try:
+            return AnalysesDocument.model_validate_json(self._path.read_bytes().removeprefix(BOM_UTF8)), []
+        except OSError as error:
+            raise RunAccessError(f"{self} cannot be read: {error.strerror or error}") from error
+        except ValueError as error:
+            raise RunAccessError(f"{self} is damaged, or has no results of this or an earlier release") from error
+
+
+class ArchiveRun(StoredRun):
+    """An archive, which is checked and unpacked into a temporary folder until it is closed."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        with ExitStack() as stack, self._reading():
+            self._state = Path(stack.enter_context(TemporaryDirectory(prefix="metisfl-")))
+            with path.open("rb") as file:
+                self.manifest: Manifest = unpack(file, self._state)
+            self._temporary = stack.pop_all()
+
+    def __str__(self) -> str:
+        return str(self._path)
+
+    def close(self) -> None:
+        self._temporary.close()
+
+    def statistics(self) -> StatisticsDocument:
+        with self._reading():
+            stored = stored_statistics(self._state / HISTORY)
+            return StatisticsDocument.model_validate_json(stored) if stored else super().statistics()
+
+    def analyses(self) -> tuple[AnalysesDocument, list[str]]:
+        with self._reading():
+            stored = stored_results(self._state / HISTORY)
+            results = {name: json.loads(result) for name, result in stored.items() if result is not None}
+            return AnalysesDocument.model_validate(results), list(stored)
+
+    def code(self) -> CodeHistory:
+        with self._reading():
+            return stored_code(self._state / HISTORY)
+
+    def save_model(self, version: Choice, target: Path, key: ModelKey | None) -> tuple[int, int]:
+        if version in ("result", "best") and self.code().latest is None:
+            raise RunAccessError(f"{self} has no copy of its settings, which say what is best; name a version's number")
+        return super().save_model(version, target, key)
+
+    @contextmanager
+    def store(self) -> Iterator[Store]:
+        from metisfl_controller.state.store import Store  # It takes long to import.
+
+        settings = self.code().latest
+        try:
+            with closing(Store(self._state, self.manifest.uid, self.manifest.federation)) as store:
+                store.best_by = settings.best if settings else None
+                yield store
+        except (StateError, sqlite3.Error, ValueError) as error:
+            raise RunAccessError(f"{self} is not a usable archive: {error}") from error
+
+    @contextmanager
+    def _reading(self) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            raise RunAccessError(f"{self} cannot be read: {error.strerror or error}") from error
+        except (ArchiveError, ValueError) as error:
+            raise RunAccessError(f"{self} is not a usable archive: {error}") from error

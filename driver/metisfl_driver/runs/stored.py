@@ -1,0 +1,66 @@
+"""A run whose controller's state is on this machine, in a folder or in an archive."""
+
+from __future__ import annotations
+
+from contextlib import AbstractContextManager
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from metisfl.encryption.downloads import decrypting
+from metisfl.encryption.keys import ModelKey
+from metisfl.host.downloads import save
+from metisfl.result import choose_result
+from metisfl.wire.tensor_files import PIECE_BYTES
+from metisfl_driver.runs import RunAccessError
+from metisfl_driver.runs.interface import Choice, Run
+
+if TYPE_CHECKING:
+    from metisfl_controller.state.store import Store
+
+
+class StoredRun(Run):
+    """Reads models from a copy of the state."""
+
+    def store(self) -> AbstractContextManager[Store]:
+        """Open a copy of the run's committed state, because opening a Store locks and changes its directory."""
+        raise NotImplementedError
+
+    def _why_no_model(self) -> str:
+        return f"{self} has no model"
+
+    def save_model(self, version: Choice, target: Path, key: ModelKey | None) -> tuple[int, int]:
+        with self.store() as store:
+            return self.save_from(store, version, target, key)
+
+    def save_from(self, store: Store, version: Choice, target: Path, key: ModelKey | None) -> tuple[int, int]:
+        """Do what `save_model` does, with a store that is open."""
+        stored = {entry.version: entry for entry in store.history.stored()}
+        if not stored:
+            raise RunAccessError(self._why_no_model())
+        outcome = store.snapshot().outcome
+        published_version = outcome.published_version if outcome is not None else None
+        last = max(stored) if published_version is None else published_version
+        best = store.best()
+        result = choose_result(
+            last=last, best=best.version if best else None, has_personal_tensors=store.history.has_personal_tensors()
+        )
+        if version == "best":
+            if best is None:
+                raise RunAccessError("there is no best version: spec.evaluation.best must name a reported metric")
+            version = best.version
+        elif version == "result":
+            version = result
+        elif version is None:
+            version = last
+        if version not in stored:
+            raise RunAccessError(f"version {version} is not stored; there are {', '.join(map(str, stored))}")
+
+        content = store.published(stored[version])
+        with (
+            content.open("rb") if isinstance(content, Path) else content as file,
+            decrypting(target, key, version) as destination,
+        ):
+            pieces = iter(partial(file.read, PIECE_BYTES), b"")
+            save(pieces, destination, stored[version].published.sha256)
+        return version, result
