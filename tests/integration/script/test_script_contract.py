@@ -68,6 +68,12 @@ def test_the_length_of_a_stream_is_used_with_a_warning(tmp_path):
     assert "ExamplesNotCounted" in str(site.warnings.messages)
 
 
+def test_a_plain_iterable_of_examples_is_counted(tmp_path):
+    rows = type("Rows", (), {"__len__": lambda _: len(X), "__iter__": lambda _: ((row, 1) for row in X)})()
+    two_rounds(site := context(tmp_path), lambda: list(script.rounds(torch.nn.Linear(3, 2), examples=rows)))
+    assert "ExamplesNotCounted" not in str(site.warnings.messages)
+
+
 def test_a_trainer_declares_its_labels_and_its_vocabulary(tmp_path):
     transformers = pytest.importorskip("transformers")
 

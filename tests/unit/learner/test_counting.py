@@ -1,5 +1,7 @@
 """A site's weight is its number of different examples, in classes and in scripts."""
 
+import itertools
+
 import numpy as np
 import pytest
 import torch
@@ -73,8 +75,50 @@ def test_a_loader_without_a_batch_size_may_have_batches_or_examples():
     assert count_examples(DataLoader([(INPUTS, 1), (INPUTS, 0)], None)) == 2
 
 
-@pytest.mark.parametrize("make", [Batched, lambda: DataLoader(Stream(), None)])
-def test_a_stream_of_batches_needs_its_number_of_examples(make):
+def stream_of(items, length=None, base=object, **attributes):
+    """`items` is a list, or an iterator that all passes share."""
+    members = {"__iter__": lambda _: iter(items)} | ({} if length is None else {"__len__": lambda _: length})
+    return type("Items", (base,), members | attributes)()
+
+
+BATCHES = [ROWS[:9], ROWS[9:18], ROWS[18:]]
+STREAMS = {
+    "examples": (list(ROWS), 23, {}),
+    "examples as dictionaries": ([{"text": "a", "label": 1}] * 23, 23, {}),
+    "batches whose length counts examples": (BATCHES, 23, {}),
+    "batches of NumPy": ([(x.numpy(), y.numpy()) for x, y in BATCHES], 23, {}),
+    "batches with a batch size": (BATCHES, 3, {"batch_size": 9}),
+}
+
+
+@pytest.mark.parametrize(("items", "length", "attributes"), STREAMS.values(), ids=STREAMS)
+def test_a_stream_with_a_length_is_counted(items, length, attributes):
+    dataset = stream_of(items, length, data.IterableDataset, **attributes)
+    for stream in (stream_of(items, length, **attributes), dataset, DataLoader(dataset, None)):
+        assert count_examples(stream, pytest.fail) == 23
+
+
+@pytest.mark.parametrize(
+    "items",
+    [[(INPUTS, LABELS)] * 5, itertools.cycle(BATCHES), [object()] * 5, None],
+    ids=["sequences or batches", "endless", "unknown items", "not readable"],
+)
+def test_a_stream_that_cannot_be_counted_has_its_length(items):
+    warnings = {}
+    assert count_examples(stream_of(items, 5), warnings.setdefault) == 5
+    assert list(warnings) == ["ExamplesNotCounted"]
+
+
+def test_describing_an_iterator_takes_no_item_from_it():
+    stream = stream_of(iter(BATCHES), 23)
+    assert ExampleSet.of(stream, count_examples(stream)).count == 23
+    assert len(list(stream)) == 3
+
+
+@pytest.mark.parametrize(
+    "make", [lambda: stream_of(BATCHES), lambda: DataLoader(stream_of(BATCHES, base=data.IterableDataset), None)]
+)
+def test_a_stream_without_a_length_needs_its_number_of_examples(make):
     stream = make()
     with pytest.raises(TypeError, match=r"cannot be counted.* data\.site_examples = N"):
         count_examples(stream)
@@ -82,7 +126,21 @@ def test_a_stream_of_batches_needs_its_number_of_examples(make):
     assert count_examples(stream, pytest.fail) == 433
 
 
-@pytest.mark.parametrize("make", [Stream, lambda: DataLoader(ROWS, sampler=[(0, "large"), (1, "small")])])
+def test_batches_that_are_drawn_repeatedly_count_once():
+    batches = [ROWS[:9], ROWS[9:18]]
+    assert count_examples(DataLoader(batches, None, sampler=data.RandomSampler(batches, True, 7))) == 18
+
+
+@pytest.mark.parametrize(
+    "make",
+    [
+        Batched,
+        Stream,
+        lambda: DataLoader(Stream(), None),
+        lambda: DataLoader(BATCHES, None, sampler=[0, 1, 2, 2]),
+        lambda: DataLoader(ROWS, sampler=[(0, "large"), (1, "small")]),
+    ],
+)
 def test_an_assumed_number_is_a_warning_until_it_is_given(make):
     examples, warnings = make(), {}
     count_examples(examples, warnings.setdefault)

@@ -2,13 +2,16 @@
 
 A DataLoader has the examples that its sampler can draw, however many draws an epoch has. PyTorch's samplers state which
 those are. Any other sampler is copied and run, which reads no example.
+
+A stream is read to find out whether its length counts examples or batches. If that remains open, the length is used.
 """
 
 from __future__ import annotations
 
 import copy
 import sys
-from collections.abc import Callable, Collection, Iterable, Sized
+from collections.abc import Callable, Iterable, Mapping, Sized
+from contextlib import suppress
 from itertools import islice
 from numbers import Integral, Number
 from typing import Any
@@ -23,6 +26,7 @@ from metisfl_learner.checks.example_sets.forms import (
     has_data_sets,
     is_array,
     is_loader,
+    is_stream,
     is_torch,
     shape_of,
 )
@@ -43,7 +47,7 @@ def count_examples(data: Any, warn: Callable[[str, str], object] = lambda *_: No
     """Count the different examples in a data set, a DataLoader, columns, or a dictionary of data sets.
 
     The attribute `site_examples` of the data, or of a loader's data set, takes precedence. `warn` is told if the result
-    rests on an assumption. Raises TypeError if the number cannot be known, as for a stream of batches.
+    rests on an assumption. Raises TypeError if the number cannot be known, as for a stream without a length.
     """
     if (given := given_count(data)) is not None:
         return given
@@ -51,11 +55,8 @@ def count_examples(data: Any, warn: Callable[[str, str], object] = lambda *_: No
         return _count_in_loader(data, warn)
     if has_data_sets(data):
         return sum(count_examples(part, warn) for part in data.values())
-    if _is_stream(data):
-        if not (is_torch(data, "IterableDataset") and isinstance(data, Sized)):
-            raise _unknown_count(data)
-        doubt = f"the length of {type(data).__name__} is used as the site's weight, but it may count batches"
-        warn("ExamplesNotCounted", f"{doubt}; {_GIVE_NUMBER}")
+    if is_stream(data):
+        return _count_in_stream(data, data, warn)
     columns = columns_of(data)
     return shape_of(columns[0])[0] if columns else 0
 
@@ -72,10 +73,10 @@ def given_count(data: Any) -> int | None:
 
 def _count_in_loader(loader: Any, warn: Callable[[str, str], object]) -> int:
     forms_batches = getattr(loader, "batch_sampler", True) is not None or is_torch(loader.sampler, "BatchSampler")
-    if _is_stream(loader.dataset):
-        if not (forms_batches and isinstance(loader.dataset, Sized)):
-            raise _unknown_count(loader.dataset)
-        return len(loader.dataset)
+    if is_stream(loader.dataset):
+        if forms_batches and isinstance(loader.dataset, Sized):
+            return len(loader.dataset)
+        return _count_in_stream(loader.dataset, loader, warn)
     try:
         indices = chosen_indices(loader)
     except UnknownSelectionError:
@@ -91,27 +92,57 @@ def _count_in_loader(loader: Any, warn: Callable[[str, str], object]) -> int:
         sizes = [_examples_in_item(item) for item in islice(loader, items + 1)]
     if set(sizes) == {1}:
         return items
-    if len(sizes) != items:
-        raise _unknown_count(loader.dataset)
-    return sum(sizes)
+    if len(sizes) == items:
+        return sum(sizes)
+    doubt = "the DataLoader does not draw each of its batches once, so the site's weight is estimated from their sizes"
+    warn("ExamplesNotCounted", f"{doubt}; {_GIVE_NUMBER}")
+    return items * sum(sizes) // max(1, len(sizes))
 
 
 def _examples_in_item(item: Any) -> int:
     target = item[-1] if isinstance(item, tuple | list) else item
-    has_one_label = isinstance(target, Number) or getattr(target, "ndim", None) == 0
-    return 1 if has_one_label else batch_size(item) or 1
+    return 1 if _is_scalar(target) else batch_size(item) or 1
 
 
-def _is_stream(data: Any) -> bool:
-    is_container = hasattr(data, "__getitem__") or isinstance(data, Collection)
-    return is_torch(data, "IterableDataset") or (isinstance(data, Iterable) and not is_container)
+def _is_scalar(value: Any) -> bool:
+    return isinstance(value, Number) or getattr(value, "ndim", None) == 0
 
 
-def _unknown_count(data: Any) -> TypeError:
-    return TypeError(
-        f"the examples in {type(data).__name__} cannot be counted, because it has no length or its items may be "
-        f"batches; {_GIVE_NUMBER}"
-    )
+def _count_in_stream(stream: Any, items: Iterable[Any], warn: Callable[[str, str], object]) -> int:
+    """Count the examples in a stream. `items` is the stream itself, or the DataLoader that reads it."""
+    name = type(stream).__name__
+    if not isinstance(stream, Sized):
+        raise TypeError(f"the examples in {name} cannot be counted, because it has no length; {_GIVE_NUMBER}")
+    # The stream may only be readable within the user's loop, and can then raise anything.
+    with suppress(Exception), fixed_random_numbers():
+        if (count := _count_by_reading(stream, items)) is not None:
+            return count
+    doubt = f"the length of {name} is used as the site's weight, but it may count batches"
+    warn("ExamplesNotCounted", f"{doubt}; {_GIVE_NUMBER}")
+    return len(stream)
+
+
+def _count_by_reading(stream: Any, items: Iterable[Any]) -> int | None:
+    """Return the number of examples in a stream that has a length, or None if reading it does not settle that.
+
+    A batch looks like one example whose target is a sequence. So a count that differs from the length is only trusted
+    if the stream has a `batch_size`.
+    """
+    # A rank reads only its own share, and reading an iterator would take its items from the training.
+    if _has_several_ranks() or iter(stream) is iter(stream):
+        return None
+    has_batches = isinstance(getattr(stream, "batch_size", None), Integral)
+    length = len(stream)
+    examples = 0
+    for number, item in enumerate(items, 1):
+        parts = list(item.values()) if isinstance(item, Mapping) else item
+        target = parts[-1] if isinstance(parts, tuple | list) else item
+        if _is_scalar(target) or isinstance(target, str):
+            return None if has_batches else length
+        examples += batch_size(item) or len(target)
+        if (number if has_batches else examples) > length:
+            return None
+    return examples if has_batches or examples == length else None
 
 
 def chosen_indices(loader: Any) -> NDArray[np.int64] | None:

@@ -30,6 +30,7 @@ from metisfl_learner.checks.example_sets.forms import (
     has_data_sets,
     is_array,
     is_loader,
+    is_stream,
     is_torch,
     shape_of,
 )
@@ -72,6 +73,8 @@ def _fingerprints(data: Any, loader: Any, known: dict[int, Fingerprints]) -> Fin
 
 def _new_fingerprints(data: Any, loader: Any, known: dict[int, Fingerprints]) -> Fingerprints:
     """Compute the fingerprints of `data` in the way that suits its type. The arguments are as in `_fingerprints`."""
+    if not is_loader(data) and is_stream(data):
+        raise NoFingerprintsError("a stream has no example at a given position")
     if not is_loader(data) and count_examples(data) > _MAX_EXAMPLES:
         raise NoFingerprintsError("there are too many examples")
     if is_loader(data):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 import sys
-from collections.abc import Iterable, Iterator, Mapping, Sized
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sized
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
@@ -22,6 +22,12 @@ def is_torch(data: Any, kind: str) -> bool:
 
 def is_loader(data: Any) -> bool:
     return hasattr(data, "dataset") and hasattr(data, "sampler")
+
+
+def is_stream(data: Any) -> bool:
+    """Return whether the items of `data` can only be read in order."""
+    is_container = hasattr(data, "__getitem__") or isinstance(data, Collection)
+    return is_torch(data, "IterableDataset") or (isinstance(data, Iterable) and not is_container)
 
 
 def is_array(data: Any) -> bool:
