@@ -90,9 +90,12 @@ networkPolicies:
   # Let the API server's proxy connect to the same ports, for users who may not forward ports. Helm looks up its
   # addresses, except with `namespaces`, `rbac.create=false` or `helm template`.
   allowApiServer: true
-  # Destinations that the operator may connect to in addition to controllers, as in a NetworkPolicy. It needs DNS and the
-  # API server, whose addresses the chart does not know, so the default allows all.
-  operatorEgress: [{}]
+  # If set, the operator may connect to controllers and to these destinations, as in a NetworkPolicy. It needs DNS and
+  # the API server, and `[{}]` allows all. If unset, only your own policies decide where the operator may connect.
+  operatorEgress: null
+  # Let learners reach their controller and DNS if another NetworkPolicy limits their egress. If unset, an upgrade keeps
+  # allowing that, and a new installation does not.
+  allowIsolatedLearners: null
   # Destinations that controllers may connect to in addition to DNS, as in a NetworkPolicy. If a Federation has an
   # `output`, its controller may also connect to port 443 of any destination.
   controllerEgress: []

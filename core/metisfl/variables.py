@@ -364,7 +364,8 @@ class OperatorVariable(Variable):
         "METISFL_NETWORK_POLICIES",
         'JSON object `{"httpFrom": […], "controllerEgress": […], "learnerEgress": […]}` with peers and rules as in a '
         "NetworkPolicy; federations then get NetworkPolicies. Without `learnerEgress`, learners can connect anywhere. "
-        "`dnsPorts` are the ports of the cluster's DNS pods, by default `[53]`",
+        "`dnsPorts` are the ports of the cluster's DNS pods, by default `[53]`. `allowIsolatedLearners` is as in the "
+        "chart",
         "none: no NetworkPolicies",
     )
     LOG_FORMAT = "METISFL_LOG_FORMAT", "`json` or `text`, for controllers and learners", "`json`"

@@ -2,7 +2,7 @@
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: metisfl
+  name: metisfl-ingress
   namespace: metisfl-system
   labels:
     app.kubernetes.io/name: metisfl-operator
@@ -17,18 +17,6 @@ spec:
       app.kubernetes.io/instance: metisfl
   policyTypes:
   - Ingress
-  - Egress
-  egress:
-  - to:
-    - namespaceSelector: {}
-      podSelector:
-        matchLabels:
-          app.kubernetes.io/managed-by: metisfl-operator
-          app.kubernetes.io/component: controller
-    ports:
-    - port: 8080
-      protocol: TCP
-  - {}
   ingress:
   - ports:
     - port: 8081

@@ -42,6 +42,9 @@ class NetworkSettings:
     """Egress rules. DNS and the controller's gRPC port are always allowed. None: learners may connect to anything."""
     dns_ports: tuple[int, ...] = (53,)
     """Ports on which the cluster's DNS pods listen, because policies apply to the ports of pods."""
+    allow_isolated_learners: bool | None = None
+    """Whether learners get access to their controller and DNS if other policies limit their egress. None: only those
+    keep it that already have it."""
 
     @classmethod
     def parse(cls, text: str) -> NetworkSettings | None:
@@ -50,6 +53,7 @@ class NetworkSettings:
             return None
         try:
             document = json.loads(text)
+            allow_isolated_learners = document.pop("allowIsolatedLearners", None)
             parts = {key: tuple(value) for key, value in document.items()}
         except (ValueError, AttributeError, TypeError) as error:
             raise SettingsError(f"METISFL_NETWORK_POLICIES is not a JSON object of lists: {error}") from error
@@ -57,6 +61,9 @@ class NetworkSettings:
         dns_ports = parts.pop("dnsPorts", cls.dns_ports)
         if not dns_ports or not all(isinstance(port, int) and 0 < port < 65536 for port in dns_ports):
             raise SettingsError("METISFL_NETWORK_POLICIES: dnsPorts must be a list of ports")
+
+        if not isinstance(allow_isolated_learners, bool | None):
+            raise SettingsError("METISFL_NETWORK_POLICIES: allowIsolatedLearners must be true or false")
 
         known = {"httpFrom", "controllerEgress", "learnerEgress"}
         has_only_objects = all(isinstance(entry, dict) for part in parts.values() for entry in part)
@@ -66,6 +73,7 @@ class NetworkSettings:
             http_from=parts.get("httpFrom", ()),
             controller_egress=parts.get("controllerEgress", ()),
             learner_egress=parts.get("learnerEgress"),
+            allow_isolated_learners=allow_isolated_learners,
             dns_ports=dns_ports,
         )
 

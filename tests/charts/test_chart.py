@@ -333,14 +333,23 @@ def test_without_metrics_there_is_no_port_and_no_monitor_of_the_operator(render:
     assert one(objects, "PodMonitor")["metadata"]["name"] == "metisfl-controllers"
 
 
-@pytest.mark.parametrize(("values", "reaches_api_server"), [({}, True), ({"operatorEgress": []}, False)])
-def test_the_operator_works_in_a_namespace_that_denies_all(
-    render: Render, values: Any, reaches_api_server: bool
+def test_by_default_no_egress_is_allowed_or_limited(render: Render) -> None:
+    objects = render()
+    assert one(objects, "NetworkPolicy")["spec"]["policyTypes"] == ["Ingress"]
+    network = OperatorSettings.from_environment(environment(objects)).network
+    assert network is not None
+    assert network.allow_isolated_learners is None
+
+
+@pytest.mark.parametrize(("rules", "reaches_api_server"), [([{}], True), ([], False)])
+def test_on_request_the_operator_works_in_a_namespace_that_denies_all(
+    render: Render, rules: Any, reaches_api_server: bool
 ) -> None:
-    made = {each["kind"]: each for each in render(networkPolicies=values, crds={"enabled": False})}
-    own = made["NetworkPolicy"]
-    policies = [own, {"metadata": own["metadata"], "spec": {"podSelector": {}, "policyTypes": ["Ingress", "Egress"]}}]
-    labels = made["Deployment"]["spec"]["template"]["metadata"]["labels"]
-    operator = Peer("10.0.0.1", own["metadata"]["namespace"], labels)
+    objects = render(networkPolicies={"operatorEgress": rules}, crds={"enabled": False})
+    own = [each for each in objects if each["kind"] == "NetworkPolicy"]
+    deny = {"metadata": own[0]["metadata"], "spec": {"podSelector": {}, "policyTypes": ["Ingress", "Egress"]}}
+    policies = [*own, deny]
+    labels = one(objects, "Deployment")["spec"]["template"]["metadata"]["labels"]
+    operator = Peer("10.0.0.1", deny["metadata"]["namespace"], labels)
     assert admits(policies, "egress", operator, Peer("10.0.0.2", "team", names.labels("f", names.CONTROLLER)), 8080)
     assert admits(policies, "egress", operator, Peer("192.0.2.1"), 6443) is reaches_api_server

@@ -42,7 +42,9 @@ def admits(policies: list[Json], direction: str, pod: Peer, peer: Peer, port: in
 
 def _matches(entry: Json, own_namespace: str, peer: Peer) -> bool:
     if "ipBlock" in entry:
-        return ip_address(peer.address) in ip_network(entry["ipBlock"]["cidr"])
+        address, block = ip_address(peer.address), entry["ipBlock"]
+        is_excepted = any(address in ip_network(each) for each in block.get("except", ()))
+        return address in ip_network(block["cidr"]) and not is_excepted
     name = "kubernetes.io/metadata.name"
     namespaces = entry.get("namespaceSelector", {"matchLabels": {name: own_namespace}})
     return (

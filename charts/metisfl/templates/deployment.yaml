@@ -97,6 +97,9 @@ spec:
             {{- if .restrictLearnerEgress }}
             {{- $_ := set $rules "learnerEgress" .learnerEgress }}
             {{- end }}
+            {{- with include "metisfl.allowIsolatedLearners" $ }}
+            {{- $_ := set $rules "allowIsolatedLearners" (eq . "true") }}
+            {{- end }}
             - name: METISFL_NETWORK_POLICIES
               value: {{ toJson $rules | quote }}
             {{- end }}

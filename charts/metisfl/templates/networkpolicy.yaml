@@ -2,25 +2,14 @@
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: {{ include "metisfl.name" . | quote }}
+  name: {{ printf "%s-ingress" (include "metisfl.name" .) | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "metisfl.labels" . | nindent 4 }}
   {{- include "metisfl.annotations" (list $) }}
 spec:
   podSelector:
     matchLabels: {{- include "metisfl.selector" . | nindent 6 }}
-  policyTypes: [Ingress, Egress]
-  egress:
-    - to:
-        - namespaceSelector: {}
-          podSelector:
-            matchLabels: {app.kubernetes.io/managed-by: metisfl-operator, app.kubernetes.io/component: controller}
-      ports:
-        - {port: 8080, protocol: TCP}
-    {{- /* After `--reuse-values`, operatorEgress is missing. */}}
-    {{- with dig "operatorEgress" (list dict) .Values.networkPolicies }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+  policyTypes: [Ingress]
   ingress:
     # The kubelet's probes.
     - ports:
@@ -31,4 +20,20 @@ spec:
       ports:
         - {port: {{ .Values.metrics.port | int }}, protocol: TCP}
     {{- end }}
+{{- with include "metisfl.operatorEgress" . }}
+---
+{{- /* This policy has the name of that of release 0.8.0, which `kubectl apply` leaves in place if this one is absent. */}}
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ include "metisfl.name" $ | quote }}
+  namespace: {{ $.Release.Namespace | quote }}
+  labels: {{- include "metisfl.labels" $ | nindent 4 }}
+  {{- include "metisfl.annotations" (list $) }}
+spec:
+  podSelector:
+    matchLabels: {{- include "metisfl.selector" $ | nindent 6 }}
+  policyTypes: [Egress]
+  egress: {{- fromJsonArray . | toYaml | nindent 4 }}
+{{- end }}
 {{- end }}

@@ -130,6 +130,9 @@ def desired(
         manifests = [placement.applied_to(manifest) for manifest in manifests]
     if observed is not None and settings.network is not None:
         policies = policies_for_isolated_learners(owner, manifests, observed.other_policies, settings.network)
+        if settings.network.allow_isolated_learners is None:
+            # Nobody has asked for them, but the learners of a federation that release 0.8.0 began may depend on them.
+            policies = [each for each in policies if observed.child("NetworkPolicy", each["metadata"]["name"])]
         manifests = [*policies, *manifests]
     conflicts = [class_conflict(manifest, observed) for manifest in manifests]
     return Desired(

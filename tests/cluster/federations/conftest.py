@@ -184,7 +184,11 @@ def installed_images(cluster: Any, images: Mapping[str, str], shared: Shared) ->
 @pytest.fixture(scope="session")
 def operator(kubectl: Any, kubeconfig: Path, installed_images: Mapping[str, str], shared: Shared) -> Iterator[Operator]:
     """The chart, installed for the whole session; nothing of it is left afterwards."""
-    values = {"images": {**installed_images, "pullPolicy": "IfNotPresent"}, "logFormat": "text"}
+    values = {
+        "images": {**installed_images, "pullPolicy": "IfNotPresent"},
+        "logFormat": "text",
+        "networkPolicies": {"allowIsolatedLearners": True},
+    }
     with (
         Config(kubeconfig_path=kubeconfig, namespace=RELEASE_NAMESPACE) as helm,
         Chart.load(ROOT / "charts" / "metisfl") as chart,

@@ -100,7 +100,9 @@ def test_the_api_server_may_reach_controllers_and_the_operator(tiny: Any) -> Non
     tiny.start("open", {}, suspend=True)
     policy = lab.until("the policy exists", lambda: found(lab, "networkpolicy", "open-controller"))
     addresses = lab.kubectl("get", "endpoints", "kubernetes", "-n", "default", "-o", "jsonpath={..addresses[*].ip}")
-    of_operator = json.loads(lab.kubectl("get", "networkpolicy", "metisfl", "-n", "metisfl-system", "-o", "json"))
+    of_operator = json.loads(
+        lab.kubectl("get", "networkpolicy", "metisfl-ingress", "-n", "metisfl-system", "-o", "json")
+    )
     assert addresses
     for spec, port in ((policy["spec"], 8080), (of_operator["spec"], 8082)):
         (rule,) = (each for each in spec["ingress"] if each["ports"][0]["port"] == port)

@@ -13,7 +13,7 @@ from metisfl_driver.cluster.access import connect
 from metisfl_driver.cluster.pod_runtime import PodChoices, pod_runtime
 from metisfl_driver.cluster.volume_pods import pod_template
 from metisfl_operator.resources.settings_request import settings_request
-from metisfl_operator.settings import MetadataSettings
+from metisfl_operator.settings import MetadataSettings, NetworkSettings
 from tests.integration.operator.control_plane import RefusedError
 from tests.support.network_policies import Peer, admits
 from tests.support.waiting import eventually
@@ -155,7 +155,7 @@ def test_the_request_of_a_killed_command_is_deleted(world):
     assert not world.space.names("federations")
 
 
-def test_learners_reach_their_controller_and_dns_under_a_policy_that_denies_all(world):
+def test_on_request_learners_reach_their_controller_and_dns_under_a_policy_that_denies_all(world):
     space = world.space
 
     def pod(name):
@@ -175,12 +175,21 @@ def test_learners_reach_their_controller_and_dns_under_a_policy_that_denies_all(
     def edit(**spec):
         space.patch("networkpolicies", "rule", {"spec": spec})
 
+    def allow(allowed):
+        network = NetworkSettings(allow_isolated_learners=allowed)
+        world.reconciler.settings = replace(world.reconciler.settings, network=network)
+
     everything = {"controller", "dns", "other dns", "web"}
     world.federate(learnerGroups=[{"name": "a", "podLabels": {"zone": "closed"}}, {"name": "b"}])
     assert reached_by("a") == everything
     deny = {"podSelector": {}, "policyTypes": ["Ingress", "Egress"]}
     space.create("networkpolicies", {"metadata": {"name": "rule"}, "spec": deny})
-    assert reached_by("a") == reached_by("b") == everything - {"web"}
+    assert reached_by("a") == set()
+    # Without the setting, a federation keeps the policies that it has.
+    for allowed, expected in ((True, everything - {"web"}), (None, everything - {"web"}), (False, set())):
+        allow(allowed)
+        assert reached_by("a") == reached_by("b") == expected
+    allow(True)
 
     own_dns = {"to": [{"namespaceSelector": {}}], "ports": [{"port": 53, "protocol": "UDP"}]}
     edit(podSelector={"matchLabels": {"zone": "closed"}}, egress=[own_dns])

@@ -28,6 +28,7 @@ def test_namespaces() -> None:
         ({"METISFL_RUN_AS_USER": "root"}, "METISFL_RUN_AS_USER is 'root'"),
         ({"METISFL_RUN_AS_USER": "0"}, "METISFL_RUN_AS_USER is '0'"),
         ({"METISFL_NETWORK_POLICIES": '{"dnsPorts": ["dns"]}'}, "dnsPorts must be a list of ports"),
+        ({"METISFL_NETWORK_POLICIES": '{"allowIsolatedLearners": "no"}'}, "must be true or false"),
     ],
 )
 def test_the_error_names_the_invalid_variable(change: dict[str, str], words: str) -> None:
