@@ -23,13 +23,12 @@ def statistics(name: str, namespace: str | None, kube_context: str | None, as_js
     from metisfl_driver.display.analyses import FOR_THE_TEAM
     from metisfl_driver.display.statistics import statistics_lines
     from metisfl_driver.runs.files import ArchiveRun
-    from metisfl_driver.runs.folder import FolderRun
 
     with opened_run(name, namespace, kube_context, prefer_path=True) as run:
         if isinstance(run, ArchiveRun):
             raise click.ClickException(f"{run} does not say whether its rows were invented; name the folder of a run")
         document = run.statistics()
-        record = run.record() if isinstance(run, FolderRun) else None
+        record = run.local.record() if run.local else None
     for warning in record.warnings if record else ():
         if warning.reason == WarningReason.MOCK_RUN:
             click.echo(f"warning: {warning}", err=True)

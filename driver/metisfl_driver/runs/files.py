@@ -50,6 +50,7 @@ class ArchiveRun(StoredRun):
 
     def __init__(self, path: Path) -> None:
         self._path = path
+        self._code: CodeHistory | None = None
         with ExitStack() as stack, self._reading():
             self._state = Path(stack.enter_context(TemporaryDirectory(prefix="metisfl-")))
             with path.open("rb") as file:
@@ -74,8 +75,10 @@ class ArchiveRun(StoredRun):
             return AnalysesDocument.model_validate(results), list(stored)
 
     def code(self) -> CodeHistory:
-        with self._reading():
-            return stored_code(self._state / HISTORY)
+        if self._code is None:
+            with self._reading():
+                self._code = stored_code(self._state / HISTORY)
+        return self._code
 
     def save_model(self, version: Choice, target: Path, key: ModelKey | None) -> tuple[int, int]:
         if version in ("result", "best") and self.code().latest is None:

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from metisfl.encryption.keys import ModelKey
     from metisfl.user_code.kept_code import CodeHistory
     from metisfl_driver.cluster.access import Cluster
+    from metisfl_driver.runs.folder import FolderRun
     from metisfl_reports.publication import Publication
 
 Choice: TypeAlias = int | Literal["best", "result"] | None
@@ -39,6 +40,11 @@ class Run:
     def name(self) -> str:
         """The name of the federation."""
         raise self._lacks("running federation")
+
+    @property
+    def local(self) -> FolderRun | None:
+        """This run, if it is in a folder."""
+        return None
 
     @property
     def cluster(self) -> Cluster:

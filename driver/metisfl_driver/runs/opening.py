@@ -5,6 +5,8 @@
 3. If no run lies at that path, it is a name. The folder of a project is not a run.
 4. Otherwise it can be both. It means the Federation if the cluster has one, and the path if it has none. It is refused
    if the cluster does not tell.
+
+Each kind of run is imported when it is needed, so that commands start quickly.
 """
 
 from __future__ import annotations
@@ -17,11 +19,7 @@ from pathlib import Path
 
 from metisfl.host.extras import lacking
 from metisfl.spec.fields import NAME_PATTERN
-from metisfl_driver.local.folder.marker import RunIdentity
-from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.runs import RunAccessError
-from metisfl_driver.runs.files import ArchiveRun, ResultsFile
-from metisfl_driver.runs.folder import FolderRun
 from metisfl_driver.runs.interface import Run
 
 
@@ -52,6 +50,11 @@ def open_run(
 
 def _holds_run(path: Path) -> bool:
     """Return whether a path is an archive, the folder of a run, or a folder with its results."""
+    if not path.exists():
+        return False
+    from metisfl_driver.local.folder.marker import RunIdentity
+    from metisfl_driver.local.folder.run_folder import RunFolder
+
     folder = RunFolder(path)
     try:
         if path.is_file():
@@ -62,6 +65,9 @@ def _holds_run(path: Path) -> bool:
 
 
 def _run_at(argument: str) -> Run:
+    from metisfl_driver.runs.files import ArchiveRun, ResultsFile
+    from metisfl_driver.runs.folder import FolderRun
+
     path = Path(argument)
     if path.exists() and not path.is_dir():
         return ResultsFile(path) if path.suffix.lower() == ".json" else ArchiveRun(path)
