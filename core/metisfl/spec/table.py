@@ -6,6 +6,7 @@ import unicodedata
 from collections import Counter
 from decimal import Decimal
 from enum import StrEnum
+from functools import lru_cache
 from typing import Annotated, Self
 
 from pydantic import Field, StringConstraints, model_validator
@@ -25,6 +26,7 @@ Text = Annotated[str, StringConstraints(min_length=1, max_length=MAX_TEXT)]
 _INVISIBLE = dict.fromkeys(map(ord, "\ufeff\u200b\u200e\u200f\u00ad"))
 
 
+@lru_cache(4096)  # The same headings are compared again for each row that a service predicts.
 def comparable(name: str) -> str:
     """Normalise a name for comparison: ignore case, invisible characters and extra spaces, and treat underscores as
     spaces.

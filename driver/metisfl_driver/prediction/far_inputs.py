@@ -83,13 +83,17 @@ class FarInputs:
     def add(self, columns: Columns, row_numbers: np.typing.NDArray[np.intp]) -> None:
         for name, moments in self._moments.items():
             values = columns[name]
+            sizes = np.abs(values[~np.isnan(values)])
+            self._present[name] += len(sizes)
+            self._nonzero[name] += int(np.count_nonzero(sizes))
+            self._sizes[name] += float(sizes.sum())
+
             distances = (values - moments.mean) / moments.deviation
+            if not np.count_nonzero(np.abs(distances) > _SHIFTED):
+                continue
             if 0 <= moments.mean <= 1 and moments.deviation**2 >= moments.mean * (1 - moments.mean) / 2:
                 distances[(values == 0) | (values == 1)] = 0  # The column can be the indicator of something rare.
             below, above = moments.limits
-            self._present[name] += int(np.count_nonzero(~np.isnan(values)))
-            self._nonzero[name] += int(np.count_nonzero(np.abs(values) > 0))
-            self._sizes[name] += float(np.nansum(np.abs(values)))
             for is_far, counts, chosen in (
                 (False, self._shifted, np.abs(distances) > _SHIFTED),
                 (True, self._far, (distances < -below) | (distances > above)),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Callable, Hashable, Sequence
+from functools import lru_cache
 
 import numpy as np
 from numpy.typing import NDArray
@@ -20,6 +21,9 @@ from metisfl_learner.tables.options import ARROW, PREFIX, ColumnOptions
 ABSENT = -1
 UNKNOWN = -2
 _SHOWN_VALUES = 10
+_KEPT_FINDERS = 1024
+"""A model that predicts one row at a time would otherwise index the declared values for each row."""
+
 _WHOLE_NUMBER = re.compile(r"([-+]?[0-9]{1,18})([.,]00?)?")
 
 
@@ -80,6 +84,11 @@ def _listed(values: Sequence[str]) -> str:
 def finder(texts: Sequence[str]) -> Callable[[str], int | None]:
     """Return a function that finds a cell among `texts`. It ignores case and the like, unless they tell two texts
     apart."""
+    return _finder(tuple(texts))
+
+
+@lru_cache(_KEPT_FINDERS)
+def _finder(texts: Sequence[str]) -> Callable[[str], int | None]:
     lookups = [(key, _unique_keys(texts, key)) for key in (str.strip, comparable, _whole_number, without_midnight)]
 
     def find(text: str) -> int | None:

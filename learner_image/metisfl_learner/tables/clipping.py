@@ -50,7 +50,10 @@ def read_clipped(
 
 
 def without_bounds(columns: Sequence[ColumnSpec]) -> list[ColumnSpec]:
-    return [column.model_copy(update={"min": None, "max": None}) for column in columns]
+    return [
+        column.model_copy(update={"min": None, "max": None}) if column.min or column.max else column
+        for column in columns
+    ]
 
 
 def clip(rows: TableRows, columns: Sequence[ColumnSpec]) -> tuple[TableRows, dict[str, int]]:
@@ -81,5 +84,7 @@ def _bounds(column: ColumnSpec) -> tuple[float, float]:
 
 def _count_beyond(values: NDArray[Any], column: ColumnSpec) -> int:
     """Return how many values of a column are beyond its bounds or are not declared."""
+    if column.values is None and column.min is None and column.max is None:
+        return 0
     low, high = _bounds(column)
     return int(np.count_nonzero((values < low) | (values > high) if column.values is None else values == UNKNOWN))

@@ -75,8 +75,7 @@ def distinct_codes(cells: Cells) -> tuple[list[str], NDArray[np.int32]]:
     """Return the distinct cells as text, and the position of each cell among them."""
     distinct, positions = cells.encoded
     texts = distinct.to_pylist()
-    if cells.numbers is not None:
-        has_number = ~np.isnan(cells.numbers)
+    if cells.numbers is not None and (has_number := ~np.isnan(cells.numbers)).any():
         numbers, inverse = np.unique(cells.numbers[has_number], return_inverse=True)
         positions = positions.copy()
         positions[has_number] = inverse + len(texts)

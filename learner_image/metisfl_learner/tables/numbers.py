@@ -60,6 +60,8 @@ def decimal_mark(columns: Sequence[Cells]) -> str | None:
     for start in range(0, len(columns[0].texts) if columns else 0, _SAMPLE_ROWS):
         votes = dict.fromkeys(".,", 0)
         for cells in columns:
+            if cells.numbers is not None and not np.isnan(cells.numbers[start : start + _SAMPLE_ROWS]).any():
+                continue  # Stored numbers have no mark.
             texts = pc.utf8_trim_whitespace(cells.texts.slice(start, _SAMPLE_ROWS))
             texts = texts.filter(pc.or_(pc.match_substring(texts, "."), pc.match_substring(texts, ",")))
             fits_point, fits_comma = (_matches(texts, _pattern(mark)) for mark in ".,")
@@ -72,7 +74,10 @@ def decimal_mark(columns: Sequence[Cells]) -> str | None:
 
 def to_numbers(cells: Cells, column: ColumnSpec, notation: Notation) -> NDArray[np.float64]:
     """Convert cells to numbers, with NaN for missing values. Raises CellError."""
-    numbers = _with_stored(_parsed(cells.texts, notation), cells)
+    if cells.numbers is not None and not np.isnan(cells.numbers).any():
+        numbers = cells.numbers.astype(np.float64)
+    else:
+        numbers = _with_stored(_parsed(cells.texts, notation), cells)
 
     def stored(number: str) -> float:
         """Round a number to the column's stored type for a comparison. A float32 of 0.1 is above the float64 of 0.1."""

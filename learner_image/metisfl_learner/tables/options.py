@@ -9,6 +9,7 @@ import zlib
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, fields, replace
+from functools import cached_property
 from typing import Any, Self
 from zoneinfo import ZoneInfo
 
@@ -139,8 +140,15 @@ class FileOptions:
 
     def of(self, name: str) -> ColumnOptions:
         """Return the options of a declared column."""
-        options: ColumnOptions | None = self.columns.get(column_key(name))
-        return ColumnOptions(name) if options is None else replace(options, name=name)
+        if name not in self._by_name:
+            options: ColumnOptions | None = self.columns.get(column_key(name))
+            self._by_name[name] = ColumnOptions(name) if options is None else replace(options, name=name)
+        return self._by_name[name]
+
+    @cached_property
+    def _by_name(self) -> dict[str, ColumnOptions]:
+        """The results of `of`, which would otherwise take much of the time for predicting a single row."""
+        return {}
 
     def overridden_by(self, parameters: Mapping[str, str]) -> Self:
         """Return these options with a learner's parameters applied, such as `table.decimal` and
