@@ -119,6 +119,7 @@ def test_the_graph_of_the_image_template_takes_pixels():
     image = json.loads(Path("exported/model.json").read_text())["image"]
     assert image["mean"] == image["deviation"] == [0.5] * 3
     assert "a height of 32 with Pillow's BICUBIC" in image["steps"]
+    assert "upright by its EXIF orientation, put its transparent parts on white" in image["steps"]
     np.testing.assert_allclose(probabilities, model(images).softmax(dim=1), atol=1e-5)
     assert prediction.tolist() == [["cat", "dog"][index] for index in model(images).argmax(dim=1)]
 

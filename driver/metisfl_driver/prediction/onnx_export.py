@@ -19,6 +19,7 @@ from metisfl.spec.derived import Recipe
 from metisfl.spec.table import ColumnSpec
 from metisfl.tables.preparation import Preparation
 from metisfl_driver.prediction import PredictionError
+from metisfl_driver.prediction.image_recipe import recipe_of
 from metisfl_driver.prediction.models import ExampleModel, Model, TableModel, checked_outputs, explained
 from metisfl_driver.prediction.onnx_graph import BATCH_AXIS, Graph
 from metisfl_learner.adapters.torch.onnx_export import to_onnx
@@ -81,8 +82,8 @@ def export_onnx(model: Model, folder: Path, example: Path | None) -> dict[str, A
     _compare(session, sample.columns or {"input": batch}, sample.expected)
 
     description = _describe(session, model)
-    if isinstance(model, ExampleModel) and (image := _image_preparation(model)):
-        description["image"] = image
+    if isinstance(model, ExampleModel) and (recipe := recipe_of(model.read)):
+        description["image"] = recipe.as_json()
     (folder / MODEL_FILE).write_bytes(content)
     (folder / DESCRIPTION_FILE).write_text(json.dumps(description, indent=2, ensure_ascii=False), encoding="utf-8")
     return description
@@ -192,29 +193,6 @@ def _invented_images(model: ExampleModel) -> list[Any]:
         if len({tuple(each.shape) for each in inputs}) == 1:
             return inputs
     return []
-
-
-def _image_preparation(model: ExampleModel) -> dict[str, Any] | None:
-    """Describe how the model reads an image, if resizing and scaling reproduce its input for an invented one."""
-    with suppress(Exception), TemporaryDirectory(prefix=".metisfl-") as folder:
-        from PIL import Image
-
-        image = Image.fromarray(np.random.default_rng(0).integers(256, size=(90, 120, 3), dtype=np.uint8))
-        image.save(Path(folder, "image.png"))
-        (example,) = model.read(Path(folder, "image.png"))
-        _, height, width = example[1].shape
-        inputs = np.asarray(example[1], np.float64).reshape(3, -1).T
-        for method in (Image.Resampling.BICUBIC, Image.Resampling.BILINEAR):
-            pixels = np.asarray(image.resize((width, height), method)).reshape(-1, 3) / 255
-            deviation = pixels.std(axis=0) / inputs.std(axis=0)
-            mean = pixels.mean(axis=0) - deviation * inputs.mean(axis=0)
-            if np.allclose(inputs * deviation + mean, pixels, atol=1e-5):
-                steps = (
-                    f"resize it in RGB to a width of {width} and a height of {height} with Pillow's {method.name}, "
-                    "compute (pixel / 255 - mean) / deviation, and put the channels first"
-                )
-                return {"steps": steps, "mean": mean.round(6).tolist(), "deviation": deviation.round(6).tolist()}
-    return None
 
 
 def _describe(session: Any, model: Model) -> dict[str, Any]:
