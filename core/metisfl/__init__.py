@@ -1,9 +1,9 @@
 """This package has the code that all components share, such as the Federation object and the wire format.
 
 `metisfl.run` runs a federation from Python, `metisfl.submit` starts a federation in a cluster, and `metisfl.simulate`
-simulates one. `metisfl.predict` and `metisfl.evaluate` apply a run's result to new data. `metisfl.find_model` finds
-the result in a run's folder, `metisfl.open_model` adds the code that made it, and `metisfl.read_model` reads a trained
-model.
+simulates one. `metisfl.predict` and `metisfl.evaluate` apply a run's result to new data, and `metisfl.load`
+loads it once for many predictions. `metisfl.find_model` finds the result in a run's folder, `metisfl.open_model` adds
+the code that made it, and `metisfl.read_model` reads a trained model.
 """
 
 from __future__ import annotations
@@ -11,7 +11,9 @@ from __future__ import annotations
 from metisfl_start.original import MIXED, original_is_installed
 
 __all__ = [
+    "LoadedModel",
     "PredictionError",
+    "PredictionWarning",
     "Predictions",
     "RunError",
     "RunResult",
@@ -21,6 +23,7 @@ __all__ = [
     "__version__",
     "evaluate",
     "find_model",
+    "load",
     "open_model",
     "predict",
     "read_model",
@@ -38,8 +41,10 @@ if original_is_installed():
 # `__init__.pyi`. Do not import typing here: when a learner process imports this package, the standard library may not
 # come first in its search path yet (see `search_path`).
 _FORWARDED = {
+    "LoadedModel": "metisfl_driver.prediction.loaded",
     "PredictionError": "metisfl_driver.prediction",
-    "Predictions": "metisfl_driver.prediction.python_api",
+    "PredictionWarning": "metisfl_driver.prediction",
+    "Predictions": "metisfl_driver.prediction.answers",
     "RunError": "metisfl_driver.local.python_api",
     "RunResult": "metisfl_driver.local.python_api",
     "Scores": "metisfl_driver.prediction.scores",
@@ -47,6 +52,7 @@ _FORWARDED = {
     "SubmittedFederation": "metisfl_driver.submission.handle",
     "evaluate": "metisfl_driver.prediction.python_api",
     "find_model": "metisfl.wire.model_files",
+    "load": "metisfl_driver.prediction.loaded",
     "open_model": "metisfl_driver.prediction.python_api",
     "predict": "metisfl_driver.prediction.python_api",
     "read_model": "metisfl.wire.model_files",

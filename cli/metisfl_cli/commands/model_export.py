@@ -207,20 +207,22 @@ def _open_version(context: click.Context, request: _Request, federation: Federat
 
 def _export_predictor(request: _Request, result: StoredResult, folder: Path) -> str:
     """Write the model that `create_predictor` builds, and return how to use it. Raises PredictionError and OSError."""
-    from metisfl_driver.prediction.models import explained, load_model
+    from metisfl_driver.prediction.models import ModelRequest, explained, load_model
+    from metisfl_driver.prediction.reads import FileReads, absolute_path
     from metisfl_learner.adapters.predictor_export import export_predictor
     from metisfl_learner.user_code.table_request import context_without_data
 
-    data = [request.example] if request.example else []
-    with load_model(result, request.parameters, None, _notify, is_current=request.current_code, data=data) as model:
+    example = absolute_path(request.example) if request.example else None
+    reads = FileReads(_notify, data=[example] if example else [])
+    with load_model(ModelRequest(result, request.parameters, is_current=request.current_code), reads) as model:
         assert model.source is not None
         learner_class, trained, predictor = model.source
         if request.is_onnx:
             _notify("converting the model to ONNX, and comparing it with predict …")
             from metisfl_driver.prediction.onnx_export import export_onnx
 
-            instructions = _how_to_run_onnx(request.output, export_onnx(model, folder, request.example))
             needs_code = predictor.read is not None
+            instructions = _how_to_run_onnx(request.output, export_onnx(model, folder, example), has_read=needs_code)
         else:
             if not learner_class.export_model.__module__.startswith("metisfl_learner."):
                 _notify("note: the learner's own export_model is only called with the Federation file and its data")
@@ -292,7 +294,7 @@ def _staging_folder(output: Path) -> Iterator[Path]:
     output.mkdir(parents=True, exist_ok=True)
     try:
         with TemporaryDirectory(dir=output, prefix=".unfinished-") as unfinished:
-            yield Path(unfinished)
+            yield Path(unfinished).absolute()
             for written in list(Path(unfinished).iterdir()):
                 written.rename(output / written.name)
     finally:
@@ -313,7 +315,7 @@ def _add_preparation(request: _Request, result: StoredResult, folder: Path, read
     return _how_to_predict(request.output, files, preparation, {**reading, **request.parameters})
 
 
-def _how_to_run_onnx(output: Path, description: Mapping[str, Any]) -> str:
+def _how_to_run_onnx(output: Path, description: Mapping[str, Any], *, has_read: bool) -> str:
     """Return instructions for an ONNX export. The indented lines form a Python program."""
     inputs = description["inputs"]
     lines = [
@@ -336,6 +338,8 @@ def _how_to_run_onnx(output: Path, description: Mapping[str, Any]) -> str:
     if image := description.get("image"):
         text += f"\nTo prepare an image: {image['steps']}, with the mean {image['mean']} and the deviation "
         text += f"{image['deviation']}."
+    elif has_read:
+        text += "\nThe graph takes what the predictor's function read yields. Repeat all steps of that function."
     if derived := [name for name, entry in inputs.items() if "derived" in entry]:
         text += f"\nCompute these inputs from the table's other columns: {listed(derived)}"
     return text

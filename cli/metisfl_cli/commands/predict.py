@@ -36,7 +36,9 @@ def _model_options(command: F) -> F:
             type=click.Path(path_type=Path),
             help="Folder with today's code, for a RUN that has no copy.  [default: the run's project, or else .]",
         ),
-        click.option("--current-code", is_flag=True, help="Use the project's code, even if the run has a copy."),
+        click.option(
+            "is_current", "--current-code", is_flag=True, help="Use the project's code, even if the run has a copy."
+        ),
         click.option(
             "--key",
             metavar="FILE",
@@ -58,7 +60,7 @@ def _model_options(command: F) -> F:
     help="CSV file to write. It only replaces earlier predictions.  [default: print a line for each example]",
 )
 @_model_options
-def predict(run: Path, data: Path, output: Path | None, **options: Any) -> None:
+def predict(run: Path, data: Path, output: Path | None, threshold: float | None, **options: Any) -> None:
     """Predict for the table or the images in DATA with the result of RUN.
 
     RUN is the output folder of a run, an archive of `metisfl export`, or a model's file. The command uses the run's own
@@ -75,9 +77,10 @@ def predict(run: Path, data: Path, output: Path | None, **options: Any) -> None:
     """
     destination = output or sys.stdout
     with _prediction_errors():
-        from metisfl_driver.prediction import python_api
+        from metisfl_driver.prediction.models import opened_request
+        from metisfl_driver.prediction.python_api import predict_once
 
-        result = python_api.predict(run, data, destination, **options)
+        result = predict_once(opened_request(run, **options), data, destination, threshold, owns_process=True)
     if output is not None:
         click.echo(f"wrote {result.examples} rows to {output}")
 
@@ -85,7 +88,7 @@ def predict(run: Path, data: Path, output: Path | None, **options: Any) -> None:
 @click.command(short_help="Score the result of a run on labelled data.")
 @click.option("as_json", "--json", is_flag=True, help="Print the scores as JSON.")
 @_model_options
-def evaluate(run: Path, data: Path, as_json: bool, **options: Any) -> None:
+def evaluate(run: Path, data: Path, as_json: bool, threshold: float | None, **options: Any) -> None:
     """Score the result of RUN on DATA, beside a baseline that always gives the same answer.
 
     DATA is a table with the target column, or a folder with a subfolder of images for each class. It should contain
@@ -101,9 +104,10 @@ def evaluate(run: Path, data: Path, as_json: bool, **options: Any) -> None:
       metisfl evaluate trained photos/test --json | jq .metrics
     """
     with _prediction_errors():
-        from metisfl_driver.prediction import python_api
+        from metisfl_driver.prediction.models import opened_request
+        from metisfl_driver.prediction.python_api import evaluate_once
 
-        scores = python_api.evaluate(run, data, **options)
+        scores = evaluate_once(opened_request(run, **options), data, threshold, owns_process=True)
     click.echo(json.dumps(scores.as_json()) if as_json else str(scores))
 
 

@@ -7,13 +7,18 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+_RARE = 100_000
+
 
 @contextmanager
 def rare_collections() -> Iterator[None]:
     """Collect garbage rarely during imports, which create many objects and little garbage. Training keeps the usual
     thresholds."""
     usual_thresholds = gc.get_threshold()
-    gc.set_threshold(100_000)
+    if usual_thresholds[0] == _RARE:  # An outer block, or one in another thread, restores them.
+        yield
+        return
+    gc.set_threshold(_RARE)
     try:
         yield
     finally:

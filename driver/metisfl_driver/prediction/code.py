@@ -6,7 +6,7 @@ import importlib
 import inspect
 import sys
 from collections.abc import Collection, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -18,11 +18,13 @@ from metisfl.user_code.script_command import ENTRYPOINT as SCRIPT
 from metisfl_driver.prediction import Notify
 from metisfl_driver.prediction.reads import FileReads, absolute_path, is_installed
 from metisfl_driver.prediction.stored import Provenance
+from metisfl_driver.prediction.working_folder import link_missing
 
 
 @contextmanager
 def kept_code(provenance: Provenance, copy: CodeCopy, beside: Sequence[Path], reads: FileReads) -> Iterator[None]:
-    """Let the block use the run's copy of the code. The other files of the folders `beside` appear next to it."""
+    """Let the block import the run's copy of the code, and tell `reads` of its files. The other files of the folders
+    `beside` appear next to it."""
     if copy.entrypoint != SCRIPT:  # A script's learners report the digest of the class that runs it.
         _warn_if_other(provenance, copy.code.sha256, "the run's copy of the code", reads.notify)
     beside = [absolute_path(other) for other in beside]
@@ -30,13 +32,11 @@ def kept_code(provenance: Provenance, copy: CodeCopy, beside: Sequence[Path], re
         folder = Path(name).resolve()
         copy.code.write(folder)
         for other in beside:
-            _link_missing(other, folder)
-        reads.expected += [link for link in folder.iterdir() if link.resolve().parent in reads.expected]
+            link_missing(other, folder)
+        reads.expected |= {link for link in folder.iterdir() if link.resolve().parent in reads.expected}
         reads.watched = [folder, *reads.watched]
-        with (
-            _importing(_search_path(copy, folder, beside), folder, copy.code.files, copy.entrypoint),
-            _reading(copy, folder, beside, reads),
-        ):
+        _expect_copy(copy, folder, beside, reads)
+        with _importing(_search_path(copy, folder, beside), folder, copy.code.files, copy.entrypoint):
             yield
 
 
@@ -49,14 +49,16 @@ def current_code(provenance: Provenance, entrypoint: str, folders: Sequence[Path
         what = f"today's code ({listed(map(str, code.files.values()), 3)})"
         _warn_if_other(provenance, code.sha256, what, reads.notify)
     if copy is not None and (project := _project_of(copy, [*folders, *map(Path, sys.path)])):
-        reads.expected += [project / name for name in copy.code.contents]
+        reads.expected |= {project / name for name in copy.code.contents}
         if changed := [name for name in _changed_files(copy, project) if name not in code.files]:
-            reads.notify(f"warning: these files differ from those that made this model: {listed(changed)}")
+            reads.notify(
+                f"warning: these files differ from those that made this model: {listed(changed, len(changed))}"
+            )
     elif entrypoint == SCRIPT:
         reads.notify(_unrecorded("today's code"))
     # An installed package stays imported.
     root = next((folder for folder in folders if code_of(entrypoint, [folder]).files), None)
-    with _importing(folders, root or Path(), code.files if root else (), entrypoint), reads.applied():
+    with _importing(folders, root or Path(), code.files if root else (), entrypoint):
         yield
 
 
@@ -69,27 +71,46 @@ def code_for_program(
     Yields the entrypoint of that code. `option` is how the user sets `is_current`.
     """
     copy = provenance.copy
-    reads = FileReads(notify, expected=[absolute_path(provenance.folder.root)] if provenance.folder else [])
+    reads = FileReads(notify, expected={absolute_path(provenance.folder.root)} if provenance.folder else set())
     if is_current or copy is None or not copy.code.files:
-        with current_code(provenance, entrypoint, [], reads):
+        with current_code(provenance, entrypoint, [], reads), reads.applied():
             yield entrypoint
         return
 
     project = _project_of(copy, list(map(Path, sys.path)))
     changed = _changed_files(copy, project) if project else []
     if project is None or changed:
-        cause = f", because these files have changed: {listed(changed)}; {option} uses today's" if changed else ""
-        notify(f"using the run's copy of the code{cause}")
+        cause = f", because these files have changed: {listed(changed, len(changed))}; {option} uses today's"
+        notify(f"using the run's copy of the code{cause if changed else ''}")
         project = project or provenance.project
-        with kept_code(provenance, copy, [project] if project else [], reads):
+        with kept_code(provenance, copy, [project] if project else [], reads), _reading_in_program(reads):
             yield copy.entrypoint
         return
 
     # The project's own files are used, so that the program keeps the modules that it has imported.
     if copy.entrypoint != SCRIPT:
         _warn_if_other(provenance, copy.code.sha256, "today's code", notify)
-    with _importing(_search_path(copy, project, []), project, (), entrypoint), _reading(copy, project, [], reads):
+    _expect_copy(copy, project, [], reads)
+    with _importing(_search_path(copy, project, []), project, (), entrypoint), _reading_in_program(reads):
         yield copy.entrypoint
+
+
+@contextmanager
+def _reading_in_program(reads: FileReads) -> Iterator[None]:
+    """Apply `reads` in a program whose working folder must stay. Only files that differ from the copy are replaced."""
+    present = [path for path in reads.replacements if path.is_file()]
+    differing = [path for path in present if path.read_bytes() != reads.replacements[path].read_bytes()]
+    for path in present:
+        if path not in differing:
+            del reads.replacements[path]
+            reads.expected.add(path)
+    if differing:
+        reads.notify(
+            f"warning: these files differ from the run's copy: {listed(map(str, differing), len(differing))}. Python's "
+            "open reads the copy, but a library such as NumPy reads today's file, unless the path comes from __file__"
+        )
+    with reads.applied():
+        yield
 
 
 def _project_of(copy: CodeCopy, search_path: Sequence[Path]) -> Path | None:
@@ -118,28 +139,19 @@ def _search_path(copy: CodeCopy, folder: Path, projects: Sequence[Path]) -> list
     return [folder / subfolder for subfolder in dict.fromkeys([*own, *subfolders])]
 
 
-@contextmanager
-def _reading(copy: CodeCopy, folder: Path, projects: Sequence[Path], reads: FileReads) -> Iterator[None]:
-    """Let the block read the copy's settings files in `folder`, and name what else it uses of today's projects."""
+def _expect_copy(copy: CodeCopy, folder: Path, projects: Sequence[Path], reads: FileReads) -> None:
+    """Let `reads` replace settings files with the copy's in `folder`, and name other modules of today's projects."""
+    reads.expected |= {folder / name for name in copy.code.contents}
+    reads.projects = [folder, *projects]
     values = [Path(value) for parameters in copy.parameters.values() for value in parameters.values()]
     # A path can end with the names of several files. The longest one is meant, so it comes last.
     for name in map(Path, sorted(copy.code.settings, key=len)):
-        paths = [root / name for root in (folder, Path.cwd(), *projects)]
+        paths = [root / name for root in (Path.cwd(), *projects)]
         # A parameter can have the path that the file, or one of its folders, had in the run.
         for part in [name, *name.parents[:-1]]:
             named = [value for value in values if value.parts[-len(part.parts) :] == part.parts]
             paths += [value / name.relative_to(part) for value in named]
         reads.replacements |= dict.fromkeys(map(absolute_path, paths), folder / name)
-
-    earlier_modules = set(sys.modules)
-    with reads.applied():
-        yield
-    kept = {folder / name for name in copy.code.files}
-    for module in sorted(sys.modules.keys() - earlier_modules):
-        file = _file_of(module)
-        is_in_project = any(map(file.is_relative_to, [folder, *projects]))
-        if is_in_project and file not in kept and not is_installed(file) and not module.startswith("metisfl"):
-            reads.name(file)
 
 
 def _unrecorded(what: str) -> str:
@@ -166,19 +178,6 @@ def _warn_if_other(provenance: Provenance, sha256: str, what: str, notify: Notif
         )
 
 
-def _link_missing(source: Path, target: Path) -> None:
-    """Add links to `target` for all that only `source` has, so that code finds the files that lay beside it."""
-    for entry in source.iterdir() if source.is_dir() else ():
-        place = target / entry.name
-        if place.is_symlink() or entry.name == "__pycache__":
-            continue
-        if place.is_dir():
-            _link_missing(entry, place)
-        elif not place.exists():
-            with suppress(OSError):  # Windows may not allow links, and the code may not need them.
-                place.symlink_to(entry)
-
-
 @contextmanager
 def _importing(folders: Sequence[Path], root: Path, files: Collection[str], entrypoint: str) -> Iterator[None]:
     """Import from `folders` first, and restore the search path and the modules afterwards.
@@ -202,6 +201,7 @@ def _importing(folders: Sequence[Path], root: Path, files: Collection[str], entr
 
     search_path = list(sys.path)
     earlier_modules = remove_modules()
+    other_modules = set(sys.modules)
     sys.path[:0] = [str(folder.absolute()) for folder in folders]
     put_standard_library_first(entrypoint)
     importlib.invalidate_caches()
@@ -209,6 +209,11 @@ def _importing(folders: Sequence[Path], root: Path, files: Collection[str], entr
         yield
     finally:
         remove_modules()
+        # The code may have imported further files of its folder, whose names another run can use too.
+        for name in sys.modules.keys() - other_modules if files else ():
+            file = _file_of(name)
+            if file.is_relative_to(root.absolute()) and not is_installed(file) and not name.startswith("metisfl"):
+                del sys.modules[name]
         sys.modules.update(earlier_modules)  # type: ignore[arg-type]
         sys.path[:] = search_path
 

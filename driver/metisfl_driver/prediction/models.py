@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, replace
 from itertools import islice
-from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -29,8 +29,10 @@ from metisfl_analyses.trees import prediction as trees
 from metisfl_driver.prediction import Notify, PredictionError
 from metisfl_driver.prediction.code import current_code, kept_code
 from metisfl_driver.prediction.far_inputs import moments_of
+from metisfl_driver.prediction.given_data import GivenData, GivenPath
 from metisfl_driver.prediction.reads import FileReads, absolute_path
-from metisfl_driver.prediction.stored import StoredResult
+from metisfl_driver.prediction.stored import StoredResult, open_result
+from metisfl_driver.prediction.working_folder import working_folder
 from metisfl_learner.exits import DataError
 from metisfl_learner.learner import Learner
 from metisfl_learner.prediction import NewExample, Predictor, TrainedModel
@@ -46,6 +48,57 @@ _ROWS_IN_BATCH = 8192
 _EXAMPLES_IN_BATCH = 32
 _SUM_TOLERANCE = 0.02
 """How far the probabilities of an example may be from a sum of 1. Those of 16 bits are that inexact."""
+
+
+@dataclass(frozen=True)
+class ModelRequest:
+    """Says which model to load."""
+
+    result: StoredResult
+    parameters: Mapping[str, str]
+    """The parameters that override those of the run."""
+
+    analysis: str | None = None
+    is_current: bool = False
+    """Whether today's code is used even if the run has a copy."""
+
+    @property
+    def coverage_note(self) -> str | None:
+        """The note for whoever sees the run's metrics, if these lack some held-out examples."""
+        coverage = self.result.provenance.coverage
+        return f"note: the run has measured metrics of this version only {coverage}" if coverage else None
+
+
+@contextmanager
+def opened_request(
+    run: str | os.PathLike[str],
+    parameters: Mapping[str, str] | None,
+    analysis: str | None,
+    project: str | os.PathLike[str] | None,
+    key: str | os.PathLike[str] | None,
+    *,
+    is_current: bool,
+) -> Iterator[ModelRequest]:
+    """Yield the request for the arguments of `metisfl.predict`. Raises PredictionError."""
+    with open_result(Path(run), Path(project) if project else None, Path(key) if key else None) as result:
+        yield ModelRequest(result, dict(parameters or {}), analysis, is_current)
+
+
+@dataclass(frozen=True)
+class Description:
+    """What is known about a model outside of the process that runs it."""
+
+    classes: Sequence[str]
+    labels: Sequence[Any]
+    """The classes with the types that predictions have."""
+
+    held_out: Mapping[str, float]
+    noun: str
+    """What the model calls an example."""
+
+    target: str | None
+    inputs: Mapping[str, Mapping[str, Any]]
+    """The declaration of each column that the model reads."""
 
 
 @dataclass(frozen=True)
@@ -99,11 +152,14 @@ class TableModel:
 
     why_no_scores: str = ""
     source: Source | None = None
-    noun = "row"
 
     @property
-    def target(self) -> str | None:
-        return self.reader.target
+    def description(self) -> Description:
+        columns = self.reader.input_columns
+        inputs = {each.name: each.model_dump(mode="json", by_alias=True, exclude_none=True) for each in columns}
+        return Description(
+            list(self.classes), list(self.labels), dict(self.held_out), "row", self.reader.target, inputs
+        )
 
     @property
     def labels(self) -> Sequence[Any]:
@@ -116,13 +172,16 @@ class TableModel:
         numbers = list(map(float if "." in "".join(self.classes) else int, self.classes))
         return numbers if len(set(numbers)) == len(numbers) else self.classes
 
-    def batches(self, data: Any, *, labelled: bool) -> Iterator[Batch]:
+    def batches(self, data: GivenData, *, labelled: bool) -> Iterator[Batch]:
         from metisfl_learner.tables.new_rows import identifying_columns
 
-        if isinstance(data, list | tuple):
+        if isinstance(data, list):
             raise PredictionError("this model reads one table at a time")
-        if isinstance(data, np.ndarray | Mapping):
-            raise PredictionError("this model needs the path of a table, or a pandas DataFrame with the columns' names")
+        if data is None:
+            raise PredictionError(
+                "this model needs the path of a table, or a pandas DataFrame with the columns' names, or records that "
+                "have one value for each column"
+            )
         if labelled and self.why_no_scores:
             raise PredictionError(f"the model cannot be scored, because {self.why_no_scores}")
         notify = self.reader.notify
@@ -157,8 +216,10 @@ class ExampleModel:
     held_out: Mapping[str, float]
     notify: Notify
     source: Source
-    noun = "example"
-    target = None
+
+    @property
+    def description(self) -> Description:
+        return Description(list(self.classes), list(self.labels), dict(self.held_out), "example", None, {})
 
     @property
     def labels(self) -> Sequence[Any]:
@@ -166,21 +227,21 @@ class ExampleModel:
         given = self.source.predictor.classes
         return self.classes if given is None else [np.asarray(label).item() for label in given]
 
-    def batches(self, data: Any, *, labelled: bool) -> Iterator[Batch]:
-        paths = data if isinstance(data, list | tuple) else [data]
-        if not all(isinstance(path, str | PathLike) for path in paths):
+    def batches(self, data: GivenData, *, labelled: bool) -> Iterator[Batch]:
+        if not isinstance(data, list | GivenPath):
             raise PredictionError("this model reads files or folders, so the data must be their paths")
+        paths = data if isinstance(data, list) else [data]
         if missing := [str(path) for path in paths if not Path(path).exists()]:
             raise PredictionError(f"{missing[0]} does not exist")
         examples = self._examples(paths, labelled=labelled)
         while batch := list(islice(examples, _EXAMPLES_IN_BATCH)):
-            names = [str(example.name) for example in batch]
+            names = [example.name for example in batch]
             targets = np.array([self._target(example) for example in batch]) if labelled else None
             with explained("the predictor"):
                 outputs = self.predict([example.input for example in batch])
             yield Batch({"example": names}, checked_outputs(outputs, self.classes, "", names), targets)
 
-    def _examples(self, paths: Sequence[Any], *, labelled: bool) -> Iterator[NewExample]:
+    def _examples(self, paths: Sequence[GivenPath], *, labelled: bool) -> Iterator[NewExample]:
         unlabelled = 0
         for path in paths:
             with explained(f"reading {path}"):
@@ -189,7 +250,7 @@ class ExampleModel:
                     if labelled and example.target is None:
                         unlabelled += 1
                     else:
-                        yield example
+                        yield example._replace(name=path.as_given(str(example.name)))
         if unlabelled:
             self.notify(f"left out {plural(unlabelled, 'example')} without a true answer")
 
@@ -210,32 +271,27 @@ Model = TableModel | ExampleModel
 
 
 @contextmanager
-def load_model(
-    result: StoredResult,
-    parameters: Mapping[str, str],
-    analysis: str | None,
-    notify: Notify,
-    *,
-    is_current: bool,
-    data: Sequence[Path] = (),
-) -> Iterator[Model]:
-    """Yield the model of a result. `parameters` override those of the run. Raises PredictionError.
+def load_model(request: ModelRequest, reads: FileReads) -> Iterator[Model]:
+    """Yield a model. Raises PredictionError.
 
-    With `is_current`, today's code is used even if the run has a copy. `data` has the paths that the model will read.
+    The block has other modules, and may have another working folder. Only a process that belongs to the project may
+    therefore call this.
     """
+    result, parameters, notify = request.result, request.parameters, reads.notify
     if result.model is None:
-        yield _trees(result, parameters, analysis, notify)
+        yield _trees(result, parameters, request.analysis, notify)
         return
-    if analysis is not None:
+    if request.analysis is not None:
         raise PredictionError(f"{result.name} is a trained model, and has no analyses; omit --analysis")
     if result.settings.entrypoint == SCRIPT:
         raise PredictionError(
             "the model was trained by a script, and only that script can build it. Load the weights into the script's "
             f"model: model.load_state_dict(safetensors.torch.load_file({str(result.model)!r}))"
         )
-    trained = _trained_model(result, result.model, parameters, notify)
-    is_kept = bool(result.settings.code.files) and not is_current
-    with _code_of(result, data, notify, is_kept=is_kept):
+    trained = _trained_model(result, result.model, notify)
+    is_kept = bool(result.settings.code.files) and not request.is_current
+    with _code_of(result, reads, is_kept=is_kept), working_folder(reads, trained.parameters) as of_run, reads.applied():
+        trained = replace(trained, parameters={**of_run, **parameters})
         learner_class, predictor = _create_predictor(result, trained, is_kept=is_kept)
         if predictor.classes is not None:
             trained = replace(trained, classes=[str(name) for name in predictor.classes])
@@ -285,7 +341,7 @@ def read_weights(result: StoredResult, notify: Notify) -> model_files.Model:
     return weights
 
 
-def _trained_model(result: StoredResult, file: Path, given: Mapping[str, str], notify: Notify) -> TrainedModel:
+def _trained_model(result: StoredResult, file: Path, notify: Notify) -> TrainedModel:
     weights = read_weights(result, notify)
     try:
         stored = read_preparation(file)
@@ -294,17 +350,15 @@ def _trained_model(result: StoredResult, file: Path, given: Mapping[str, str], n
         raise PredictionError(str(error)) from error
     parameters = next(iter(result.settings.parameters.values()), {})
     classes = preparation.classes if preparation else list(weights.input_names.names("classes"))
-    return TrainedModel(weights, {**parameters, **given}, classes, preparation)
+    return TrainedModel(weights, parameters, classes, preparation)
 
 
-def _code_of(
-    result: StoredResult, data: Sequence[Path], notify: Notify, *, is_kept: bool
-) -> AbstractContextManager[None]:
+def _code_of(result: StoredResult, reads: FileReads, *, is_kept: bool) -> AbstractContextManager[None]:
     # A run's folder has the files of a ConfigMap, and the class of a notebook.
     folder = result.provenance.folder
     own = [folder.source] if folder and folder.source.is_dir() else []
-    expected = [absolute_path(path) for path in (*data, *own, result.model) if path]
-    reads = FileReads(notify, expected=expected, watched=[absolute_path(result.project), Path.cwd()])
+    reads.expected |= {absolute_path(path) for path in (*own, result.model) if path}
+    reads.watched = [absolute_path(result.project), Path.cwd()]
     if not is_kept:
         return current_code(result.provenance, result.settings.entrypoint, [*own, result.project], reads)
     is_project = any((result.project / name).is_file() for name in result.settings.code.files)

@@ -19,8 +19,7 @@ from metisfl.display.formatting import printable
 from metisfl.host.files import replacing
 from metisfl.tables.csv_writing import BYTE_ORDER_MARK, csv_lines
 from metisfl_driver.prediction import PredictionError
-from metisfl_driver.prediction.confined import ConfinedModel
-from metisfl_driver.prediction.models import Batch, Model, prediction_headings
+from metisfl_driver.prediction.models import Batch, Description, prediction_headings
 
 _FIRST_HEADINGS = (b'"row",', b'"example",')
 
@@ -100,7 +99,7 @@ def collect(batches: Iterable[Batch], classes: Sequence[str]) -> dict[str, NDArr
     return {heading: np.concatenate(arrays) for heading, arrays in parts.items()}
 
 
-def with_labels(columns: dict[str, NDArray[Any]], model: Model | ConfinedModel, data: Any) -> dict[str, NDArray[Any]]:
+def with_labels(columns: dict[str, NDArray[Any]], model: Description, data: Any) -> dict[str, NDArray[Any]]:
     """Give the predicted classes, and the true ones if they were copied, the type that they have in the data."""
     target = model.target
     has_texts = target in getattr(data, "columns", ()) and any(isinstance(cell, str) for cell in data[target])

@@ -4,36 +4,33 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Generator, Iterator, Mapping
-from contextlib import closing, contextmanager
-from dataclasses import dataclass, field, replace
+import threading
+from collections.abc import Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any, TextIO
-
-from numpy.typing import NDArray
 
 from metisfl.display.formatting import printable
 from metisfl.user_code.script_command import ENTRYPOINT as SCRIPT
 from metisfl.wire.model_files import find_model
-from metisfl_driver.prediction import Notify, PredictionError
+from metisfl_driver.prediction import Notify
+from metisfl_driver.prediction.answers import Answers
+from metisfl_driver.prediction.answers import Predictions as Predictions
 from metisfl_driver.prediction.code import code_for_program
-from metisfl_driver.prediction.confined import ConfinedModel, Request, confined_model, confinement_of
-from metisfl_driver.prediction.models import Batch, Model
-from metisfl_driver.prediction.output import check_output, collect, with_labels, write_csv, write_lines
-from metisfl_driver.prediction.scores import Scores, score_classes, score_numbers
-from metisfl_driver.prediction.stored import Provenance, open_result
+from metisfl_driver.prediction.confined import confinement_of
+from metisfl_driver.prediction.given_data import GivenData, given_data, paths_of
+from metisfl_driver.prediction.models import ModelRequest, load_model, opened_request
+from metisfl_driver.prediction.output import check_output
+from metisfl_driver.prediction.process import Launch, Listener, SharedProcess, load_here
+from metisfl_driver.prediction.reads import FileReads, absolute_path
+from metisfl_driver.prediction.scores import Scores
+from metisfl_driver.prediction.stored import Provenance
 
+_process = SharedProcess()
+"""All calls share one child, which imports the frameworks once. Each call loads its model anew."""
 
-@dataclass(frozen=True)
-class Predictions:
-    """What `predict` returns."""
-
-    examples: int
-    """The number of rows or other examples that have got a prediction."""
-
-    columns: Mapping[str, NDArray[Any]] = field(default_factory=dict, repr=False)
-    """Without `output`: the columns of the CSV file, by their headings. You can pass them to `pandas.DataFrame`.
-    Classes such as 0 and 1 are numbers, unless the DataFrame that you have passed has them as texts."""
+_open_model_lock = threading.RLock()
 
 
 def predict(
@@ -63,22 +60,11 @@ def predict(
     - `threshold`: the probability from which the second of two classes is predicted. By default, the more probable
       class is.
 
-    Notes and warnings go to standard error. Raises PredictionError, and then leaves a CSV file unchanged.
+    Each call loads the model in a child process, and threads take turns. For many calls, use `load`. Notes and warnings
+    go to standard error. Raises PredictionError, and then leaves a CSV file unchanged.
     """
-    if isinstance(output, str | os.PathLike):
-        check_output(Path(output), data)
-    with (
-        _opened(run, data, parameters, analysis, project, key, is_current=current_code, labelled=False) as model,
-        closing(_batches(model, data, threshold, labelled=False)) as batches,
-    ):
-        if threshold is not None and len(model.classes) == 2:
-            _notifier()(f"predicting {model.classes[1]!r} from a probability of {threshold:g}")
-        if output is None:
-            columns = with_labels(collect(batches, model.classes), model, data)
-            return Predictions(len(columns["prediction"]), columns)
-        if isinstance(output, str | os.PathLike):
-            return Predictions(write_csv(batches, model.classes, Path(output)))
-        return Predictions(write_lines(batches, model.classes, output))
+    request = opened_request(run, parameters, analysis, project, key, is_current=current_code)
+    return predict_once(request, data, output, threshold, owns_process=False)
 
 
 def evaluate(
@@ -95,28 +81,17 @@ def evaluate(
     """Score the result of a run on labelled data, as `metisfl evaluate` does. **This executes the run's code.** The
     arguments are those of `predict`. A table needs the target column, and a folder of images a subfolder for each
     class. Raises PredictionError."""
-    with (
-        _opened(run, data, parameters, analysis, project, key, is_current=current_code, labelled=True) as model,
-        closing(_batches(model, data, threshold, labelled=True)) as batches,
-    ):
-        scores = score_classes(batches, model.classes) if model.classes else score_numbers(batches)
-        held_out = model.held_out
-        errors = [metrics["rmse"] for metrics in (scores.metrics, held_out) if "rmse" in metrics]
-        if errors and max(errors) > 10 * min(errors):
-            _notifier()(
-                "note: this rmse and the run's differ more than tenfold; they are not comparable if the learner "
-                "transforms its target, or if this data has another unit"
-            )
-        if threshold not in (None, 0.5):
-            held_out = {name: held_out[name] for name in ("auc", "loss", "log_loss") if name in held_out}
-        return replace(scores, held_out=held_out, threshold=threshold)
+    request = opened_request(run, parameters, analysis, project, key, is_current=current_code)
+    return evaluate_once(request, data, threshold, owns_process=False)
 
 
 @contextmanager
 def open_model(run: str | os.PathLike[str], *, current_code: bool = False) -> Iterator[Path]:
     """Yield the file that `find_model` returns, and let the `with` block import the code that made this model.
     **This executes the run's code.** Import the project's modules inside of the block. There, `open` also reads the
-    run's copy of each settings file, in all threads.
+    run's copy of each settings file, in all threads. A library that opens such a file in its own way may read today's,
+    so each file that differs is named. The block changes `sys.path` and `sys.modules`, and another thread's
+    `open_model` waits for its end.
 
     If the run has no copy of its code, or if `current_code` is true, the block imports today's code, with a warning
     if that differs or cannot be checked.
@@ -127,49 +102,61 @@ def open_model(run: str | os.PathLike[str], *, current_code: bool = False) -> It
         _notifier()("warning: this program runs the study's code without the site's confinement")
     provenance = Provenance.of_model(file)
     entrypoint = provenance.entrypoint or SCRIPT  # Unknown code cannot be compared, as that of a script cannot.
-    with code_for_program(provenance, entrypoint, _notifier(), is_current=current_code, option="current_code=True"):
+    code = code_for_program(provenance, entrypoint, _notifier(), is_current=current_code, option="current_code=True")
+    with _open_model_lock, code:
         yield file
 
 
-@contextmanager
-def _opened(
-    run: str | os.PathLike[str],
+def predict_once(
+    request: AbstractContextManager[ModelRequest],
     data: Any,
-    parameters: Mapping[str, str] | None,
-    analysis: str | None,
-    project: str | os.PathLike[str] | None,
-    key: str | os.PathLike[str] | None,
+    output: str | os.PathLike[str] | TextIO | None,
+    threshold: float | None,
     *,
-    is_current: bool,
-    labelled: bool,
-) -> Iterator[Model | ConfinedModel]:
+    owns_process: bool,
+) -> Predictions:
+    """Do the work of `predict`. If the project `owns_process`, as a command does, the model needs no child process."""
+    if isinstance(output, str | os.PathLike):
+        check_output(Path(output), data)
+        output = Path(output).absolute()
+    given = given_data(data)
+    with request as opened, _answers(opened, given, labelled=False, owns_process=owns_process) as answers:
+        return answers.predict(given, output, threshold, original=data)
+
+
+def evaluate_once(
+    request: AbstractContextManager[ModelRequest], data: Any, threshold: float | None, *, owns_process: bool
+) -> Scores:
+    """Do the work of `evaluate`. See `predict_once`."""
+    given = given_data(data)
+    with request as opened, _answers(opened, given, labelled=True, owns_process=owns_process) as answers:
+        return answers.evaluate(given, threshold)
+
+
+@contextmanager
+def _answers(request: ModelRequest, data: GivenData, *, labelled: bool, owns_process: bool) -> Iterator[Answers]:
     notify = _notifier()
-    with open_result(Path(run), Path(project) if project else None, Path(key) if key else None) as result:
-        notify(f"using {result.name}")
-        if labelled and result.provenance.coverage:
-            notify(f"note: the run has measured metrics of this version only {result.provenance.coverage}")
-        request = Request(result, dict(parameters or {}), analysis, is_current, data, labelled)
-        confinement = confinement_of(result.model)
-        with confined_model(request, confinement, notify) if confinement else request.load(notify) as model:
-            yield model
+    notify(f"using {request.result.name}")
+    if labelled and request.coverage_note:
+        notify(request.coverage_note)
 
+    confinement = confinement_of(request.result.model)
+    if owns_process and confinement is None:
+        with load_model(request, FileReads(notify, data=set(map(absolute_path, paths_of(data))))) as model:
+            yield Answers(model.description, model.batches, notify)
+        return
 
-def _batches(
-    model: Model | ConfinedModel, data: Any, threshold: float | None, *, labelled: bool
-) -> Generator[Batch, None, None]:
-    """Yield the model's batches. Raises PredictionError if there are none, or if the threshold does not fit."""
-    if threshold is not None and not 0 <= threshold <= 1:
-        raise PredictionError(f"the threshold is {threshold:g}; it must be a probability from 0 to 1")
-    if threshold is not None and len(model.classes) != 2:
-        predicts = f"has {len(model.classes)}" if model.classes else "predicts numbers"
-        raise PredictionError(f"a threshold needs a model with two classes, and this one {predicts}")
-    is_empty = True
-    for batch in model.batches(data, labelled=labelled):
-        is_empty = False
-        yield replace(batch, threshold=threshold)
-    if is_empty:
-        name = data if isinstance(data, str | os.PathLike) else "the data"
-        raise PredictionError(f"{name} has no {model.noun}{' with a true answer to score' if labelled else ''}")
+    listener = Listener(notify, lambda text: print(text, end="", file=sys.stderr))
+    launch = Launch(confinement=confinement, data=paths_of(data)) if confinement else Launch.like_this_program()
+    with _process.reserved(launch) as process:
+        try:
+            description = process.load(load_here(request), listener)
+            yield Answers(description, partial(process.batches, listener=listener), notify)
+        finally:
+            if confinement:
+                process.stop()
+            elif process.is_running and process.description is not None:
+                process.unload(listener)
 
 
 def _notifier() -> Notify:

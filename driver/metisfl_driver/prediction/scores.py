@@ -47,6 +47,9 @@ class Scores:
     threshold: float | None = None
     """The threshold that was given. `held_out` then lacks the metrics that depend on it."""
 
+    notes: Sequence[str] = field(default=(), repr=False, compare=False)
+    """From a `LoadedModel`: what `metisfl evaluate` would print about this data, such as the rows that it left out."""
+
     def as_json(self) -> dict[str, Any]:
         """Return what `metisfl evaluate --json` prints."""
         return {

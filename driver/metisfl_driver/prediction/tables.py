@@ -5,21 +5,24 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import cached_property, partial
 from typing import Any
 
 import numpy as np
 
 from metisfl.spec.derived import Recipe
-from metisfl.spec.table import ColumnSpec
+from metisfl.spec.table import ColumnSpec, comparable
 from metisfl.tables.preparation import is_missing
 from metisfl.text import listed, plural
 from metisfl_driver.prediction import Notify, PredictionError
 from metisfl_driver.prediction.far_inputs import FarInputs, Moments
+from metisfl_driver.prediction.given_data import Examples
+from metisfl_learner.tables.cells import Cells, Sheet
 from metisfl_learner.tables.clipping import clip, without_bounds
 from metisfl_learner.tables.derivation import Derivation
 from metisfl_learner.tables.errors import TableError, shown
 from metisfl_learner.tables.options import PREFIX, FileOptions
-from metisfl_learner.tables.reading import TableRows, name_of, read_pieces
+from metisfl_learner.tables.reading import TableRows, name_of, read_examples, read_pieces
 from metisfl_learner.tables.splitting import EVALUATE_ON
 
 _MANY_ROWS = 10
@@ -46,6 +49,12 @@ class TableReader:
     moments: Mapping[str, Moments] = field(default_factory=dict)
 
     @property
+    def input_columns(self) -> list[ColumnSpec]:
+        """The columns of a file from which the inputs are read or derived."""
+        behind = self.recipe.behind(self.inputs)
+        return [column for column in self.recipe.table.columns if column.name in behind]
+
+    @cached_property
     def file_options(self) -> FileOptions:
         parameters = {name: value for name, value in self.parameters.items() if name != EVALUATE_ON}
         try:
@@ -53,10 +62,17 @@ class TableReader:
         except TableError as error:
             raise PredictionError(f"{error}{self._advice(str(error))}") from None
 
+    @cached_property
+    def _options_without_summaries(self) -> FileOptions:
+        return replace(self.file_options, summaries="none")
+
+    @cached_property
+    def _recipe_without_where(self) -> Recipe:
+        return Recipe(table=self.recipe.table, derived=self.recipe.derived)
+
     def all_rows(self, source: Any) -> Iterator[TableRows]:
         """Yield every row, with the columns that the model does not read."""
-        without_where = Recipe(table=self.recipe.table, derived=self.recipe.derived)
-        for rows, _ in self._pieces(source, without_where, target=None):
+        for rows, _ in self._pieces(source, self._recipe_without_where, target=None):
             yield rows
 
     def labelled_rows(self, source: Any) -> Iterator[TableRows]:
@@ -91,11 +107,18 @@ class TableReader:
         far = FarInputs({name: self.moments[name] for name in self.inputs if name in self.moments})
         invalid: list[str] = []
         empty, rows_read = [column.name for column in tolerant], 0
+        if isinstance(source, Examples):
+            source_name = source.name
+            options = self._options_without_summaries
+            read = partial(read_examples, self._sheet_of(source, tolerant), source_name)
+        else:
+            source_name = name_of(source)
+            options = self.file_options
+            read = partial(read_pieces, source)
         try:
-            pieces = read_pieces(
-                source,
+            pieces = read(
                 [*without_bounds(tolerant), *strict],
-                self.file_options,
+                options,
                 lambda text: self.notify(f"warning: {text}"),
                 others=[*recipe.columns, recipe.table.person],
                 lenient=behind_inputs,
@@ -116,12 +139,28 @@ class TableReader:
             raise PredictionError(f"{error}{self._advice(str(error))}") from None
         changes = [_describe_change(recipe.columns[name], count, unknown.get(name)) for name, count in clipped.items()]
         for finding in (*changes, *far.findings()):
-            self.notify(f"warning: {name_of(source)}: {finding}")
+            self.notify(f"warning: {source_name}: {finding}")
         if empty and rows_read >= _MANY_ROWS:
-            where = f"{name_of(source)} has no value in {listed([repr(name) for name in empty])}"
+            where = f"{source_name} has no value in {listed([repr(name) for name in empty])}"
             self.notify(f"warning: {where}; the model gets a missing value for every row")
         if invalid:
             self.notify(f"warning: derived values that are not valid were replaced; at least {'; '.join(invalid)}")
+
+    def _sheet_of(self, examples: Examples, inputs: Sequence[ColumnSpec]) -> Sheet:
+        """Return the cells of rows from memory, and name the inputs that records have left out.
+
+        A column that all records lack is refused later, as in a file, unless the records have no key at all.
+        """
+        sheet = examples.sheet
+        headings = [
+            self.file_options.of(column.name).heading or column.name for column in inputs if not column.optional
+        ]
+        omitted = set(map(comparable, examples.omitted if sheet.headings else headings))
+        if lacking := [repr(heading) for heading in headings if omitted and comparable(heading) in omitted]:
+            self.notify(f"warning: a record lacks {listed(lacking)}; the model gets a missing value there")
+        if sheet.headings:
+            return sheet
+        return replace(sheet, headings=headings, columns=[Cells.of([None] * len(sheet.rows))] * len(headings))
 
     def _advice(self, message: str) -> str:
         """Return a further line for an error that reading options may have caused, or may solve."""

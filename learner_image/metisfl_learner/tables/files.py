@@ -29,7 +29,10 @@ _WORKBOOK_FACTOR = 4
 
 
 def open_sheet(source: Any, request: ReaderArguments) -> Sheet:
-    """Read the cells of `source`, which is a path or a pandas DataFrame. Raises TableError."""
+    """Read the cells of `source`, which is a path, a pandas DataFrame or its cells. Raises TableError."""
+    if isinstance(source, Sheet):
+        request.check(source.headings)
+        return source.without_empty_rows()
     if isinstance(source, pd.DataFrame):
         return frames.read_frame(source, request).without_empty_rows()
     path = Path(source)

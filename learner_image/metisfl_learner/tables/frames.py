@@ -27,13 +27,18 @@ _PLAIN_NUMBER = re.compile(r"-?(0|[1-9]\d{0,14})(\.\d+)?")
 
 def read_frame(frame: Any, request: ReaderArguments) -> Sheet:
     """Return the cells of a pandas DataFrame. Raises TableError."""
+    sheet = sheet_of(frame)
+    request.check(sheet.headings)
+    return sheet
+
+
+def sheet_of(frame: Any) -> Sheet:
+    """Return the cells of a pandas DataFrame, whatever its headings are."""
     # A named index becomes a column.
     if any(name is not None and name not in frame.columns for name in frame.index.names):
         frame = frame.reset_index()
-    headings = list(map(str, frame.columns))
-    request.check(headings)
-    columns = [_cells(frame.iloc[:, index]) for index in range(frame.shape[1])]
-    return Sheet(headings, columns, np.arange(len(frame)) + 1)
+    columns = [_cells(series) for _, series in frame.items()]
+    return Sheet(list(map(str, frame.columns)), columns, np.arange(len(frame)) + 1)
 
 
 def _cells(series: Any) -> Cells:

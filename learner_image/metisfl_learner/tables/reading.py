@@ -135,6 +135,24 @@ def read_pieces(
             raise TableError(_NO_ROWS)
 
 
+def read_examples(
+    sheet: Sheet,
+    name: str,
+    columns: Sequence[ColumnSpec],
+    options: FileOptions,
+    log: Callable[[str], None],
+    *,
+    others: Sequence[str | None] = (),
+    lenient: Collection[str] = (),
+    keep_unused: bool = False,
+) -> Iterator[TableRows]:
+    """Read like `read_pieces`, but take each row for an example, even if it is empty or looks like a note."""
+    reader = _RowReader(name, columns, options, log, others, lenient, keep_unused)
+    with naming(name):
+        reader.request.check(sheet.headings)
+        yield reader.rows_of(sheet)
+
+
 @dataclass
 class _RowReader:
     """Converts the cells of one table, which may come in several pieces. See `read_rows` for the fields."""
@@ -176,15 +194,16 @@ class _RowReader:
     def rows_of(self, sheet: Sheet, identify: Identify | None = None) -> TableRows:
         """Convert the whole table, or its next piece. Raises TableError."""
         present = _required_columns(self.columns, self._column_options, sheet.headings)
-        position = partial(_position, sheet.headings, self.options)
-        numeric = {column.name: sheet.columns[position(column.name)] for column in present if column.is_number}
+        found = positions_of([self.options.of(column.name) for column in present], sheet.headings)
+        positions = {column.name: position for column, position in zip(present, found, strict=True)}
+        numeric = {column.name: sheet.columns[positions[column.name]] for column in present if column.is_number}
         if self.is_in_pieces:
             sheet = self._with_one_decimal_mark(sheet, numeric)
         converted = _declared_columns(sheet, present, self.request, self.lenient)
 
         # A digest does not depend on whether a column is declared as a date.
         undated = {column.name: converted[column.name] for column in present if column.type is not ColumnType.DATE}
-        digests = identify(sheet, undated, position) if identify else None
+        digests = identify(sheet, undated, partial(_position, sheet.headings, self.options)) if identify else None
 
         absent = {
             column.name: _all_missing(column, len(sheet.rows))
@@ -195,10 +214,14 @@ class _RowReader:
             self.note(f"it lacks these optional columns: {', '.join(map(repr, absent))}")
         unknown = {}
         for column in present:
-            if column.values and column.name in self.lenient and (found := converted[column.name] == UNKNOWN).any():
-                unknown[column.name] = sheet.columns[position(column.name)].all_texts()[found.argmax()]
+            if (
+                column.values
+                and column.name in self.lenient
+                and (is_unknown := converted[column.name] == UNKNOWN).any()
+            ):
+                unknown[column.name] = sheet.columns[positions[column.name]].all_texts()[is_unknown.argmax()]
         # A time stamp often identifies a row, so it is kept beside a prediction although its parts are used.
-        used = [position(column.name) for column in present if not column.parts]
+        used = [positions[column.name] for column in present if not column.parts]
         return TableRows(
             self.name,
             {**converted, **absent},

@@ -118,7 +118,8 @@ def confined_variables(around: Mapping[str, str], own: Mapping[str, str]) -> dic
 def run_confined(confinement: Confinement, scratch: Path, command: Sequence[str]) -> int:
     """Run a command that has no network and can write only `scratch`, and return its exit status.
 
-    None of its processes is left afterwards. Raises ConfinementError and OSError.
+    It reads this process's standard input, and none of its processes is left afterwards. Raises ConfinementError and
+    OSError.
     """
     machine = probe()
     check_accepted(machine.gaps, confinement.accepted_gaps, f"acceptedGaps in {CONFINEMENT_FILE}")
@@ -139,7 +140,9 @@ def run_confined(confinement: Confinement, scratch: Path, command: Sequence[str]
         kernel.prctl(kernel.SET_CHILD_SUBREAPER, 1)
     signal.pthread_sigmask(signal.SIG_BLOCK, FORWARDED)
     if (child := os.fork()) == 0:
+        requests = os.dup(0)
         _enter(sandbox)
+        os.dup2(requests, 0)
         os.execve(command[0], list(command), variables)
     return _wait(child)
 

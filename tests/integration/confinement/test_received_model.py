@@ -94,6 +94,10 @@ def test_the_result_and_its_code_are_used_after_a_study_and_after_a_join(tmp_pat
         shutil.copy(tmp_path / "one" / "best.safetensors", missed_the_end)
         assert list(metisfl.predict(missed_the_end, new).columns["prediction"]) == [20, 40]
     assert metisfl.evaluate(tmp_path / "confined" / "out", new).metrics["rmse"] == 0
+    other = tmp_path / "other.txt"
+    other.write_text("3\n")
+    with metisfl.load(folder) as model:
+        assert [list(model.predict(file).columns["prediction"]) for file in (new, other)] == [[20, 40], [60]]
     assert outside.exists() == ("Files" in gaps)
     assert list(metisfl.predict(tmp_path / "plain" / "out", new).columns["prediction"]) == [20, 40]
     assert outside.exists()

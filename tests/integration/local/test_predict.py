@@ -23,9 +23,10 @@ from tests.support.table_template import with_plain_network
 from tests.support.waiting import HANG_SECONDS
 
 PEAK_MEMORY = """
-import metisfl, sys
+import metisfl, os, sys
 metisfl.predict(*sys.argv[1:])
-print(open("/proc/self/status").read())
+for process in ["self", *open(f"/proc/self/task/{os.getpid()}/children").read().split()]:
+    print(open(f"/proc/{process}/status").read())
 """
 
 
@@ -58,7 +59,7 @@ def peak_mebibytes(folder: Path, rows: int) -> float:
     ).stdout
     with (folder / "out.csv").open() as written:
         assert sum(1 for _ in written) == rows + 1
-    return int(re.findall(r"VmHWM:\s*(\d+)", status)[0]) / 1024
+    return sum(map(int, re.findall(r"VmHWM:\s*(\d+)", status))) / 1024
 
 
 @pytest.mark.slow

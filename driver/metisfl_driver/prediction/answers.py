@@ -1,0 +1,104 @@
+"""What `predict` and `evaluate` make of a model's batches, in whichever process the model runs."""
+
+from __future__ import annotations
+
+import math
+import os
+from collections.abc import Generator, Iterator, Mapping, Sequence
+from contextlib import closing
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any, Protocol, TextIO
+
+from numpy.typing import NDArray
+
+from metisfl_driver.prediction import Notify, PredictionError
+from metisfl_driver.prediction.given_data import GivenData, GivenPath
+from metisfl_driver.prediction.models import Batch, Description
+from metisfl_driver.prediction.output import collect, with_labels, write_csv, write_lines
+from metisfl_driver.prediction.scores import Scores, score_classes, score_numbers
+
+
+@dataclass(frozen=True)
+class Predictions:
+    """What `predict` returns."""
+
+    examples: int
+    """The number of rows or other examples that have got a prediction."""
+
+    columns: Mapping[str, NDArray[Any]] = field(default_factory=dict, repr=False)
+    """Without `output`: the columns of the CSV file, by their headings. You can pass them to `pandas.DataFrame`.
+    Classes such as 0 and 1 are numbers, unless the DataFrame that you have passed has them as texts."""
+
+    notes: Sequence[str] = field(default=(), repr=False)
+    """From a `LoadedModel`: what `metisfl predict` would print about this data, such as its unknown categories."""
+
+    @property
+    def records(self) -> list[dict[str, Any]]:
+        """The same values as in `columns`, with one dictionary for each example. They can be written as JSON."""
+        columns = [map(_none_if_missing, values.tolist()) for values in self.columns.values()]
+        return [dict(zip(self.columns, values, strict=True)) for values in zip(*columns, strict=True)]
+
+
+class Batches(Protocol):
+    def __call__(self, data: GivenData, *, labelled: bool) -> Iterator[Batch]: ...
+
+
+@dataclass(frozen=True)
+class Answers:
+    """Writes or scores the predictions of a model. The methods raise PredictionError."""
+
+    model: Description
+    batches: Batches
+    notify: Notify
+
+    def predict(
+        self, data: GivenData, output: Path | TextIO | None, threshold: float | None, *, original: Any = None
+    ) -> Predictions:
+        """Write the predictions to `output`, or return them. `original` is the data as the caller has passed it."""
+        classes = self.model.classes
+        if threshold is not None and len(classes) == 2:
+            self.notify(f"predicting {classes[1]!r} from a probability of {threshold:g}")
+        with closing(self._batches(data, threshold, labelled=False)) as batches:
+            if output is None:
+                columns = with_labels(collect(batches, classes), self.model, original)
+                return Predictions(len(columns["prediction"]), columns)
+            if isinstance(output, os.PathLike):
+                return Predictions(write_csv(batches, classes, Path(output)))
+            return Predictions(write_lines(batches, classes, output))
+
+    def evaluate(self, data: GivenData, threshold: float | None) -> Scores:
+        classes, held_out = self.model.classes, self.model.held_out
+        with closing(self._batches(data, threshold, labelled=True)) as batches:
+            scores = score_classes(batches, classes) if classes else score_numbers(batches)
+        errors = [metrics["rmse"] for metrics in (scores.metrics, held_out) if "rmse" in metrics]
+        if errors and max(errors) > 10 * min(errors):
+            self.notify(
+                "note: this rmse and the run's differ more than tenfold; they are not comparable if the learner "
+                "transforms its target, or if this data has another unit"
+            )
+        if threshold not in (None, 0.5):
+            held_out = {name: held_out[name] for name in ("auc", "loss", "log_loss") if name in held_out}
+        return replace(scores, held_out=held_out, threshold=threshold)
+
+    def _batches(self, data: GivenData, threshold: float | None, *, labelled: bool) -> Generator[Batch, None, None]:
+        """Yield the model's batches. Raises PredictionError if there are none, or if the threshold does not fit."""
+        classes = self.model.classes
+        if threshold is not None and not 0 <= threshold <= 1:
+            raise PredictionError(f"the threshold is {threshold:g}; it must be a probability from 0 to 1")
+        if threshold is not None and len(classes) != 2:
+            predicts = f"has {len(classes)}" if classes else "predicts numbers"
+            raise PredictionError(f"a threshold needs a model with two classes, and this one {predicts}")
+        is_empty = True
+        for batch in self.batches(data, labelled=labelled):
+            is_empty = False
+            yield replace(batch, threshold=threshold)
+        if is_empty:
+            name = data if isinstance(data, GivenPath) else "the data"
+            raise PredictionError(
+                f"{name} has no {self.model.noun}{' with a true answer to score' if labelled else ''}"
+            )
+
+
+def _none_if_missing(value: Any) -> Any:
+    return None if isinstance(value, float) and math.isnan(value) else value

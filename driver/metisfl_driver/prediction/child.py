@@ -1,0 +1,102 @@
+"""The child process that runs a model's code for a program. It ends when the program closes its standard input."""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import pickle
+import signal
+import sys
+import threading
+from contextlib import ExitStack, suppress
+from dataclasses import asdict
+from functools import partial
+from typing import IO
+
+from metisfl.host.library_defaults import set_library_defaults
+from metisfl.user_code.entrypoints import explain
+from metisfl_driver.prediction import PredictionError
+from metisfl_driver.prediction.given_data import paths_of
+from metisfl_driver.prediction.messages import Load, Predict, encode_batch, receive, send
+from metisfl_driver.prediction.models import Model, load_model
+from metisfl_driver.prediction.reads import FileReads, absolute_path
+
+
+class _Answers(logging.Handler):
+    """Sends messages to the program. As a handler, it turns what the model's code logs or warns of into notes."""
+
+    def __init__(self, pipe: IO[bytes]) -> None:
+        super().__init__(logging.WARNING)
+        self._pipe = pipe
+        self._sending = threading.Lock()
+
+    def send(self, kind: str, content: object = None) -> None:
+        sys.stdout.flush()  # The program reads what was printed when it gets a message.
+        with self._sending:
+            send(self._pipe, json.dumps([kind, content]).encode())
+
+    def emit(self, record: logging.LogRecord) -> None:
+        self.send("note", f"warning: {' '.join(record.getMessage().split())}")
+
+
+def _serve(requests: IO[bytes], answers: _Answers) -> None:
+    """Answer requests. Raises EOFError or BrokenPipeError when the program is gone."""
+    model: Model
+    reads: FileReads
+    with ExitStack() as loaded:
+        while True:
+            message = receive(requests)
+            try:
+                match pickle.loads(message):
+                    case Load() as load:
+                        loaded.close()
+                        _adopt_surroundings(load)
+                        reads = FileReads(partial(answers.send, "note"))
+                        model = loaded.enter_context(load_model(load.request, reads))
+                        answers.send("model", asdict(model.description))
+                    case Predict(data, labelled):
+                        reads.data = set(map(absolute_path, paths_of(data)))
+                        for batch in model.batches(data, labelled=labelled):
+                            answers.send("batch", encode_batch(batch))
+                    case _:
+                        del model
+                        loaded.close()
+            except PredictionError as error:
+                answers.send("error", str(error))
+            except Exception as error:  # noqa: BLE001 - one request must not end the process for the next ones
+                answers.send("error", f"the model raised {explain(error)}")
+            else:
+                answers.send("end")
+
+
+def _adopt_surroundings(load: Load) -> None:
+    """Take the program's working folder and variables, which may have changed since this process started."""
+    with suppress(OSError):
+        os.chdir(load.folder)
+    if load.environment is not None:
+        os.environ.clear()
+        os.environ.update(load.environment)
+    set_library_defaults()
+    # Between two calls, a framework's idle threads would take the processors from the program.
+    os.environ.setdefault("OMP_WAIT_POLICY", "passive")
+
+
+def main() -> None:
+    # The model's code must neither read the requests nor print into the answers.
+    requests = os.fdopen(os.dup(0), "rb", buffering=0)
+    answers = _Answers(os.fdopen(os.dup(1), "wb", buffering=0))
+    os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+    os.dup2(2, 1)
+    logging.getLogger().addHandler(answers)
+    logging.captureWarnings(True)
+    # An exception lets the model remove its temporary folders.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("it was terminated"))
+    try:
+        _serve(requests, answers)
+    except (EOFError, BrokenPipeError):
+        os._exit(0)  # The program waits, and a framework takes a second to shut down.
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,84 @@
+"""The messages between a program and the child process that runs a model's code.
+
+The program sends pickled requests. The child answers in JSON, because confined code is not trusted. It answers each
+request with any number of messages, of which the last is "end" or "error". Both pipes are unbuffered, so that a fork of
+the program inherits neither a half-written message nor the lock of a buffer.
+"""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import IO, Any
+
+import numpy as np
+
+from metisfl_driver.prediction.given_data import GivenData
+from metisfl_driver.prediction.models import Batch, ModelRequest
+
+_LENGTH_BYTES = 8
+_CHUNK_BYTES = 1 << 16
+
+
+@dataclass(frozen=True)
+class Load:
+    """Asks the child to load a model. It answers with the message "model"."""
+
+    request: ModelRequest
+    folder: Path
+    """The working folder of the program."""
+
+    environment: Mapping[str, str] | None
+    """The variables of the program. Confined code does not get them."""
+
+
+@dataclass(frozen=True)
+class Predict:
+    """Asks for the predictions of the loaded model. The child answers with messages "batch"."""
+
+    data: GivenData
+    labelled: bool
+
+
+@dataclass(frozen=True)
+class Unload:
+    """Asks the child to forget the model and its code."""
+
+
+def send(pipe: IO[bytes], message: bytes) -> None:
+    """Write a message to an unbuffered pipe. Raises OSError."""
+    unsent = memoryview(len(message).to_bytes(_LENGTH_BYTES) + message)
+    while unsent:
+        unsent = unsent[pipe.write(unsent) :]
+
+
+def receive(pipe: IO[bytes]) -> bytearray:
+    """Read the next message from an unbuffered pipe. Raises EOFError."""
+    return _read(pipe, int.from_bytes(_read(pipe, _LENGTH_BYTES)))
+
+
+def _read(pipe: IO[bytes], size: int) -> bytearray:
+    content = bytearray()
+    while len(content) < size:
+        if not (chunk := pipe.read(min(size - len(content), _CHUNK_BYTES))):
+            raise EOFError
+        content += chunk
+    return content
+
+
+def encode_batch(batch: Batch) -> dict[str, Any]:
+    return {
+        "identifiers": batch.identifiers,
+        "outputs": base64.b64encode(batch.outputs.tobytes()).decode(),
+        "isFloat32": batch.outputs.dtype == np.float32,
+        "shape": batch.outputs.shape,
+        "targets": None if batch.targets is None else batch.targets.tolist(),
+    }
+
+
+def decode_batch(fields: Mapping[str, Any]) -> Batch:
+    outputs = np.frombuffer(base64.b64decode(fields["outputs"]), "float32" if fields["isFloat32"] else "float64")
+    targets = None if fields["targets"] is None else np.array(fields["targets"])
+    return Batch(fields["identifiers"], outputs.reshape(fields["shape"]), targets)

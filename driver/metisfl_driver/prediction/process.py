@@ -1,0 +1,205 @@
+"""Starts and controls the child process that runs a model's code, so that the calling program stays as it is."""
+
+from __future__ import annotations
+
+import json
+import os
+import pickle
+import subprocess
+import sys
+import threading
+import weakref
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from tempfile import TemporaryFile
+from typing import IO, Any
+
+from metisfl.display.formatting import printable
+from metisfl_driver.prediction import Notify, PredictionError
+from metisfl_driver.prediction.confined import confined_request, sandbox_request
+from metisfl_driver.prediction.given_data import GivenData
+from metisfl_driver.prediction.messages import Load, Predict, Unload, decode_batch, receive, send
+from metisfl_driver.prediction.models import Batch, Description, ModelRequest
+
+_CHILD = "metisfl_driver.prediction.child"
+_STOP_SECONDS = 5
+_SHOWN_LINES = 10
+
+
+@dataclass(frozen=True)
+class Listener:
+    """Gets what the child says beside its answers."""
+
+    notify: Notify
+    show: Callable[[str], object]
+    """A function that gets what the model's code has printed."""
+
+
+@dataclass(frozen=True)
+class Launch:
+    """How a child is started. A child serves only the calls that would start it in the same way."""
+
+    search_path: Sequence[str] = ()
+    """Where the program imports from. Confined code could read these folders, so it does not get them."""
+
+    confinement: Path | None = None
+    data: Sequence[Path] = ()
+    """The paths that a confined child may read."""
+
+    @classmethod
+    def like_this_program(cls) -> Launch:
+        return cls([str(Path(entry).absolute()) for entry in sys.path])
+
+
+class ModelProcess:
+    """A child process with at most one model. One thread at a time may use it. Its methods raise PredictionError."""
+
+    description: Description | None = None
+    """The description of the model that is loaded."""
+
+    def __init__(self, launch: Launch) -> None:
+        self.launch = launch
+        environment = dict(os.environ)
+        if launch.search_path:
+            environment["PYTHONPATH"] = os.pathsep.join(launch.search_path)
+        self._printed = TemporaryFile("a+b", buffering=0)  # noqa: SIM115 - `stop` closes it
+        try:
+            # In a session of its own, the child outlives a Ctrl-C that the program handles.
+            self._child = subprocess.Popen(
+                _command("metisfl_site.confinement" if launch.confinement else _CHILD),
+                bufsize=0,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=self._printed,
+                env=environment,
+                start_new_session=True,
+            )
+        except OSError as error:
+            self._printed.close()
+            raise PredictionError(f"the process for the model's code cannot be started: {error}") from error
+        self.stop = weakref.finalize(self, _stop, self._child, self._printed, os.getpid())
+
+    @property
+    def is_running(self) -> bool:
+        return self._child.poll() is None
+
+    def load(self, load: Load, listener: Listener) -> Description:
+        """Load a model. A confined child can load only one."""
+        if self.launch.confinement is not None:
+            load = Load(confined_request(load.request), load.folder, environment=None)
+            with suppress(OSError):  # The next request shows why the child has ended.
+                assert self._child.stdin is not None
+                sandbox = sandbox_request(load, self.launch.confinement, self.launch.data, _command(_CHILD))
+                self._child.stdin.write(f"{sandbox}\n".encode())
+        (fields,) = self._ask(load, listener)
+        self.description = Description(**fields)
+        return self.description
+
+    def batches(self, data: GivenData, listener: Listener, *, labelled: bool) -> Iterator[Batch]:
+        """Yield the predictions of the loaded model. The child is stopped unless all of them are taken."""
+        yield from map(decode_batch, self._ask(Predict(data, labelled), listener))
+
+    def unload(self, listener: Listener) -> None:
+        self.description = None
+        list(self._ask(Unload(), listener))
+
+    def _ask(self, request: object, listener: Listener) -> Iterator[Any]:
+        """Send a request, and yield the content of its answers."""
+        assert self._child.stdin is not None
+        message = pickle.dumps(request)
+        kind = content = None
+        try:
+            with suppress(OSError):  # Reading shows that the child has ended.
+                send(self._child.stdin, message)
+            while kind not in ("end", "error"):
+                kind, content = self._next_answer()
+                if printed := self._take_printed():
+                    listener.show(printed)
+                if kind == "note":
+                    listener.notify(str(content))
+                elif kind in ("model", "batch"):
+                    yield content
+        finally:
+            if kind not in ("end", "error"):
+                self.stop()  # The next request would get the remaining answers.
+        if kind == "error":
+            raise PredictionError(_printable_lines(str(content).splitlines()))
+
+    def _next_answer(self) -> tuple[str, Any]:
+        assert self._child.stdout is not None
+        try:
+            kind, content = json.loads(receive(self._child.stdout))
+        except (EOFError, ValueError, TypeError):
+            with suppress(subprocess.TimeoutExpired):
+                self._child.wait(_STOP_SECONDS)
+            summary = f"the process that runs the model's code has ended with status {self._child.returncode}"
+            last_lines = self._take_printed().splitlines()[-_SHOWN_LINES:]
+            raise PredictionError(_printable_lines([summary, *last_lines])) from None
+        return kind, content
+
+    def _take_printed(self) -> str:
+        self._printed.seek(0)
+        if printed := self._printed.read():
+            self._printed.truncate(0)
+        return printed.decode(errors="replace")
+
+
+@dataclass
+class _Slot:
+    lock: threading.Lock = field(default_factory=threading.Lock)
+    process: ModelProcess | None = None
+
+
+class SharedProcess:
+    """Lends one ModelProcess to one thread at a time. Each fork of the program gets a process of its own."""
+
+    def __init__(self) -> None:
+        self._slots: dict[int, _Slot] = {}
+
+    @contextmanager
+    def reserved(self, launch: Launch) -> Iterator[ModelProcess]:
+        """Wait for the other threads, and yield a running process. Raises PredictionError."""
+        slot = self._slots.setdefault(os.getpid(), _Slot())
+        with slot.lock:
+            if slot.process is None or slot.process.launch != launch or not slot.process.is_running:
+                if slot.process is not None:
+                    slot.process.stop()
+                slot.process = ModelProcess(launch)
+            yield slot.process
+
+    def stop(self) -> None:
+        """Wait for the other threads, and end the process."""
+        slot = self._slots.setdefault(os.getpid(), _Slot())
+        with slot.lock:
+            if slot.process is not None:
+                slot.process.stop()
+
+
+def load_here(request: ModelRequest) -> Load:
+    """Return the request to load a model in this program's working folder, and with its variables."""
+    return Load(request, Path.cwd(), dict(os.environ))
+
+
+def _command(module: str) -> list[str]:
+    # A server that embeds Python, such as uWSGI, names its own program as the executable.
+    is_python = Path(sys.executable).name.lower().startswith("python")
+    return [sys.executable if is_python else str(Path(sys.exec_prefix, "bin", "python3")), "-P", "-m", module]
+
+
+def _stop(child: subprocess.Popen[bytes], printed: IO[bytes], owner: int) -> None:
+    if os.getpid() != owner:  # A fork of the program leaves the child to its parent.
+        return
+    with child, printed:
+        assert child.stdin is not None
+        child.stdin.close()
+        child.terminate()
+        try:
+            child.wait(_STOP_SECONDS)
+        except subprocess.TimeoutExpired:
+            child.kill()
+
+
+def _printable_lines(lines: Sequence[str]) -> str:
+    return "\n".join(map(printable, lines))
