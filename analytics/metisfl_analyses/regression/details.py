@@ -15,7 +15,7 @@ def requirement(*, masked: bool | None = None) -> str:
 def with_missing_details(result: RegressionResult, spec: AnalysisSpec, *, masked: bool) -> RegressionResult:
     """Return the result of a model that was fitted without the details, with its field `lacks`."""
     lacking = []
-    if result.performance is not None:
+    if spec.reports_performance:
         lacking += ["the Brier score", "exact deciles"]
     if result.terms and result.min_count > 1:
         lacking.append("the check for small cells")
