@@ -179,7 +179,7 @@ def _open_version(context: click.Context, request: _Request, federation: Federat
     from metisfl_cli.run_folders.exported_version import chosen_file, version_lines
     from metisfl_driver.prediction import PredictionError
     from metisfl_driver.prediction.confined import confinement_of
-    from metisfl_driver.prediction.stored import open_result
+    from metisfl_driver.prediction.stored import is_unfinished, open_result
 
     run = request.run
     version = request.version or ("result" if federation is None or request.is_onnx else "final")
@@ -187,7 +187,10 @@ def _open_version(context: click.Context, request: _Request, federation: Federat
         if run.is_dir() and (run / "results.json").exists():
             raise click.UsageError(_ANALYSES)
         is_archive = not run.is_dir() and tarfile.is_tarfile(run)
-        if not is_archive:
+        is_so_far = is_unfinished(run)
+        if is_so_far:
+            version = request.version or "result"
+        elif not is_archive:
             run = chosen_file(run, version if run.is_dir() else request.version)
         result = context.with_resource(open_result(run, request.file, request.key, version))
     except OSError as error:
@@ -201,7 +204,7 @@ def _open_version(context: click.Context, request: _Request, federation: Federat
             "an export would run the study's code without the site's confinement; ask the coordinator for the export "
             f"or, if you trust the code, export from a copy of the folder without {confinement.name}"
         )
-    click.echo(f"exporting {result.name}" if is_archive else "\n".join(version_lines(run)))
+    click.echo(f"exporting {result.name}" if is_archive or is_so_far else "\n".join(version_lines(run)))
     return result
 
 

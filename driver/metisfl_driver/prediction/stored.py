@@ -177,10 +177,13 @@ def open_result(
 
 
 def is_unfinished(path: Path) -> bool:
-    """Return whether a path is the folder of a run whose result is only in its state. Raises RunAccessError."""
+    """Return whether a path is the folder of a run whose result is only in its state. Raises PredictionError."""
     # Code from a site's folder must not escape its confinement by means of a state that it has written itself.
     is_sites_own = _is_learners_own(path.absolute()) or (path / CONFINEMENT_FILE).exists()
-    return path.is_dir() and not is_sites_own and FolderRun(path).has_unsaved_models()
+    try:
+        return path.is_dir() and not is_sites_own and FolderRun(path).has_unsaved_models()
+    except RunAccessError as error:
+        raise PredictionError(str(error)) from error
 
 
 def _result_in_files(path: Path, project: Path | None) -> StoredResult:

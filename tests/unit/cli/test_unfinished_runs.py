@@ -80,6 +80,13 @@ def test_metrics_that_lack_a_site_are_marked(metisfl, source, examples, coverage
         assert (result.provenance.held_out_metrics, result.provenance.coverage) == ({"loss": 0.25}, coverage)
 
 
+@pytest.mark.parametrize(("options", "version"), [([], 2), (["--version", "final"], 3)])
+def test_an_export_takes_the_best_version_so_far(metisfl, options, version):
+    interrupted_run()
+    # The run has no code, so the export ends after it has chosen the version.
+    assert f"exporting version {version} in run (" in metisfl("model", "export", "run", *options).stdout
+
+
 def test_a_model_is_fetched_from_an_archive(metisfl):
     interrupted_run()
     metisfl("export", "./run", "-o", "run.tar")
