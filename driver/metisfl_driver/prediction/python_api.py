@@ -25,7 +25,7 @@ from metisfl_driver.prediction.output import check_output
 from metisfl_driver.prediction.process import Launch, Listener, SharedProcess, load_here
 from metisfl_driver.prediction.reads import FileReads, absolute_path
 from metisfl_driver.prediction.scores import Scores
-from metisfl_driver.prediction.stored import Provenance
+from metisfl_driver.prediction.stored import Provenance, is_unfinished, open_result
 
 _process = SharedProcess()
 """All calls share one child, which imports the frameworks once. Each call loads its model anew."""
@@ -94,17 +94,37 @@ def open_model(run: str | os.PathLike[str], *, current_code: bool = False) -> It
     `open_model` waits for its end.
 
     If the run has no copy of its code, or if `current_code` is true, the block imports today's code, with a warning
-    if that differs or cannot be checked.
+    if that differs or cannot be checked. If an interrupted run has saved no model, its result so far is in a temporary
+    file, which lasts as long as the block.
     Raises FileNotFoundError and PredictionError.
     """
-    file = find_model(run)
-    if confinement_of(file):
-        _notifier()("warning: this program runs the study's code without the site's confinement")
-    provenance = Provenance.of_model(file)
-    entrypoint = provenance.entrypoint or SCRIPT  # Unknown code cannot be compared, as that of a script cannot.
-    code = code_for_program(provenance, entrypoint, _notifier(), is_current=current_code, option="current_code=True")
-    with _open_model_lock, code:
-        yield file
+    notify = _notifier()
+    with _model_file(Path(run), notify) as (file, provenance):
+        if confinement_of(file):
+            notify("warning: this program runs the study's code without the site's confinement")
+        entrypoint = provenance.entrypoint or SCRIPT  # Unknown code cannot be compared, as that of a script cannot.
+        code = code_for_program(provenance, entrypoint, notify, is_current=current_code, option="current_code=True")
+        with _open_model_lock, code:
+            yield file
+
+
+@contextmanager
+def _model_file(run: Path, notify: Notify) -> Iterator[tuple[Path, Provenance]]:
+    """Yield the file that `find_model` returns, or else the result so far of a run that has not ended."""
+    try:
+        file = find_model(run)
+    except FileNotFoundError:
+        if not is_unfinished(run):
+            raise
+    else:
+        if is_unfinished(run):
+            notify(f"note: the run was continued after it saved {file}, which lacks the later rounds")
+        yield file, Provenance.of_model(file)
+        return
+    with open_result(run, None, None) as result:
+        assert result.model is not None
+        notify(f"using {result.name}")
+        yield result.model, result.provenance
 
 
 def predict_once(

@@ -8,6 +8,7 @@ import numpy as np
 import pytest
 from safetensors.numpy import load_file
 
+import metisfl
 from metisfl.sites.outcome import CONFINEMENT_FILE, OUTCOME_FILE
 from metisfl.spec import load_federation
 from metisfl.wire.layout import Layout
@@ -103,3 +104,15 @@ def test_a_state_in_the_folder_of_a_confined_learner_is_not_used(marker):
     Path(marker).touch()
     with pytest.raises(PredictionError, match="has saved no model"), open_result(folder, None, None):
         pass
+
+
+def test_open_model_gives_the_result_so_far_and_names_a_file_of_an_earlier_end(capsys):
+    folder = interrupted_run()
+    with metisfl.open_model(folder) as file:
+        assert load_file(file)["w"] == [2]
+    assert "using version 2 in run (the best so far" in capsys.readouterr().err
+
+    shutil.copy(folder / "models/v000001.safetensors", folder / "model.safetensors")
+    with metisfl.open_model(folder) as file:
+        assert file == metisfl.find_model(folder)
+    assert "which lacks the later rounds" in capsys.readouterr().err
