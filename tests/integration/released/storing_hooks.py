@@ -12,9 +12,9 @@ from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
 
-from metisfl.analyses import building
 from metisfl.tls import authority
 
+building = import_module("metisfl.analyses.building" if find_spec("metisfl.analyses") else "metisfl_analyses.building")
 BEGIN, END = datetime(2020, 1, 1, tzinfo=UTC), datetime(2220, 1, 1, tzinfo=UTC)
 _builder = authority._builder
 _build_analysis = building.build_analysis

@@ -8,12 +8,13 @@ import re
 import shutil
 
 import pytest
+import yaml
 
 from metisfl_driver.local.folder.run_folder import RunFolder
 from tests.integration.released.machine import Machine, write_document
 from tests.integration.released.release import assert_contains, unpacked
 from tests.integration.released.store_0_3 import INTERRUPTED
-from tests.integration.released.store_0_7 import ARCHIVES
+from tests.integration.released.store_0_8 import ARCHIVES
 from tests.integration.released.trial import ANALYSES, JOIN, MAX_SUMS, POLICY, TRIAL, check_results, check_trees
 from tests.integration.released.trial_in_process import run_trial
 from tests.support.true_numbers import is_rounding
@@ -24,7 +25,12 @@ AGAINST_POLICY = 8
 
 @pytest.fixture(params=ARCHIVES)
 def analyses(request, tmp_path):
-    return unpacked(ARCHIVES[request.param], tmp_path, "analyses")
+    folder = unpacked(ARCHIVES[request.param], tmp_path, "analyses")
+    if request.param == "0.8.0":
+        # That release began its regressions with details, to which the site must consent before they continue.
+        for file in folder.glob("*/policy.yaml"):
+            write_document(file, "SitePolicy", POLICY | {"regressionDetails": "Masked"})
+    return folder
 
 
 def loaded(file):
@@ -121,9 +127,17 @@ def test_the_record_of_a_dataset_has_the_sums_that_were_asked_for(analyses):
 async def test_earlier_sums_count_towards_the_limit_of_the_policy(analyses):
     machine = Machine(analyses / "hazards")
     before = loaded(machine.folder / "entries.json")
-    write_document(machine.folder / "policy.yaml", "SitePolicy", POLICY | {"maxSums": len(steps(before)) + 1})
+    policy = yaml.safe_load((machine.folder / "policy.yaml").read_text())["spec"]
+    write_document(machine.folder / "policy.yaml", "SitePolicy", policy | {"maxSums": len(steps(before)) + 1})
     assert (await run_trial(machine.folder, resume=True)).status == AGAINST_POLICY
     assert sums(machine.entries("c")) == sums(before) + 1
+
+
+async def test_a_regression_that_0_8_0_has_begun_gets_no_further_details_without_consent(tmp_path):
+    machine = Machine(unpacked(ARCHIVES["0.8.0"], tmp_path, "analyses/hazards"))
+    before = loaded(machine.folder / "entries.json")
+    assert (await run_trial(machine.folder, resume=True)).status == AGAINST_POLICY
+    assert sums(machine.entries("c")) == sums(before)
 
 
 @pytest.mark.parametrize("removed", [0, 2])

@@ -2,7 +2,8 @@
 
 Those of 0.2.0.dev have frozen tensors, masks and aggregators. Those of 0.2.0 have CKKS, a table, and a simulation.
 Those of 0.5.0 are asynchronous, or have fingerprints of their examples. Those of 0.6.0 are asynchronous with
-balanced steps, or have a site that has left. That of 0.7.0 has balanced steps too.
+balanced steps, or have a site that has left. That of 0.7.0 has balanced steps too. That of 0.8.0 has masked metrics,
+and has kept a settings file.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from tests.integration.released.store_0_2_dev import ROUNDS, STORED_0_2_DEV, STO
 from tests.integration.released.store_0_4 import RUN
 from tests.integration.released.store_0_5 import STORED_0_5, VERSIONS
 from tests.integration.released.store_0_6 import STORED_0_6
-from tests.integration.released.store_0_7 import ARCHIVES
+from tests.integration.released.store_0_8 import ARCHIVES, SCALE
 
 RESUME = ("--output", "run", "--resume")
 RESTORE = ("--output", "restored", "--from", "archive.tar")
@@ -160,3 +161,22 @@ def continue_and_check(folder, *options):
     assert len(now) == ROUNDS
     assert [each["endedAt"] for each in now[:STORED_ROUNDS]] == [each["endedAt"] for each in before]
     assert now[0]["metrics"] == [{"pooled": False, **metric} for metric in before[0]["metrics"]]
+
+
+def test_a_run_with_masked_metrics_keeps_its_totals_and_continues_with_its_sites(tmp_path):
+    folder = unpacked(ARCHIVES["0.8.0"], tmp_path, "masked")
+    Machine(folder).metisfl(*RUN, "--resume")
+    summary = json.loads((folder / "run" / "summary.json").read_text())
+    values = [metric["value"] for each in summary["rounds"] for metric in each["metrics"]]
+    # Each round adds the mean of one, two and three steps.
+    assert values == pytest.approx([SCALE * 2 * STEP[0] * number for number in range(1, ROUNDS + 1)], abs=1e-3)
+    assert not summary["evaluations"]
+
+
+def test_the_code_that_a_run_has_kept_reads_the_kept_settings(tmp_path):
+    folder = unpacked(ARCHIVES["0.8.0"], tmp_path, "masked")
+    (folder / "settings.json").write_text('{"scale": 0}')
+    (folder / "show.py").write_text(
+        "import metisfl\nwith metisfl.open_model('run'):\n    from configured_learner import SCALE\nprint(SCALE)"
+    )
+    assert Machine(folder).script("show.py").split() == [str(SCALE)]
