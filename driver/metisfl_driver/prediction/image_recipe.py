@@ -37,6 +37,7 @@ class ImageRecipe:
     width: int
     height: int
     method: str
+    channels: str
     mean: list[float]
     deviation: list[float]
 
@@ -48,6 +49,7 @@ class ImageRecipe:
             steps.append("drop its alpha channel")
         steps += [
             f"resize it in RGB to a width of {self.width} and a height of {self.height} with Pillow's {self.method}",
+            *([] if self.channels == "RGB" else ["reverse its channels to BGR"]),
             "compute (pixel / 255 - mean) / deviation",
             "and put the channels first",
         ]
@@ -60,6 +62,7 @@ class ImageRecipe:
             "width": self.width,
             "height": self.height,
             "resampling": self.method,
+            "channels": self.channels,
         }
 
     def reproduces(self, file: Path, expected: NDArray[np.float64]) -> bool:
@@ -72,6 +75,7 @@ class ImageRecipe:
             filled = _on_colour(image, "white")
             image = filled if np.asarray(filled).min() < 255 else _on_colour(image, "black")
         pixels = np.asarray(image.convert("RGB").resize((self.width, self.height), Image.Resampling[self.method]))
+        pixels = pixels[..., ["RGB".index(channel) for channel in self.channels]]
         return np.allclose(expected.transpose(1, 2, 0) * self.deviation + self.mean, pixels / 255, 0, _TOLERANCE)
 
 
@@ -85,8 +89,8 @@ def recipe_of(read: Callable[[Path], Any]) -> ImageRecipe | None:
         black, white = inputs["black"][:, 0, 0], inputs["white"][:, 0, 0]
         deviation = (1 / (white - black)).round(6).tolist()
         mean = (black / (black - white) + 0).round(6).tolist()  # The addition removes a negative zero.
-        for turns, fills, method in product((True, False), (True, False), _METHODS):
-            recipe = ImageRecipe(turns, fills, width, height, method, mean, deviation)
+        for channels, turns, fills, method in product(("RGB", "BGR"), (True, False), (True, False), _METHODS):
+            recipe = ImageRecipe(turns, fills, width, height, method, channels, mean, deviation)
             if all(recipe.reproduces(files[name], inputs[name]) for name in files):
                 return recipe
     return None

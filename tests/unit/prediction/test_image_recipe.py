@@ -38,6 +38,7 @@ def test_the_recipe_says_whether_images_are_turned_and_filled(open_image, turns,
         "width": 24,
         "height": 16,
         "resampling": "BILINEAR",
+        "channels": "RGB",
         "mean": MEAN,
         "deviation": DEVIATION,
     }
@@ -54,6 +55,11 @@ def test_the_recipe_says_whether_images_are_turned_and_filled(open_image, turns,
 )
 def test_there_is_no_recipe_for_other_steps(read):
     assert recipe_of(read) is None
+
+
+def test_the_recipe_has_the_order_of_the_channels():
+    recipe = recipe_of(reader(lambda file: Image.merge("RGB", read_image(file).split()[::-1]))).as_json()
+    assert (recipe["channels"], "reverse its channels to BGR" in recipe["steps"]) == ("BGR", True)
 
 
 def mask(file):
