@@ -16,6 +16,7 @@ from torch.utils.data import default_collate
 
 from metisfl.wire.wrapped_names import counterparts
 from metisfl_learner.adapters.torch.losses import scores_of
+from metisfl_learner.adapters.torch.renamed_tensors import with_current_names
 from metisfl_learner.adapters.torch.tensors.weights import tensor_of
 from metisfl_learner.prediction import NewExample, Predictor, TrainedModel
 
@@ -41,7 +42,8 @@ def torch_predictor(
       of 1, or to the predicted numbers, such as `torch.exp` for a model of the target's logarithm.
     """
     own_names = counterparts(trained.weights, model.state_dict())
-    model.load_state_dict({own_names.get(name, name): tensor_of(array) for name, array in trained.weights.items()})
+    weights = {own_names.get(name, name): tensor_of(array) for name, array in trained.weights.items()}
+    model.load_state_dict(with_current_names(weights, model))
     is_classifier = bool(trained.classes if classes is None else classes)
     network = _Network(model, preprocess, postprocess, is_classifier=is_classifier).cpu().eval()
     return Predictor(TorchPredict(network), read, classes, model)
