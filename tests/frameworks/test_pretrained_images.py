@@ -1,5 +1,6 @@
 """The project of `metisfl new --pretrained` rebuilds a network without its folder, and trains only its last layers."""
 
+import re
 import runpy
 import shutil
 import sys
@@ -9,6 +10,7 @@ import numpy as np
 import pytest
 import torch
 from click.testing import CliRunner
+from packaging.requirements import Requirement
 from PIL import Image
 from safetensors.torch import load_file
 
@@ -16,6 +18,8 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationFile
 from metisfl_cli.learners import learners_of
 from metisfl_cli.main import main
+from metisfl_learner import TrainedModel
+from metisfl_learner.adapters.torch import torch_predictor
 from metisfl_learner.tasks.execution import initialise, prepare
 from metisfl_learner.tasks.local import local_context
 from metisfl_learner.user_code.checks import LearnerError
@@ -60,3 +64,56 @@ def test_a_network_from_a_folder_is_fine_tuned(kind, tmp_path, monkeypatch):
     assert not any("running" in name or "embed" in name for name in changed)
     assert any("embed" in name for name in learner.frozen_weights())
     assert not learner.context.warnings.messages
+
+
+def new_project(network):
+    for label in "ab":
+        Path("photos", label).mkdir(parents=True)
+        Image.new("RGB", (4, 4)).save(f"photos/{label}/1.png")
+    network.save_pretrained("base")
+    return CliRunner().invoke(main, ["new", "mine", "--data", "photos", "--pretrained", "base"])
+
+
+def test_a_checkpoint_that_lacks_an_early_layer_is_refused(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    network = transformers.Dinov2Model(transformers.Dinov2Config(**NETWORKS["dinov2"]))
+    del network.embeddings.patch_embeddings
+    assert "it has no weights for dinov2.embeddings.patch_embeddings" in new_project(network).output
+
+
+def test_the_project_names_the_release_that_its_tensors_need(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    result = new_project(transformers.Dinov2Model(transformers.Dinov2Config(**NETWORKS["dinov2"])))
+    assert "has no image processor, so MEAN and STD in network.py are those of ImageNet" in result.output
+    requirement = Path("mine/requirements.txt").read_text().splitlines()[-1]
+    assert transformers.__version__ in Requirement(requirement).specifier
+
+    code = runpy.run_path("mine/network.py")
+    network = code["Network"](2)
+    code["CONFIG"]["transformers_version"] = "4.99.0"
+    network.check_release()
+    network.network.renamed = network.network.classifier
+    with pytest.raises(RuntimeError, match=re.escape(f"pip install '{requirement}'")):
+        network.check_release()
+
+
+@pytest.mark.parametrize("stated", ["5.0.0", None])
+def test_a_result_with_the_tensor_names_of_an_earlier_release_predicts_the_same(stated, tmp_path):
+    def build():
+        config = transformers.Dinov2Config(**NETWORKS["dinov2"], use_swiglu_ffn=True)
+        config.transformers_version = stated
+        return torch.nn.ModuleDict({"network": transformers.Dinov2ForImageClassification(config)}).eval()
+
+    trained = build()
+    # A checkpoint keeps the names and the layout of the first release.
+    trained.network.save_pretrained(tmp_path)
+    weights = {f"network.{name}": each.numpy() for name, each in load_file(tmp_path / "model.safetensors").items()}
+    assert weights.keys() != trained.state_dict().keys()
+
+    images = torch.randn(2, 3, 28, 28)
+    loaded = torch_predictor(build(), TrainedModel(weights, {})).model
+    torch.testing.assert_close(loaded.network(images).logits, trained.network(images).logits, rtol=0, atol=0)
+
+    weights["network.dinov2.unknown"] = weights.pop("network.dinov2.layernorm.bias")
+    with pytest.raises(ValueError, match="pip install transformers==5.0.0" if stated else "that the sites had"):
+        torch_predictor(build(), TrainedModel(weights, {}))

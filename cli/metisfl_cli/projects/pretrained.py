@@ -2,21 +2,34 @@
 
 from __future__ import annotations
 
+import zlib
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any
+
 import click
 
 from metisfl_cli.extras import require
 from metisfl_cli.projects.tables import quoted
+
+if TYPE_CHECKING:
+    from metisfl_learner.adapters.transformers.pretrained import Pretrained
 
 DEFAULT_NETWORK = "facebook/dinov2-small"
 """It transfers well from few images, has the Apache licence, and has no BatchNorm, whose statistics differ by site."""
 
 WEIGHTS_FILE = "pretrained.safetensors"
 
-_DINOV2_SIZE = "126  # Any multiple of 14 works. 224 shows finer details, and takes three times as long."
+_DINOV2_SIZE = 126
+_DINOV2_REMARK = "  # Any multiple of 14 works. 224 shows finer details, and takes three times as long."
 
 
-def fetch_network(source: str, classes: int) -> tuple[dict[str, str], bytes]:
-    """Return the template's replacements for a network, and the file of its weights. Raises click.ClickException."""
+def fetch_network(
+    source: str, classes: int, fill_in: Callable[[Mapping[str, str]], str]
+) -> tuple[dict[str, str], bytes]:
+    """Return the template's replacements for a network, and the file of its weights. Raises click.ClickException.
+
+    `fill_in` returns the project's network.py for some replacements, so that it can be tried.
+    """
     require("pretrained", "torch", "PIL", "transformers")
     click.echo(f"loading {source}")
     from metisfl.display.formatting import size
@@ -24,22 +37,49 @@ def fetch_network(source: str, classes: int) -> tuple[dict[str, str], bytes]:
 
     try:
         network = load_pretrained(source, classes)
-    except Exception as error:  # The hub's client and the readers of weights have many types of errors.
+        is_dinov2 = network.config["model_type"] == "dinov2"
+        image_size = _DINOV2_SIZE if is_dinov2 else network.pixels.size
+        replacements = _replacements(source, network)
+        replacements["SIZE = 224"] = f"SIZE = {image_size}{_DINOV2_REMARK if is_dinov2 else ''}"
+        module: dict[str, Any] = {}
+        exec(compile(fill_in(replacements), "network.py", "exec"), module)
+        network.confirm(module["Network"], image_size)
+    except Exception as error:  # The hub's client, the readers of weights and the networks have many types of errors.
         reason = str(error).strip().partition("\n")[0].rstrip(".")
         raise click.ClickException(
             f"{source} cannot be used: {reason}. --pretrained takes the name of an image classifier on Hugging Face, "
             f"such as {DEFAULT_NETWORK} or microsoft/resnet-50, or a folder with its files"
         ) from error
-    click.echo(f"network: {size(len(network.weights))}, of which the last layers and a new head are trained")
 
+    weights = network.weights()
+    in_head = network.count(*network.head)
+    in_last_layers = network.count(*network.head, *network.last_block) - in_head
+    click.echo(
+        f"network: {size(len(weights))} with {network.count(''):,} weights, of which {in_head:,} in a new head and "
+        f"{in_last_layers:,} in the last layers are trained"
+    )
+    if network.pixels.is_assumed:
+        click.echo(
+            f"Note: {source} has no image processor, so MEAN and STD in network.py are those of ImageNet. If the "
+            "network needs others, save its processor there, and run this command again",
+            err=True,
+        )
+    return replacements, weights
+
+
+def _replacements(source: str, network: Pretrained) -> dict[str, str]:
     settings = "".join(f"    {quoted(name)}: {value!r},\n" for name, value in network.config.items())
-    replacements = {
+    pixels = network.pixels
+    return {
         "CONFIG = {}": f"# From {quoted(source)}, whose licence applies to your model.\nCONFIG = {{\n{settings}}}",
-        "MEAN = []": f"MEAN = {network.mean!r}",
-        "STD = []": f"STD = {network.std!r}",
-        "SIZE = 224": f"SIZE = {_DINOV2_SIZE if network.config['model_type'] == 'dinov2' else repr(network.size)}",
+        "AutoModelForImageClassification": type(network.model).__name__,
+        "NAMES_CHECKSUM = 0": f"NAMES_CHECKSUM = {zlib.crc32(' '.join(sorted(network.tensors)).encode())}",
+        "transformers==RELEASE": f"transformers=={network.release}.*",
+        "Resampling.BICUBIC": f"Resampling.{pixels.resampling}",
+        "CHANNELS = []": f"CHANNELS = {pixels.channels!r}",
+        "MEAN = []": f"MEAN = {pixels.mean!r}",
+        "STD = []": f"STD = {pixels.std!r}",
         'learningRate: "0.001"': f'learningRate: "{network.learning_rate}"',
         "HEAD = []": f"HEAD = {quoted(network.head)}",
         "FINE_TUNED = []": f"FINE_TUNED = {quoted(network.last_block)}",
     }
-    return replacements, network.weights

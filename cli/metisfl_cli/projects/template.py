@@ -47,6 +47,8 @@ class Template:
     """How to use the model after the run."""
 
     binary_files: Mapping[str, bytes] = field(default_factory=dict)
+    shared_files: tuple[str, ...] = ()
+    """Files of other folders of templates that the project also gets."""
 
     def files(self, name: str) -> dict[str, str]:
         """Return the text of each file of the project, filled in for a federation of this name."""
@@ -56,7 +58,8 @@ class Template:
         # One pass, so that nothing is replaced within the user's own names.
         placeholders = re.compile("|".join(map(re.escape, replacements)))
         texts = {}
-        for file in sorted((_TEMPLATES / self.folder).glob("*.*")):
+        files = [*(_TEMPLATES / self.folder).glob("*.*"), *(_TEMPLATES / name for name in self.shared_files)]
+        for file in sorted(files, key=lambda file: file.name):
             texts[file.name] = placeholders.sub(lambda match: replacements[match[0]], file.read_text(encoding="utf-8"))
         return texts
 
@@ -83,7 +86,7 @@ def for_images(folders: Sequence[Path], person: str | None, pretrained: str | No
     }
     binary_files = {}
     if pretrained:
-        of_network, binary_files[WEIGHTS_FILE] = fetch_network(pretrained, len(classes))
+        of_network, binary_files[WEIGHTS_FILE] = fetch_network(pretrained, len(classes), _network_code)
         replacements |= of_network
     elif has_large_images(class_folders[0]):
         advice = "For photographs, add --pretrained, which is usually much more accurate"
@@ -91,11 +94,16 @@ def for_images(folders: Sequence[Path], person: str | None, pretrained: str | No
     return Template(
         folder="pretrained" if pretrained else "images",
         binary_files=binary_files,
+        shared_files=("images/predict.py",) if pretrained else (),
         extra="images",
         modules=("torch", "PIL"),
         replacements=replacements,
         later_commands=("metisfl predict trained IMAGES", "metisfl evaluate trained TEST_FOLDER", _EXPORT_RESULT),
     )
+
+
+def _network_code(replacements: Mapping[str, str]) -> str:
+    return Template("pretrained", "images", (), replacements).files(DEFAULT_NAME)["network.py"]
 
 
 def for_table(files: Sequence[Path], target: str | None, task: str | None, parameters: Mapping[str, str]) -> Template:

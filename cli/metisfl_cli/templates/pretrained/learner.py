@@ -2,7 +2,7 @@
 
 import numpy as np
 import torch
-from network import MEAN, STD, Network
+from network import CHANNELS, MEAN, RESAMPLING, STD, Network
 
 from metisfl_learner.adapters.torch import TorchLearner, torch_predictor
 from metisfl_learner.image_sets import split_images
@@ -44,7 +44,7 @@ def load_image(file):
 
     The result is cached, so pass random changes to split_images as `augment`.
     """
-    pixels = np.array(read_image(file).resize((SIZE, SIZE))) / 255
+    pixels = np.array(read_image(file).resize((SIZE, SIZE), RESAMPLING))[..., CHANNELS] / 255
     return torch.from_numpy((pixels - MEAN) / STD).permute(2, 0, 1).float()
 
 
@@ -57,6 +57,7 @@ class MyLearner(TorchLearner):
             context, context.parameters["data"], CLASSES, load_image, person=context.parameters.get("person")
         )
         model = build_model(len(CLASSES))
+        model.check_release()
         self.input_names = {"classes": CLASSES}  # The model's file stores them for predictions.
         super().__init__(
             context,

@@ -1,11 +1,19 @@
 """The architecture of the pretrained network. Its weights are in pretrained.safetensors, so nothing is downloaded."""
 
-from torch import nn
-from transformers import AutoConfig, AutoModelForImageClassification
+import zlib
 
-# The network was pretrained on images whose channels were scaled with these values.
+import transformers
+from PIL import Image
+from torch import nn
+
+# The network was pretrained on images that were resized with this filter, and had these channels of RGB and this scale.
+RESAMPLING = Image.Resampling.BICUBIC
+CHANNELS = []
 MEAN = []
 STD = []
+
+# The checksum of the tensors' names in pretrained.safetensors.
+NAMES_CHECKSUM = 0
 
 CONFIG = {}
 
@@ -15,8 +23,8 @@ class Network(nn.Module):
 
     def __init__(self, classes):
         super().__init__()
-        config = AutoConfig.for_model(**CONFIG, num_labels=classes)
-        self.network = AutoModelForImageClassification.from_config(config)
+        config = transformers.AutoConfig.for_model(**CONFIG, num_labels=classes)
+        self.network = transformers.AutoModelForImageClassification(config).float()
 
     def forward(self, images):
         return self.network(pixel_values=images).logits
@@ -25,6 +33,15 @@ class Network(nn.Module):
         """BatchNorm keeps its pretrained statistics, which are more reliable than those of a site's small batches."""
         super().train(mode)
         for layer in self.modules():
-            if isinstance(layer, nn.BatchNorm2d):
+            if isinstance(layer, nn.BatchNorm1d | nn.BatchNorm2d):
                 layer.eval()
         return self
+
+    def check_release(self):
+        """In training, all sites need the same names for the tensors. Releases of Transformers change some of them."""
+        is_other_release = transformers.__version__ != CONFIG["transformers_version"]
+        if is_other_release and zlib.crc32(" ".join(sorted(self.state_dict())).encode()) != NAMES_CHECKSUM:
+            raise RuntimeError(
+                f"Transformers {transformers.__version__} has other names for the network's tensors; "
+                "run `pip install 'transformers==RELEASE'`"
+            )

@@ -1,8 +1,14 @@
-"""Prepares a pretrained image classifier for `metisfl new --pretrained`."""
+"""Prepares a pretrained image classifier for `metisfl new --pretrained`.
+
+Transformers loads the network and its image processor. What a project needs to know is then observed on these objects,
+so nothing here depends on the family of the network.
+"""
 
 from __future__ import annotations
 
+import copy
 import json
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -12,98 +18,138 @@ import torch
 import transformers
 from torch import nn
 
-_IMAGENET = {"image_mean": [0.485, 0.456, 0.406], "image_std": [0.229, 0.224, 0.225]}
-_NOT_ARCHITECTURE = ("architectures", "dtype", "id2label", "label2id", "torch_dtype", "transformers_version")
+from metisfl_learner.adapters.transformers.pixels import Pixels, assumed_pixels, pixels_of
+
+_NOT_ARCHITECTURE = ("architectures", "dtype", "id2label", "label2id", "num_labels", "torch_dtype")
+_PROCESSOR_FILES = ("preprocessor_config.json", "processor_config.json")
 
 
 @dataclass(frozen=True)
 class Pretrained:
     """A network with a new head, and what a learner needs to build it without downloading anything."""
 
+    model: Any
     config: dict[str, Any]
-    size: int
-    """The height and width in pixels of the images on which it was pretrained."""
-    mean: list[float]
-    std: list[float]
-    learning_rate: float
+    pixels: Pixels
     head: list[str]
     """The beginnings of the names of the new parameters."""
     last_block: list[str]
     """The beginnings of the names of the parameters in the last pretrained block, and after it."""
-    weights: bytes
-    """A safetensors file, whose names begin with "network."."""
+
+    @property
+    def release(self) -> str:
+        """The release of Transformers, such as "5.27", which decides the names of the tensors."""
+        return ".".join(transformers.__version__.split(".")[:2])
+
+    @property
+    def learning_rate(self) -> float:
+        # The pooled features of a network without LayerNorm are small, so its head needs larger steps.
+        return 0.001 if any(isinstance(layer, nn.LayerNorm) for layer in self.model.modules()) else 0.005
+
+    @property
+    def tensors(self) -> dict[str, torch.Tensor]:
+        """The state of the project's `Network`."""
+        return {f"network.{name}": tensor for name, tensor in self.model.state_dict().items()}
+
+    def weights(self) -> bytes:
+        """Return the tensors as a safetensors file."""
+        tensors = {name: each.clone(memory_format=torch.contiguous_format) for name, each in self.tensors.items()}
+        return safetensors.torch.save(tensors)
+
+    def parameters(self, *beginnings: str) -> dict[str, torch.Tensor]:
+        """Return the parameters whose names begin like this."""
+        return {name: each for name, each in self.model.named_parameters() if name.startswith(beginnings)}
+
+    def count(self, *beginnings: str) -> int:
+        """Return the number of weights in these parameters."""
+        return sum(map(torch.numel, self.parameters(*beginnings).values()))
+
+    def confirm(self, build: Callable[[int], nn.Module], size: int) -> None:
+        """Raise ValueError unless the project's network computes the same as the loaded one, on images of this size."""
+        rebuilt = build(self.model.config.num_labels).eval()
+        # The head is zero, and would hide any difference.
+        head = {name: torch.randn_like(parameter) for name, parameter in self.parameters(*self.head).items()}
+        rebuilt.load_state_dict(self.tensors | {f"network.{name}": tensor for name, tensor in head.items()})
+        images = torch.randn(2, 3, size, size)
+        with torch.no_grad():
+            expected = torch.func.functional_call(self.model, head, (), {"pixel_values": images}).logits
+            if not (rebuilt(images) - expected).abs().max() <= 1e-3 * expected.abs().max():
+                raise ValueError("its configuration does not build the same network again")
 
 
 def load_pretrained(source: str, classes: int) -> Pretrained:
-    """Load a network from a name on Hugging Face or from a folder. Raises OSError and ValueError."""
-    if "model_type" not in _settings(source, "config.json"):
+    """Load a network from a name on Hugging Face or from a folder. Raises OSError and ValueError, and whatever the
+    network raises for a batch of images."""
+    if "model_type" not in transformers.PretrainedConfig.get_config_dict(source)[0]:
         raise ValueError("it has no config.json for Transformers; networks in the format of timm are not supported")
     transformers.logging.set_verbosity_error()  # It would warn that the head is new.
     model, loading = transformers.AutoModelForImageClassification.from_pretrained(
         source, num_labels=classes, ignore_mismatched_sizes=True, output_loading_info=True, trust_remote_code=False
     )
-    model.float()
+    model.float().eval()
     if getattr(model.config, "num_channels", 3) != 3:
         raise ValueError("it does not take colour images")
-    head = [
-        f"{name}." for name, layer in model.named_children() if layer is not model.base_model and _has_weights(layer)
-    ]
-    parameters = dict(model.named_parameters())
-    if missing := [name for name in loading["missing_keys"] if name in parameters and not name.startswith(tuple(head))]:
-        raise ValueError(f"it has no weights for {min(missing)}")
+    if Path(source).is_dir() and not any(Path(source, name).exists() for name in _PROCESSOR_FILES):
+        pixels = assumed_pixels(model.config)
+    else:
+        pixels = pixels_of(transformers.AutoImageProcessor.from_pretrained(source, trust_remote_code=False))
+
+    used = _used_parameters(model, pixels.size)
+    outputs = _output_parameters(model)
+    mismatched = (entry if isinstance(entry, str) else entry[0] for entry in loading["mismatched_keys"])
+    new = used & {*loading["missing_keys"], *mismatched, *outputs}
+    last_block, later_layers = _last_layers(model, pretrained=used - new, used=used)
+    if lacking := [name for name in new - outputs if not name.startswith(tuple(later_layers))]:
+        raise ValueError(f"it has no weights for {min(lacking)}")
 
     # A head of zeros has no earlier classes, and its first gradients do not disturb the pretrained layers.
-    *_, output = (layer for layer in model.modules() if isinstance(layer, nn.Linear))
-    for parameter in output.parameters():
-        nn.init.zeros_(parameter)
-
+    for name in outputs:
+        nn.init.zeros_(model.get_parameter(name))
     config = json.loads(model.config.to_json_string())
-    processor = _IMAGENET | _settings(source, "preprocessor_config.json")
-    is_normalised = processor.get("do_normalize", True)
-    tensors = {
-        f"network.{name}": tensor.clone(memory_format=torch.contiguous_format)
-        for name, tensor in model.state_dict().items()
-    }
     return Pretrained(
+        model=model,
         config={name: value for name, value in config.items() if name not in _NOT_ARCHITECTURE and name[0] != "_"},
-        size=_image_size(processor, config),
-        mean=processor["image_mean"] if is_normalised else [0.0] * 3,
-        std=processor["image_std"] if is_normalised else [1.0] * 3,
-        # The pooled features of a network without LayerNorm are small, so its head needs larger steps.
-        learning_rate=0.001 if any(isinstance(layer, nn.LayerNorm) for layer in model.modules()) else 0.005,
-        head=head,
-        last_block=[name for name in _from_last_block(model) if not name.startswith(tuple(head))],
-        weights=safetensors.torch.save(tensors),
+        pixels=pixels,
+        head=sorted({f"{name.rpartition('.')[0]}." for name in new}),
+        last_block=[layer for layer in (*last_block, *later_layers) if _has_any(layer, used - new)],
     )
 
 
-def _settings(source: str, name: str) -> dict[str, Any]:
-    """Return a network's JSON file. A folder may lack it, as one that `save_pretrained` of a model has written."""
-    if Path(source).is_dir() and not Path(source, name).exists():
-        return {}
-    return json.loads(Path(transformers.utils.cached_file(source, name)).read_bytes())
+def _used_parameters(model: nn.Module, size: int) -> set[str]:
+    """Return the names of the parameters on which the logits depend. A checkpoint need not have the others."""
+    parameters = {name: parameter for name, parameter in model.named_parameters() if parameter.requires_grad}
+    logits = model(pixel_values=torch.randn(1, 3, size, size)).logits
+    gradients = torch.autograd.grad(logits.sum(), list(parameters.values()), allow_unused=True)
+    return {name for name, gradient in zip(parameters, gradients, strict=True) if gradient is not None}
 
 
-def _image_size(processor: dict[str, Any], config: dict[str, Any]) -> int:
-    crop = processor.get("crop_size") if processor.get("do_center_crop", True) else None
-    size = crop or processor.get("size") or config.get("image_size") or 224
-    return min(filter(None, size.values())) if isinstance(size, dict) else size
+def _output_parameters(model: Any) -> set[str]:
+    """Return the names of the parameters whose shapes depend on the number of classes. They are new even if the
+    checkpoint has as many classes."""
+    config = copy.deepcopy(model.config)
+    config.num_labels += 1
+    with torch.device("meta"):
+        other = dict(type(model)(config).named_parameters())
+    return {name for name, parameter in model.named_parameters() if parameter.shape != other[name].shape}
 
 
-def _has_weights(layer: nn.Module) -> bool:
-    return next(layer.parameters(), None) is not None
-
-
-def _from_last_block(model: nn.Module) -> list[str]:
-    """Return the names of the last of several equal blocks and of the layers after it, each with a final dot."""
-    names: list[str] = []
+def _last_layers(model: nn.Module, *, pretrained: set[str], used: set[str]) -> tuple[list[str], list[str]]:
+    """Return the name of the last of several equal pretrained blocks, if any, and those of the layers after it.
+    Each name has a final dot."""
+    block: list[str] = []
+    later: list[str] = []
     stack = ""
     for path, layer in model.named_modules():
         children = dict(layer.named_children())
         is_stack = isinstance(layer, nn.ModuleList | nn.Sequential) and len(set(map(type, children.values()))) == 1
-        if is_stack and _has_weights(layer):
+        if is_stack and _has_any(f"{path}.", pretrained):
             stack = f"{path}."
-            names = [f"{stack}{list(children)[-1]}."]
-        elif names and not path.startswith((stack, *names)) and _has_weights(layer):
-            names.append(f"{path}.")
-    return names
+            block = [f"{stack}{list(children)[-1]}."]
+            later = []
+        elif block and not path.startswith((stack, *later)) and _has_any(f"{path}.", used):
+            later.append(f"{path}.")
+    return block, later
+
+
+def _has_any(layer: str, parameters: Collection[str]) -> bool:
+    return any(name.startswith(layer) for name in parameters)
