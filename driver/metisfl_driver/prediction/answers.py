@@ -35,7 +35,8 @@ class Predictions:
 
     @property
     def records(self) -> list[dict[str, Any]]:
-        """The same values as in `columns`, with one dictionary for each example. They can be written as JSON."""
+        """The same values as in `columns`, with one dictionary for each example. They can be written as JSON. Columns
+        that the model does not read are copied as texts."""
         columns = [map(_none_if_missing, values.tolist()) for values in self.columns.values()]
         return [dict(zip(self.columns, values, strict=True)) for values in zip(*columns, strict=True)]
 

@@ -377,6 +377,8 @@ def _create_predictor(result: StoredResult, trained: TrainedModel, *, is_kept: b
         with explained("create_predictor()"):
             predictor = learner_class.create_predictor(trained)
     except PredictionError as error:
+        if isinstance(error.__cause__, FileNotFoundError):
+            advice = "\nA run keeps only code and settings. Name a project that also has this file, with --project"
         raise PredictionError(f"{error}{advice if is_kept else ''}") from error.__cause__
     if not isinstance(predictor, Predictor):
         raise PredictionError(f"create_predictor() returned {type(predictor).__name__}, and must return a Predictor")

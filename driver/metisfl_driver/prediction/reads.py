@@ -13,6 +13,7 @@ import builtins
 import io
 import os
 import sys
+import time
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
@@ -26,6 +27,7 @@ from metisfl.user_code.code_digest import INSTALL_FOLDERS
 from metisfl_driver.prediction import Notify
 
 _MOST_NAMED = 5
+_METADATA = (".egg-info", ".dist-info")
 _SYSTEM_FOLDERS = (
     "/etc/",
     "/proc/",
@@ -119,7 +121,7 @@ class FileReads:
             )
             return
         within = next((file.relative_to(folder) for folder in self.watched if file.is_relative_to(folder)), None)
-        is_of_tool = any(part.startswith(".") or part.endswith(".egg-info") for part in (within or file).parts)
+        is_of_tool = any(part.startswith(".") or part.endswith(_METADATA) for part in (within or file).parts)
         if not is_of_tool and (within is not None or file.suffix in SETTINGS_SUFFIXES):
             self._name_missing_copy(file)
 
@@ -144,10 +146,12 @@ class FileReads:
         return any(path in self.expected or path in self.data for path in (file, *file.parents))
 
     def _name_missing_copy(self, file: Path) -> None:
+        # With the time, a loaded model's next process warns again if the file has changed meanwhile.
+        changed = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(file.stat().st_mtime))
         self._name(
             file,
             f"note: using today's {file.resolve()}, because the run has no copy of it; if the model depends on it, it "
-            "must be as it was in training",
+            f"must be as it was in training (it was last changed on {changed})",
         )
 
     def _name(self, file: Path, line: str) -> None:

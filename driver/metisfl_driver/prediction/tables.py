@@ -136,7 +136,8 @@ class TableReader:
                 far.add(selected.columns, selected.numbers)
                 yield selected, len(rows.numbers) - len(selected.numbers)
         except TableError as error:
-            raise PredictionError(f"{error}{self._advice(str(error))}") from None
+            advice = _advice_for_program(str(error)) if isinstance(source, Examples) else self._advice(str(error))
+            raise PredictionError(f"{error}{advice}") from None
         changes = [_describe_change(recipe.columns[name], count, unknown.get(name)) for name, count in clipped.items()]
         for finding in (*changes, *far.findings()):
             self.notify(f"warning: {source_name}: {finding}")
@@ -169,6 +170,15 @@ class TableReader:
         if f"parameter {PREFIX}" in message.replace("'", ""):
             return "\nGive a parameter with -p NAME=VALUE"
         return ""
+
+
+def _advice_for_program(message: str) -> str:
+    """Return a further line for an error in rows from memory."""
+    if "there is no column" in message:
+        return "\nFor a missing value, give the column with None, or with null in JSON"
+    if f"parameter {PREFIX}" in message.replace("'", ""):
+        return "\nGive a parameter in the argument `parameters` of metisfl.load"
+    return ""
 
 
 def _describe_change(column: ColumnSpec, count: int, unknown: str | None) -> str:

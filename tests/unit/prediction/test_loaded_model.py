@@ -54,6 +54,11 @@ def own_run(answer, files=(), parameters=(), name="run"):
     Path("x.txt").write_text("3")
 
 
+def kill(process):
+    os.kill(process, signal.SIGKILL)
+    os.waitid(os.P_PID, process, os.WEXITED | os.WNOWAIT)
+
+
 def answer(model):
     return model.predict("x.txt").columns["prediction"].item()
 
@@ -120,7 +125,9 @@ def test_each_record_and_each_row_gets_one_answer(patients):
         with pytest.warns(metisfl.PredictionWarning, match="unknown category") as warned:
             notes = model.predict({"age": 50, "weight": 70, "ward": "c"}).notes
         assert (notes, warned[0].filename) == ([f"warning: {warned[0].message}"], __file__)
-        with pytest.raises(metisfl.PredictionError, match="no column 'weight'; the most similar heading is 'wieght'"):
+        with pytest.raises(
+            metisfl.PredictionError, match=r"no column 'weight'; the most similar heading is 'wieght'.*\n.*None"
+        ):
             model.predict({"age": 50, "wieght": 70, "ward": "a"})
         with pytest.raises(metisfl.PredictionError, match="the record has a value that cannot be read"):
             model.predict({"age": 10**400, "weight": 70, "ward": "a"})
@@ -181,6 +188,23 @@ def test_a_file_that_the_run_has_not_kept_is_named_if_a_library_reads_it():
         assert answer(model) == 15
 
 
+def test_a_new_process_warns_again_only_if_a_file_that_the_run_has_not_kept_has_changed():
+    own_run("os.getpid()", {"scale.csv": "2"})
+    edit("project/learner.py", 'print("loading")', "np.loadtxt('project/scale.csv')")
+    shutil.rmtree("run")
+    train(nn.Linear(1, 1))
+    with pytest.warns(metisfl.PredictionWarning, match="scale.csv"):
+        model = metisfl.load("run")
+    with model:
+        kill(int(answer(model)))
+        kill(int(answer(model)))
+        os.utime("project/scale.csv", (0, 0))
+        with pytest.warns(metisfl.PredictionWarning, match="scale.csv"):
+            answer(model)
+    shutil.rmtree("project")
+    assert "Name a project that also has this file" in command("predict", "run", "x.txt").stderr
+
+
 def test_what_the_code_prints_is_not_shown_and_what_it_warns_of_is(capfd):
     own_run("print('printed') or warnings.warn('old model') or 1")
     with metisfl.load("run") as model, pytest.warns(metisfl.PredictionWarning, match="old model"):
@@ -201,8 +225,7 @@ def test_a_process_that_has_died_is_replaced_by_one_with_the_same_model():
         Path("x.txt").write_text("3")
         second = int(answer(model) / 2)
         assert second != first
-        os.kill(second, signal.SIGKILL)
-        os.waitid(os.P_PID, second, os.WEXITED | os.WNOWAIT)
+        kill(second)
         third = int(answer(model) / 2)
     with pytest.raises(ProcessLookupError):
         os.kill(third, 0)
