@@ -91,7 +91,8 @@ networkPolicies:
   # addresses, except with `namespaces`, `rbac.create=false` or `helm template`.
   allowApiServer: true
   # If set, the operator may connect to controllers and to these destinations, as in a NetworkPolicy. It needs DNS and
-  # the API server, and `[{}]` allows all. If unset, only your own policies decide where the operator may connect.
+  # the API server, and `[{}]` allows all. If unset, a new installation has no such rules, and an upgrade keeps the
+  # installed ones if another policy may limit the operator.
   operatorEgress: null
   # Let learners reach their controller and DNS if another NetworkPolicy limits their egress. If unset, an upgrade keeps
   # allowing that, and a new installation does not.

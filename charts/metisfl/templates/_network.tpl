@@ -18,44 +18,26 @@ installation may depend on.
   {{- $labels := dict "app.kubernetes.io/managed-by" "metisfl-operator" "app.kubernetes.io/component" "controller" -}}
   {{- $controllers := dict "namespaceSelector" dict "podSelector" (dict "matchLabels" $labels) -}}
   {{- prepend $asked (dict "to" (list $controllers) "ports" (list (dict "port" 8080 "protocol" "TCP"))) | toJson -}}
-{{- else if $installed -}}
-  {{- $others := include "metisfl.otherEgressPolicies" . | fromJsonArray -}}
-  {{- $hasOwnKinds := or (.Capabilities.APIVersions.Has "crd.projectcalico.org/v1") (.Capabilities.APIVersions.Has "cilium.io/v2") -}}
-  {{- if include "metisfl.allowsApiServer" $others -}}
-    {{- without $installed dict | toJson -}}
-  {{- else if or $others $hasOwnKinds -}}
-    {{- toJson $installed -}}
-  {{- end -}}
+{{- else if and $installed (include "metisfl.mayLimitOperator" .) -}}
+  {{- toJson $installed -}}
 {{- end -}}
 {{- end -}}
 
-{{/* The specs of the other policies that limit the operator's egress, as JSON. Any matchExpressions count as met. */}}
-{{- define "metisfl.otherEgressPolicies" -}}
+{{/*
+Whether another policy may limit the operator's egress. Any matchExpressions count as met, and Calico and Cilium have
+policies of their own kinds. What a policy allows is not judged, because it may or may not cover DNS and the API server.
+*/}}
+{{- define "metisfl.mayLimitOperator" -}}
+{{- if or (.Capabilities.APIVersions.Has "crd.projectcalico.org/v1") (.Capabilities.APIVersions.Has "cilium.io/v2") }}true{{ end -}}
 {{- $name := include "metisfl.name" . -}}
 {{- $labels := dig "spec" "template" "metadata" "labels" dict (lookup "apps/v1" "Deployment" .Release.Namespace $name) -}}
-{{- $specs := list -}}
 {{- range (lookup "networking.k8s.io/v1" "NetworkPolicy" .Release.Namespace "").items -}}
   {{- $applies := and (ne .metadata.name $name) (has "Egress" .spec.policyTypes) -}}
   {{- range $key, $value := dig "podSelector" "matchLabels" dict .spec -}}
     {{- $applies = and $applies (eq (get $labels $key) $value) -}}
   {{- end -}}
-  {{- if $applies }}{{ $specs = append $specs .spec }}{{ end -}}
+  {{- if $applies }}true{{ end -}}
 {{- end -}}
-{{- toJson $specs -}}
-{{- end -}}
-
-{{/*
-Whether one of these specs has a rule for the API server: one that allows its usual ports to any address, or to a block
-without exceptions. A rule for the internet typically excepts the cluster's own addresses.
-*/}}
-{{- define "metisfl.allowsApiServer" -}}
-{{- range . }}{{ if not (dig "podSelector" "matchExpressions" list .) }}{{ range .egress -}}
-  {{- $hasAddress := not .to -}}
-  {{- range .to }}{{ $hasAddress = or $hasAddress (and .ipBlock (not .ipBlock.except)) }}{{ end -}}
-  {{- $hasPort := not .ports -}}
-  {{- range .ports }}{{ $hasPort = or $hasPort (has (int .port) (list 443 6443 8443)) }}{{ end -}}
-  {{- if and $hasAddress $hasPort }}true{{ end -}}
-{{- end }}{{ end }}{{ end -}}
 {{- end -}}
 
 {{/* `true`, `false` or nothing: networkPolicies.allowIsolatedLearners, or else what the installation has done so far. */}}

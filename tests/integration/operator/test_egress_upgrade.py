@@ -11,6 +11,7 @@ from tests.support.network_policies import Peer, admits
 
 DNS = {"ports": [{"port": 53, "protocol": "UDP"}]}
 API_SERVER = {"to": [{"ipBlock": {"cidr": "192.0.2.1/32"}}], "ports": [{"port": 6443}]}
+REGISTRY = {"to": [{"ipBlock": {"cidr": "192.0.2.10/32"}}], "ports": [{"port": 443}]}
 PODS = {"to": [{"podSelector": {}}]}
 INTERNET = {"to": [{"ipBlock": {"cidr": "0.0.0.0/0", "except": ["192.0.2.0/24"]}}]}
 TARGETS = {
@@ -49,22 +50,25 @@ def upgrade(helm, namespace, release_of):  # noqa: F811
     return lambda **network: str(helm.upgrade(CHART, "metisfl", values | {"networkPolicies": network}))
 
 
-def test_the_operator_keeps_its_access_until_the_administrator_allows_the_api_server(namespace, upgrade):
+def test_the_operator_keeps_its_access_until_the_administrator_sets_its_egress(namespace, upgrade):
     limit(namespace, "deny", DNS, PODS, INTERNET)
-    limit(namespace, "others", API_SERVER, app="other")
+    limit(namespace, "registry", REGISTRY)
     for _ in range(2):
         notes = upgrade()
         assert (reached(namespace), allows_isolated_learners(namespace)) == (set(TARGETS), True)
+        assert "keeps the operator's egress rules" in notes
         assert "lets the operator connect anywhere" in notes
         assert "allowIsolatedLearners=false" in notes
 
     limit(namespace, "operator", API_SERVER, **{"app.kubernetes.io/name": "metisfl-operator"})
-    notes = upgrade(allowIsolatedLearners=False)
+    notes = upgrade(operatorEgress=[], allowIsolatedLearners=False)
     assert (reached(namespace), allows_isolated_learners(namespace)) == ({"API server", "controller"}, False)
     assert "connect anywhere" not in notes
+    assert "keeps the operator's" not in notes
 
 
 def test_limits_that_are_set_after_an_upgrade_hold(namespace, upgrade):
+    limit(namespace, "others", API_SERVER, app="other")
     upgrade()
     limit(namespace, "deny")
     assert reached(namespace) == set()
