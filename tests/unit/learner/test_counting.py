@@ -109,6 +109,61 @@ def test_a_stream_that_cannot_be_counted_has_its_length(items):
     assert list(warnings) == ["ExamplesNotCounted"]
 
 
+class Rewinding:
+    """A loader that is its own iterator."""
+
+    batch_size, position = 9, 0
+
+    def __len__(self):
+        return len(BATCHES)
+
+    def __iter__(self):
+        self.position = 0
+        return self
+
+    def __next__(self):
+        if self.position == len(BATCHES):
+            raise StopIteration
+        self.position += 1
+        return BATCHES[self.position - 1]
+
+
+class Wrapper:
+    def __init__(self, loader):
+        self.loader = loader
+
+    def __len__(self):
+        return len(self.loader)
+
+    def __iter__(self):
+        yield from self.loader
+
+
+def test_batches_are_added_up_if_the_length_counts_them():
+    assert count_examples(DataLoader(stream_of(BATCHES, 3, data.IterableDataset), None), pytest.fail) == 23
+    assert count_examples(DataLoader(stream_of(BATCHES[:2], 2, data.IterableDataset), None), pytest.fail) == 18
+    assert count_examples(Wrapper(DataLoader(ROWS, 9, drop_last=True)), pytest.fail) == 23
+    assert count_examples(stream := Rewinding(), pytest.fail) == 23
+    assert stream.position == 0
+
+
+UNCERTAIN = {
+    "tokens": ([(LABELS, LABELS)] * 3, 3, {}),
+    "sequences of several lengths": ([ROWS[:4], ROWS[:9], ROWS[:6]], 3, {}),
+    "images with masks": ([(torch.zeros(3, 8, 8), torch.zeros(8, 8))] * 3, 3, {}),
+    "sequences with a batch size": ([ROWS[:4]] * 3, 3, {"batch_size": 9}),
+    "a last batch that is dropped": (BATCHES[:2], 23, {"batch_size": 9}),
+}
+
+
+@pytest.mark.parametrize(("items", "length", "attributes"), UNCERTAIN.values(), ids=UNCERTAIN)
+def test_a_length_that_may_count_examples_is_used_with_a_warning(items, length, attributes):
+    dataset = stream_of(items, length, data.IterableDataset, **attributes)
+    for stream in (dataset, DataLoader(dataset, None)):
+        warnings = {}
+        assert (count_examples(stream, warnings.setdefault), list(warnings)) == (length, ["ExamplesNotCounted"])
+
+
 def test_describing_an_iterator_takes_no_item_from_it():
     stream = stream_of(iter(BATCHES), 23)
     assert ExampleSet.of(stream, count_examples(stream)).count == 23
@@ -136,7 +191,7 @@ def test_batches_that_are_drawn_repeatedly_count_once():
     [
         Batched,
         Stream,
-        lambda: DataLoader(Stream(), None),
+        lambda: DataLoader(stream_of([(LABELS, LABELS)], 1, data.IterableDataset), None),
         lambda: DataLoader(BATCHES, None, sampler=[0, 1, 2, 2]),
         lambda: DataLoader(ROWS, sampler=[(0, "large"), (1, "small")]),
     ],

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import copy
 import sys
-from collections.abc import Callable, Iterable, Mapping, Sized
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
 from contextlib import suppress
 from itertools import islice
 from numbers import Integral, Number
@@ -115,6 +115,9 @@ def _count_in_stream(stream: Any, items: Iterable[Any], warn: Callable[[str, str
         raise TypeError(f"the examples in {name} cannot be counted, because it has no length; {_GIVE_NUMBER}")
     # The stream may only be readable within the user's loop, and can then raise anything.
     with suppress(Exception), fixed_random_numbers():
+        loaders = [value for value in getattr(stream, "__dict__", {}).values() if is_loader(value)]
+        if len(loaders) == 1 and len(loaders[0]) == len(stream):  # The stream passes on that loader's batches.
+            return count_examples(loaders[0], warn)
         if (count := _count_by_reading(stream, items)) is not None:
             return count
     doubt = f"the length of {name} is used as the site's weight, but it may count batches"
@@ -126,23 +129,49 @@ def _count_by_reading(stream: Any, items: Iterable[Any]) -> int | None:
     """Return the number of examples in a stream that has a length, or None if reading it does not settle that.
 
     A batch looks like one example whose target is a sequence. So a count that differs from the length is only trusted
-    if the stream has a `batch_size`.
+    if the batches have the stream's `batch_size`, or if a DataLoader yields equal batches with a label for each row.
     """
-    # A rank reads only its own share, and reading an iterator would take its items from the training.
-    if _has_several_ranks() or iter(stream) is iter(stream):
+    if _has_several_ranks():  # A rank reads only its own share.
         return None
-    has_batches = isinstance(getattr(stream, "batch_size", None), Integral)
+    stated_size = getattr(stream, "batch_size", None)
+    has_batches = isinstance(stated_size, Integral)
+    # Reading an iterator would take its items from the training.
+    if has_batches and isinstance(stream, Iterator):
+        arrays = {id(value): value for value in columns_of(vars(stream)) if is_array(value)}
+        items = copy.deepcopy(stream, arrays)
+    elif iter(stream) is iter(stream):
+        return None
+
     length = len(stream)
+    loads_batches = is_loader(items)
+    sizes = []
     examples = 0
-    for number, item in enumerate(items, 1):
+    for item in islice(items, length + 1):
         parts = list(item.values()) if isinstance(item, Mapping) else item
         target = parts[-1] if isinstance(parts, tuple | list) else item
         if _is_scalar(target) or isinstance(target, str):
             return None if has_batches else length
-        examples += batch_size(item) or len(target)
-        if (number if has_batches else examples) > length:
+        sizes.append(batch_size(item) or len(target))
+        examples += sizes[-1]
+        loads_batches = loads_batches and _has_labelled_rows(parts)
+        if examples > length and not (has_batches or loads_batches):
             return None
-    return examples if has_batches or examples == length else None
+
+    if examples == length:
+        return length
+    if len(sizes) != length:
+        return None
+    if has_batches:
+        return examples if max(sizes) == stated_size or length == 1 else None
+    return examples if loads_batches and set(sizes[:-1]) <= {max(sizes)} else None
+
+
+def _has_labelled_rows(parts: Any) -> bool:
+    """Return whether an item starts with an array of several dimensions, and ends with a label for each of its rows."""
+    if not isinstance(parts, tuple | list):
+        return False
+    inputs, targets = parts[0], parts[-1]
+    return getattr(inputs, "ndim", 0) > 1 and getattr(targets, "shape", None) == (len(inputs),)
 
 
 def chosen_indices(loader: Any) -> NDArray[np.int64] | None:
