@@ -77,7 +77,7 @@ class SmallCells:
             self._tables.append(([column.name for column in columns], counts[is_judged]))
 
     def counts(self, *columns: str) -> Counts:
-        """Return the judged counts of these columns' interaction. The first axis has their kinds, of which the first is
+        """Return the judged counts of a column or an interaction. The first axis has their kinds, of which the first is
         all persons, and each further axis has the levels of one column.
         """
         names, counts = next(table for table in self._tables if set(table[0]) == set(columns))

@@ -174,7 +174,9 @@ class RegressionResultBuilder(DisclosureRules):
             return []
         message = (
             f"no estimate is shown for {listed(names)}: it would rest on fewer than {self.min_count} persons; the "
-            f"other estimates are still adjusted for {listed(coding.rare_columns)}"
+            f"other estimates are still adjusted for {listed(coding.rare_columns)}; these persons' outcomes may follow "
+            "if the other values are subtracted from the totals of another result, so merge the value with another one "
+            "before you share both"
         )
         return [Problem(reason=ProblemReason.SMALL_GROUP, message=message, terms=names)]
 

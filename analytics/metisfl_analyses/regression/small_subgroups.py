@@ -5,7 +5,7 @@ sends no sums of a few rows, so it leaves out its own rows of a subgroup in whic
 find their sums by subtraction, so the site refuses instead if the question lacks COUNTS_CELLS.
 
 The estimates of the shown subgroups give their counts, and another result of the same rows has the totals. A reader can
-therefore compute the counts of all withheld subgroups together, so these must not be small either.
+therefore compute the joint counts of the subgroups that no result shows, so these must not be small either.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from numpy.typing import ArrayLike, NDArray
 from metisfl.api.analyses import Problem, ProblemReason, RegressionResult
 from metisfl.disclosure.counts import is_small
 from metisfl.extensions.analysis import AnalysisError, Arrays, Question, Rows
-from metisfl_analyses.built_in import COUNTS_CELLS, BuiltIn, DisclosureRules, level_count, listed
+from metisfl_analyses.built_in import COUNTS_CELLS, BuiltIn, Counts, DisclosureRules, level_count, listed
 from metisfl_analyses.regression.cells import SmallCells, count_cells
 from metisfl_analyses.regression.coding import Coding
 from metisfl_analyses.regression.details import requirement
@@ -57,21 +57,19 @@ class SmallSubgroups(DisclosureRules):
         """Return the mask of the subgroups to withhold under the name of their column, or nothing if there are none.
 
         These have a cell of a few persons, or one with a few events that an unadjusted model would show exactly.
-        Further ones follow, from the last one on, while the withheld subgroups together have such a cell.
+        Further ones follow for each kind of count, in each compared group and in all of them together.
         """
         if _LEFT_OUT not in totals:
             return {}
         small = SmallCells(self._model, totals, self.min_count)
         if len(self.analysis.variables) > 2 or small.continuous:
             small = SmallCells(self._model, totals, self.min_count, of_outcomes=False)
-        withheld = self._subgroups_with(small) | (totals[_LEFT_OUT] > 0)
+        left_out = totals[_LEFT_OUT] > 0
+        withheld = self._subgroups_with(small) | left_out
 
-        cells = small.counts(self._of.name, self._by.name)
-        # The rows that sites have left out are not counted, and may be in any cell.
-        at_least = cells.any(axis=-1) & totals[_LEFT_OUT].any()
-        for level in reversed(np.flatnonzero(cells.any(axis=(0, 1)))):
-            if is_small(np.maximum(cells[..., withheld].sum(axis=-1), at_least), self.min_count).any():
-                withheld[level] = True
+        for table in (small.counts(self._by.name), small.counts(self._of.name, self._by.name)):
+            for counts in table.reshape(-1, len(withheld)):
+                withheld |= _further_subgroup(counts, left_out, self.min_count)
         return {self._by.name: withheld} if withheld.any() else {}
 
     def explained(self, result: RegressionResult, coding: Coding, totals: Arrays) -> RegressionResult:
@@ -114,3 +112,16 @@ class SmallSubgroups(DisclosureRules):
         arms = range(level_count(self._of))
         levels = range(level_count(self._by))
         return np.array([small.among({self._of.name: arms, self._by.name: [level]}, coding) for level in levels])
+
+
+def _further_subgroup(counts: Counts, left_out: NDArray[np.bool_], min_count: int) -> NDArray[np.bool_]:
+    """Return a mask of the last subgroup with a large count, or of none if the small counts are large together.
+
+    The choice ignores what else a model withholds, so that all models with these counts withhold the same subgroup.
+    Otherwise, each would show the one that another withholds. The counts of `left_out` subgroups are lower bounds.
+    """
+    further = np.zeros_like(left_out)
+    small = is_small(np.maximum(counts, left_out), min_count)
+    if small.any() and counts[small & ~left_out].sum() < min_count:
+        further[np.flatnonzero(counts >= min_count)[-1:]] = True
+    return further

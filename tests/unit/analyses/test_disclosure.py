@@ -162,3 +162,4 @@ def test_a_model_of_one_column_with_a_rare_value_has_no_totals_that_would_give_i
     result = run(frame, min_sites=3, type="Glm", family="Binomial", outcome="ill", terms=["kind"])
     assert any(term.estimate is not None for term in result.terms)
     assert (result.events, result.deviance, result.log_likelihood) == (None, None, None)
+    assert "subtracted from the totals of another result" in result.problems[0].message

@@ -135,6 +135,53 @@ def test_subtracting_the_shown_subgroups_from_all_rows_leaves_no_small_group(kep
     assert pd.crosstab(rest.arm, rest.ill).to_numpy().min() >= 11
 
 
+def solved_counts(result):
+    """Return the rows and events of each shown subgroup, from the odds and their errors in a crude model."""
+    terms = {
+        term.name: np.array([term.estimate, term.standard_error**2]) for term in result.terms if term.p is not None
+    }
+    treatment = next(name for name in terms if name != "Intercept" and "stage" not in name)
+
+    def beyond(contrast, base):
+        """A coefficient is the difference of two log odds, and its variance is the sum of theirs."""
+        return contrast + base * [1, -1]
+
+    cells = {"I": [terms["Intercept"], beyond(terms[treatment], terms["Intercept"])]}
+    for name in (name for name in terms if name.startswith("stage=")):
+        control = beyond(terms[name], terms["Intercept"])
+        effect = beyond(terms[f"{treatment}:{name}"], terms[treatment])
+        cells[name.removeprefix("stage=")] = [control, beyond(effect, control)]
+    # The variance of log odds is 1 / events + 1 / others.
+    return {
+        stage: sum(np.array([2 + 2 * np.cosh(odds), 1 + np.exp(odds)]) / variance for odds, variance in pair)
+        for stage, pair in cells.items()
+    }
+
+
+@pytest.mark.parametrize("masked", [True, False])
+@pytest.mark.parametrize("patients_of_stage", [1, 7])
+def test_two_models_do_not_show_each_others_further_subgroups(masked, patients_of_stage):
+    """Each model has another large subgroup with a small cell, which would be enough to hide stage II in it alone."""
+    stages = ["I", "II", "III", "IV", "V", "VI"]
+    random = np.random.default_rng(0)
+    frame = patients(4800).assign(stage=pd.Categorical(random.choice(stages, 4800), stages))
+    frame["sex"] = pd.Categorical(random.choice(["f", "m"], 4800))
+    frame = frame.drop(frame.index[frame.stage == "II"][patients_of_stage:])
+    frame = with_events(frame, (frame.stage == "III") & (frame.arm == "drug"), 10)
+    frame = with_events(frame, (frame.stage == "IV") & (frame.sex == "m"), 10)
+    frame.loc[frame.stage == "II", ["ill", "arm", "sex"]] = [1.0, "drug", "m"]
+
+    solved = {}
+    for of in ("arm", "sex"):
+        entry = LOGISTIC | {"terms": [of], "subgroups": {"of": of, "by": "stage"}}
+        solved |= solved_counts(run(frame, masked=masked, **entry))
+    for stage, counts in solved.items():
+        assert counts == pytest.approx(frame.ill[frame.stage == stage].agg(["size", "sum"]).to_numpy(), abs=0.01)
+    rows, events = np.array([len(frame), frame.ill.sum()]) - sum(solved.values())
+    assert min(events, rows - events) >= 11
+    assert sorted(solved) == ["I", "III", "IV", "V"]
+
+
 def test_no_further_subgroup_is_withheld_if_the_other_sites_have_enough_rows_in_the_one_that_a_site_leaves_out():
     frame = with_four_stages()
     frame = frame.drop(frame.index[(frame.stage == "II") & (frame.site == 0)][1:])
