@@ -1,8 +1,11 @@
 """Trains a U-Net on random patches of NIfTI volumes, and evaluates it on whole volumes with a sliding window."""
 
+import itertools
 import zlib
 from pathlib import Path
 
+import nibabel
+import numpy as np
 import torch
 from monai import transforms
 from monai.data import CacheDataset
@@ -48,7 +51,27 @@ def find_cases(folder):
     for case in cases:
         if not case["label"].exists():
             raise FileNotFoundError(f"{case['label']} is missing; each image needs a label map with the same name")
+        check_geometry(case)
     return cases
+
+
+def check_geometry(case):
+    """Each volume is turned by its own affine, so a label map with another one could be mirrored against its scan."""
+    image, label = (nibabel.load(case[key]) for key in KEYS)  # This reads only the headers.
+    if image.shape[:3] != label.shape[:3]:
+        difference = f"the shape {label.shape[:3]}, but its scan has {image.shape[:3]}"
+    elif largest_shift(image, label) > 0.1:  # Programs round affines differently.
+        difference = f"the affine {label.affine.round(4).tolist()}, but its scan has {image.affine.round(4).tolist()}"
+    else:
+        return
+    raise ValueError(f"{case['label']} has {difference}; save the label map with the voxels and the affine of its scan")
+
+
+def largest_shift(image, label):
+    """Returns how far the two affines place the same voxel apart, at most, in voxels of the image."""
+    corners = np.array(list(itertools.product(*((0, size) for size in image.shape[:3]))))
+    moved = nibabel.affines.apply_affine(np.linalg.inv(image.affine) @ label.affine, corners)
+    return np.abs(moved - corners).max()
 
 
 def is_held_out(case):

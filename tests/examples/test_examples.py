@@ -77,6 +77,17 @@ def test_the_reported_dice_is_monais_for_the_predicted_masks(install, tmp_path):
     assert reported > 0.7
 
 
+def test_a_label_map_with_another_geometry_than_its_scan_is_refused(install, tmp_path):
+    example = ROOT / "examples" / "segmentation"
+    variables = install("local,torch", requirements=example / "requirements.txt")
+    script = f"PYTHONPATH='{example}' python -B '{Path(__file__).with_name('segmentation_geometries.py')}'"
+    answers = dict(line.split(": ", 1) for line in shell(script, tmp_path, variables).splitlines())
+    assert answers["rounded"] == answers["channels"] == "accepted"
+    for name in ("identity", "shifted", "stretched"):
+        assert answers[name].startswith(f"{name}/labels/case.nii.gz has the affine")
+    assert answers["cropped"].startswith("cropped/labels/case.nii.gz has the shape (32, 32, 20)")
+
+
 @pytest.mark.parametrize("source", [(), (f"git+{ROOT.as_uri()}",)], ids=["wheel", "git"])
 def test_a_new_project_runs_outside_a_checkout(source, install, tmp_path):
     variables = install("local,images,tables", *source)
