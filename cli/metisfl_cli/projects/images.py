@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Sequence
 from contextlib import suppress
@@ -16,6 +17,8 @@ _TRAINING_PART = re.compile(r"(?<![a-z])train", re.IGNORECASE)
 _OTHER_PART = re.compile(r"(?<![a-z])(test(ing)?|val(id|idation)?)(set|data)?(?![a-z])", re.IGNORECASE)
 _LARGE_PIXELS = 64
 _TRIED_FILES = 10
+_COMPARED_FILES = 2000
+_NEIGHBOURS = 50
 
 
 def folder_of_classes(folder: Path) -> Path:
@@ -107,6 +110,47 @@ def _show_unreadable(files: Sequence[Path]) -> None:
     if problems:
         found = f"load_image in learner.py cannot read {len(problems)} of the {len(files)} images that were tried"
         click.echo(f"Note: {found}. For example, {problems[0]}", err=True)
+
+
+def split_parameters(folders: Sequence[Path], person: str | None) -> dict[str, str]:
+    """Return the learner parameters that decide which images stay together, and print how the images are split.
+
+    No parameter is set without need, because a site's policy may refuse it, and earlier releases do not read it.
+    """
+    if person:
+        return {"person": person}
+    click.echo("split: by image; if a person has several images, use --person, or the metrics will be too good")
+    if lacking("images", "PIL"):
+        return {}
+    from metisfl_learner.image_sets.near_duplicates import PARAMETER
+
+    counts = [_show_near_duplicates(folder) for folder in folders]
+    return {PARAMETER: "together"} if any(counts) else {}
+
+
+def _show_near_duplicates(folder: Path) -> int:
+    """Print and return how many of a site's images have a near-duplicate. Of a large folder, a sample is compared."""
+    from metisfl_learner.image_sets.near_duplicates import find_near_duplicates, perceptual_hash
+    from metisfl_learner.images import images_by_class
+
+    labels = {file: name for name, files in images_by_class(folder)[0].items() for file in files}
+    # The sample consists of runs of neighbours, because the files of a burst usually have consecutive names.
+    step = math.ceil(len(labels) / _COMPARED_FILES)
+    sample = [file for number, file in enumerate(labels) if number // _NEIGHBOURS % step == 0]
+    found = find_near_duplicates({file: perceptual_hash(file) for file in sample}, labels)
+
+    images = f"the {len(sample)} images that were compared" if step > 1 else f"{len(sample)} images"
+    grouped, oversized = (sum(map(len, groups)) for groups in found)
+    if grouped:
+        example = " and ".join(str(file.relative_to(folder)) for file in found.groups[0][:2])
+        click.echo(f"  {folder}: {grouped} of {images} have near-duplicates, such as {example}; these stay together")
+    if oversized:
+        click.echo(
+            f"Note: {oversized} of {images} look almost the same as much of their class, such as "
+            f"{found.oversized[0][0]}. If they show the same thing, the metrics will be too good",
+            err=True,
+        )
+    return grouped + oversized
 
 
 def has_large_images(folder: Path) -> bool:

@@ -13,7 +13,7 @@ import click
 from metisfl.host.extras import TABLES
 from metisfl.text import listed
 from metisfl_cli.extras import require
-from metisfl_cli.projects.images import classes_in, folder_of_classes, has_large_images
+from metisfl_cli.projects.images import classes_in, folder_of_classes, has_large_images, split_parameters
 from metisfl_cli.projects.names import site_names
 from metisfl_cli.projects.pretrained import WEIGHTS_FILE, fetch_network
 from metisfl_cli.projects.tables import quoted, table_yaml
@@ -77,12 +77,11 @@ def for_images(folders: Sequence[Path], person: str | None, pretrained: str | No
     class_folders = [folder_of_classes(folder) for folder in folders]
     classes = classes_in(class_folders, person)
     click.echo(f"classes: {listed(classes)}")
-    if not person:
-        click.echo("split: by image; if a person has several images, use --person, or the metrics will be too good")
+    parameters = split_parameters(class_folders, person)
     class_lines = "".join(f"    {quoted(name)},\n" for name in classes)
     replacements = {
         "CLASSES = []": f"CLASSES = [\n{class_lines}]",
-        **_group_replacements(site_names(folders), class_folders, {"person": person} if person else {}, {}),
+        **_group_replacements(site_names(folders), class_folders, parameters, {}),
     }
     binary_files = {}
     if pretrained:

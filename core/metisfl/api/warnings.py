@@ -298,8 +298,8 @@ class WarningReason(StrEnum):
     PARAMETER_NOT_READ = "ParameterNotRead"
     """A parameter was not read by any learner or evaluator that received it, so its name may be misspelt."""
     SETTING_IGNORED = "SettingIgnored"
-    """A field of spec.training or spec.protocol is not applied. For example, batchSize is ignored if the learner brings
-    its own DataLoader."""
+    """A setting, such as a field of spec.training, is not applied. For example, batchSize is ignored if the learner
+    brings its own DataLoader."""
     APP_SETTINGS_USED = "AppSettingsUsed"
     """Flower: the Federation file sets a field of spec.training to its default value, and the app's pyproject.toml has
     another value. The app's value is used."""

@@ -1,4 +1,4 @@
-"""Remembers the checksums of image files, and which ones can be decoded, so that a restart need not read them again."""
+"""Remembers the hashes of image files, and which ones can be decoded, so that a restart need not read them again."""
 
 from __future__ import annotations
 
@@ -11,6 +11,8 @@ from typing import Any, NamedTuple
 
 from xxhash import xxh3_64_intdigest
 
+from metisfl_learner.image_sets.near_duplicates import perceptual_hash
+
 
 class Entry(NamedTuple):
     """What is known about a file while its size and its modification time stay the same."""
@@ -20,6 +22,8 @@ class Entry(NamedTuple):
     crc32: int
     content_hash: int
     was_decoded: bool = False
+    perceptual_hash: str | None = None
+    """None until it is needed."""
 
 
 class ImageIndex:
@@ -58,6 +62,14 @@ class ImageIndex:
         if not entry.was_decoded:
             load(file)
             self._store(file, entry._replace(was_decoded=True))
+        return entry
+
+    def with_perceptual_hash(self, file: Path) -> Entry:
+        """Return a file's entry, with its perceptual hash. Raises OSError."""
+        entry = self.entry(file)
+        if entry.perceptual_hash is None:
+            entry = entry._replace(perceptual_hash=perceptual_hash(file))
+            self._store(file, entry)
         return entry
 
     def _store(self, file: Path, entry: Entry) -> None:

@@ -17,8 +17,9 @@ from metisfl.text import plural
 from metisfl_learner.exits import ConfidentialError, DataError
 from metisfl_learner.image_sets.files import CACHE_BYTES, ImageFiles
 from metisfl_learner.image_sets.index import Entry, ImageIndex
+from metisfl_learner.image_sets.near_duplicates import PARAMETER, find_near_duplicates
 from metisfl_learner.images import labelled_images
-from metisfl_learner.learner import LearnerContext, PartitionPlace
+from metisfl_learner.learner import LearnerContext, ParameterError, PartitionPlace
 
 _PARTS = 5
 """One of this many parts is held out."""
@@ -44,6 +45,9 @@ def split_images(
     on it. Copies thus stay together, and no image changes sides when others are added. An evaluator with a folder of
     its own holds out all images.
 
+    With the learner parameter `nearDuplicates: together`, images that look almost the same also stay together, unless
+    `person` is given. An added image can then move those that it resembles (docs/learners/images.md).
+
     - `load`, `augment`: as for `ImageFiles`. Held-out images are not augmented. The learner parameter `cacheMiB` limits
       the caches of both sets together, and is 256 by default.
     - `person`: a regular expression that finds the person in a file's path below `folder`, such as "ill/p17_2.png". Its
@@ -57,8 +61,11 @@ def split_images(
     labels = labelled_images(context, folder, classes, nested=bool(person))
     index = ImageIndex(context.state_dir)
     persons = persons_of(labels, folder, person) if person else {}
+    groups_near_duplicates = _groups_near_duplicates(context, has_persons=bool(persons))
     if persons:
         keys = {file: xxh3_64_intdigest(os.fsencode(name)) for file, name in persons.items()}
+    elif groups_near_duplicates:
+        keys = _keys_of_groups(context, _readable(context, "read", labels, index.with_perceptual_hash), labels)
     else:
         keys = {file: entry.crc32 for file, entry in _readable(context, "read", labels, index.entry).items()}
 
@@ -107,6 +114,52 @@ def persons_of(files: Collection[Path], folder: Path, pattern: str) -> dict[Path
             )
         persons[file] = name.strip().casefold()
     return persons
+
+
+def _groups_near_duplicates(context: LearnerContext, *, has_persons: bool) -> bool:
+    """Return whether near-duplicates stay together. Raises ParameterError."""
+    value = context.parameters.get(PARAMETER, "ignored")
+    if value not in ("together", "ignored"):
+        raise ParameterError(f"parameter {PARAMETER} is '{value}'; it must be together or ignored")
+    if value == "ignored" or has_persons:
+        return False
+    if context.learners_add_noise:
+        # The noise covers a change of one example, but one image can move a whole group to the other side.
+        context.ignored_settings[PARAMETER] = (
+            f"the parameter {PARAMETER} has no effect with differential privacy, so the metrics may be too good; "
+            "set the parameter person to keep related images together"
+        )
+        context.warn("SettingIgnored", "; ".join(context.ignored_settings.values()))
+        return False
+    return True
+
+
+def _keys_of_groups(
+    context: LearnerContext, entries: Mapping[Path, Entry], labels: Mapping[Path, int]
+) -> dict[Path, int]:
+    """Return the key of each file: the lowest checksum among it and its near-duplicates."""
+    found = find_near_duplicates({file: entry.perceptual_hash or "" for file, entry in entries.items()}, labels)
+    # The checksums are replaced, and not the keys of files, so that a copy in another class follows its original.
+    replaced: dict[int, int] = {}
+    for group in found.groups:
+        checksums = [entries[file].crc32 for file in group]
+        replaced |= dict.fromkeys(checksums, min(checksums))
+    keys = {file: replaced.get(entry.crc32, entry.crc32) for file, entry in entries.items()}
+
+    if context.evaluator:
+        return keys  # The learners that train on these images report them.
+    if found.groups:
+        counts = f"{sum(map(len, found.groups))} of {len(keys)} images, in {plural(len(found.groups), 'group')}"
+        context.logger.info("near-duplicates stay on one side of the split: %s", counts)
+    divided = [group for group in found.oversized if len({keys[file] % _PARTS == 0 for file in group}) > 1]
+    if divided:
+        context.warn(
+            "HeldOutExamplesTrained",
+            "so many images of a class look almost the same that they are on both sides of the split. If they show "
+            f"the same thing, the metrics are too good; add other images. Otherwise, set {PARAMETER} to ignored",
+            private=f"{sum(map(len, divided))} of {len(keys)}, such as {divided[0][0]}",
+        )
+    return keys
 
 
 def _divide(keys: Mapping[Path, int], place: PartitionPlace) -> tuple[list[Path], list[Path]]:

@@ -18,6 +18,7 @@ from metisfl.spec import FederationFile, FederationSpec
 from metisfl_cli.learners import learners_of
 from metisfl_cli.main import main
 from metisfl_learner.tasks.local import local_context
+from tests.support.bursts import add_burst
 
 FRAMEWORKS = ["jax", "keras", "sklearn", "torch", "transformers"]
 
@@ -123,6 +124,30 @@ def test_the_pattern_of_persons_is_tried_and_becomes_a_parameter() -> None:
     assert "the same person in all images" in new("other", "--data", "photos", "--person", "/p*").output
     assert "not a regular expression" in new("other", "--data", "photos", "--person", "*").output
     assert "need a folder of images" in new("other", "--pretrained").output
+
+
+def test_near_duplicates_are_counted_and_only_then_become_a_parameter(monkeypatch: pytest.MonkeyPatch) -> None:
+    def parameters(project: str) -> dict[str, str]:
+        return FederationFile.read(Path(project, "federation.yaml")).checked().spec.learner.parameters
+
+    for scene in range(6):
+        add_burst(Path("photos", str(scene % 2)), scene, shots=1)
+    assert "near-duplicates" not in new("single", "--data", "photos").output
+    assert "nearDuplicates" not in parameters("single")
+
+    add_burst(Path("photos/0"), 0)
+    told = new("burst", "--data", "photos").output
+    assert "4 of 9 images have near-duplicates, such as 0/0_0.jpg and 0/0_1.png" in told
+    assert parameters("burst")["nearDuplicates"] == "together"
+    assert "near-duplicates" not in new("persons", "--data", "photos", "--person", r"\d_").output
+    assert "nearDuplicates" not in parameters("persons")
+
+    add_burst(Path("photos/1"), 7, shots=12)
+    assert "12 of 21 images look almost the same as much of their class" in new("video", "--data", "photos").output
+
+    monkeypatch.setattr("metisfl_cli.projects.images._COMPARED_FILES", 11)
+    monkeypatch.setattr("metisfl_cli.projects.images._NEIGHBOURS", 4)
+    assert "of the 12 images that were compared have near-duplicates" in new("sample", "--data", "photos").output
 
 
 def test_images_of_16_bits_are_noticed_before_the_first_run() -> None:
