@@ -85,6 +85,7 @@ BATCHES = [ROWS[:9], ROWS[9:18], ROWS[18:]]
 STREAMS = {
     "examples": (list(ROWS), 23, {}),
     "examples as dictionaries": ([{"text": "a", "label": 1}] * 23, 23, {}),
+    "tokens with a mask and a label": ([(LABELS, LABELS, 1)] * 23, 23, {}),
     "batches whose length counts examples": (BATCHES, 23, {}),
     "batches of NumPy": ([(x.numpy(), y.numpy()) for x, y in BATCHES], 23, {}),
     "batches with a batch size": (BATCHES, 3, {"batch_size": 9}),
@@ -141,13 +142,16 @@ class Wrapper:
 
 def test_batches_are_added_up_if_the_length_counts_them():
     assert count_examples(DataLoader(stream_of(BATCHES, 3, data.IterableDataset), None), pytest.fail) == 23
-    assert count_examples(DataLoader(stream_of(BATCHES[:2], 2, data.IterableDataset), None), pytest.fail) == 18
     assert count_examples(Wrapper(DataLoader(ROWS, 9, drop_last=True)), pytest.fail) == 23
     assert count_examples(stream := Rewinding(), pytest.fail) == 23
     assert stream.position == 0
 
 
 UNCERTAIN = {
+    "equal batches, or sequences of one length": (BATCHES[:2], 2, {}),
+    "batches that end with a name": ([(*batch, "sst2") for batch in BATCHES], 3, {}),
+    "batches that end with a number": ([{"x": x, "y": y, "tokens": 5} for x, y in BATCHES], 3, {}),
+    "batches of texts": ([["a", "b"]] * 3, 3, {}),
     "tokens": ([(LABELS, LABELS)] * 3, 3, {}),
     "sequences of several lengths": ([ROWS[:4], ROWS[:9], ROWS[:6]], 3, {}),
     "images with masks": ([(torch.zeros(3, 8, 8), torch.zeros(8, 8))] * 3, 3, {}),

@@ -12,7 +12,7 @@ import copy
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
 from contextlib import suppress
-from itertools import islice
+from itertools import islice, permutations
 from numbers import Integral, Number
 from typing import Any
 
@@ -129,7 +129,8 @@ def _count_by_reading(stream: Any, items: Iterable[Any]) -> int | None:
     """Return the number of examples in a stream that has a length, or None if reading it does not settle that.
 
     A batch looks like one example whose target is a sequence. So a count that differs from the length is only trusted
-    if the batches have the stream's `batch_size`, or if a DataLoader yields equal batches with a label for each row.
+    if the batches have the stream's `batch_size`, or if a DataLoader yields batches with a label for each row, of
+    which only the last is shorter.
     """
     if _has_several_ranks():  # A rank reads only its own share.
         return None
@@ -149,8 +150,10 @@ def _count_by_reading(stream: Any, items: Iterable[Any]) -> int | None:
     for item in islice(items, length + 1):
         parts = list(item.values()) if isinstance(item, Mapping) else item
         target = parts[-1] if isinstance(parts, tuple | list) else item
+        if _is_list_of_examples(item):
+            return None
         if _is_scalar(target) or isinstance(target, str):
-            return None if has_batches else length
+            return None if has_batches or _has_common_rows(parts) else length
         sizes.append(batch_size(item) or len(target))
         examples += sizes[-1]
         loads_batches = loads_batches and _has_labelled_rows(parts)
@@ -163,7 +166,18 @@ def _count_by_reading(stream: Any, items: Iterable[Any]) -> int | None:
         return None
     if has_batches:
         return examples if max(sizes) == stated_size or length == 1 else None
-    return examples if loads_batches and set(sizes[:-1]) <= {max(sizes)} else None
+    return examples if loads_batches and set(sizes[:-1]) == {max(sizes)} != {sizes[-1]} else None
+
+
+def _is_list_of_examples(item: Any) -> bool:
+    return isinstance(item, list) and len(item) > 1 and all(isinstance(part, str | Mapping) for part in item)
+
+
+def _has_common_rows(parts: Any) -> bool:
+    """Return whether an item has two arrays of one length, which are not both flat. A batch can have such arrays, and
+    end with a number or a name."""
+    shapes = [part.shape for part in parts if getattr(part, "ndim", 0)] if isinstance(parts, tuple | list) else []
+    return any(a[0] == b[0] and len(a) > 1 for a, b in permutations(shapes, 2))
 
 
 def _has_labelled_rows(parts: Any) -> bool:
