@@ -84,6 +84,7 @@ class SmallSubgroups(DisclosureRules):
         )
         if len(names) > 1:
             message += ", and a larger subgroup is withheld too if subtracting it from a total would reveal that group"
+            message += " (to see it, merge the small subgroup with another one)"
         if totals[_LEFT_OUT].any():
             message += (
                 "; a site with so few has left out its rows of the subgroup, whereas with masks, minCount would apply "
