@@ -27,7 +27,7 @@ def test_the_charts_role_is_all_that_the_operator_needs(helm: Any, namespace: An
         eventually(lambda: namespace.names("statefulsets") == ["demo-a", "demo-controller"], "the workloads")
         eventually(lambda: namespace.get("federations", "demo").get("status"), "a status")
         assert "demo-controller" in namespace.names("poddisruptionbudgets")
-        assert namespace.names("networkpolicies") == ["demo--learners", "demo-controller", "metisfl"]
+        assert namespace.names("networkpolicies") == ["demo--learners", "demo-controller", "metisfl-ingress"]
         namespace.patch("federations", "demo", {"spec": {"learnerGroups": [{"name": "b"}], "suspend": True}})
         eventually(lambda: namespace.names("statefulsets") == ["demo-b", "demo-controller"], "a group is pruned")
         eventually(lambda: "Suspended" in [event[1] for event in namespace.events()], "an event")
