@@ -1,4 +1,4 @@
-"""The child process that runs a model's code for a program. It ends when the program closes its standard input."""
+"""The child process that runs a model's code for a program. It ends when it is terminated, or the program is gone."""
 
 from __future__ import annotations
 
@@ -21,6 +21,14 @@ from metisfl_driver.prediction.given_data import paths_of
 from metisfl_driver.prediction.messages import Load, Predict, encode_batch, receive, send
 from metisfl_driver.prediction.models import Model, load_model
 from metisfl_driver.prediction.reads import FileReads, absolute_path
+
+
+class _Terminated(BaseException):
+    """Raised for SIGTERM, so that the model removes its temporary folders."""
+
+
+def _terminate(*_: object) -> None:
+    raise _Terminated
 
 
 class _Answers(logging.Handler):
@@ -90,11 +98,10 @@ def main() -> None:
     os.dup2(2, 1)
     logging.getLogger().addHandler(answers)
     logging.captureWarnings(True)
-    # An exception lets the model remove its temporary folders.
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("it was terminated"))
+    signal.signal(signal.SIGTERM, _terminate)
     try:
         _serve(requests, answers)
-    except (EOFError, BrokenPipeError):
+    except (EOFError, BrokenPipeError, _Terminated):
         os._exit(0)  # The program waits, and a framework takes a second to shut down.
 
 

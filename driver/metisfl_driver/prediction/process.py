@@ -191,9 +191,8 @@ def _command(module: str) -> list[str]:
 def _stop(child: subprocess.Popen[bytes], printed: IO[bytes], owner: int) -> None:
     if os.getpid() != owner:  # A fork of the program leaves the child to its parent.
         return
+    # The pipes are closed last. Their end would begin a cleanup, which the signal would then interrupt.
     with child, printed:
-        assert child.stdin is not None
-        child.stdin.close()
         child.terminate()
         try:
             child.wait(_STOP_SECONDS)
