@@ -27,7 +27,7 @@ def statistics(name: str, namespace: str | None, kube_context: str | None, as_js
     with opened_run(name, namespace, kube_context, prefer_path=True) as run:
         if isinstance(run, ArchiveRun):
             # An archive does not record whether its run was a mock run, whose statistics must be marked.
-            raise click.ClickException(f"{run} is an archive; this command needs the folder of a run, or a Federation")
+            raise click.ClickException(f"{run} is an archive; name the folder of a run, or a Federation")
         document = run.statistics()
         record = run.local.record() if run.local else None
     for warning in record.warnings if record else ():
