@@ -19,7 +19,7 @@ import pandas as pd
 
 import metisfl
 
-CALLS = 300
+CALLS = 100
 
 
 def milliseconds(predict: Callable[[Any], object], rows: Sequence[Any]) -> float:
