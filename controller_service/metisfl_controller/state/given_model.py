@@ -24,6 +24,11 @@ from metisfl_controller.state.models import Allocate, write_tensors
 MAX_PROBLEMS = 3
 """How many problems of each kind a message lists."""
 
+_RENAMED = (
+    "The tensors seem to have been renamed, as libraries such as Transformers do between releases. Give the learners "
+    "the release that wrote the file, or write the file again with theirs"
+)
+
 
 class GivenModel(NamedTuple):
     model: Buffer
@@ -74,8 +79,8 @@ def read_given_model(
     missing = [f"tensor '{name}' is missing" for name in expected if name not in arrays]
     mismatches = _differences(arrays, expected)
     if missing or mismatches:
-        # A surplus tensor may be a missing one under another name.
-        raise ValueError("; ".join(_join_problems(problems) for problems in (missing, surplus, mismatches) if problems))
+        found = "; ".join(_join_problems(problems) for problems in (missing, surplus, mismatches) if problems)
+        raise ValueError(f"{found}. {_RENAMED}" if len(missing) == len(surplus) > MAX_PROBLEMS else found)
 
     if unsent.frozen is not None:
         tensors = {tensor.name: arrays[tensor.name] for tensor in unsent.frozen.layout.tensors}

@@ -12,13 +12,14 @@ import threading
 from contextlib import ExitStack, suppress
 from dataclasses import asdict
 from functools import partial
+from tempfile import TemporaryFile
 from typing import IO
 
 from metisfl.host.library_defaults import set_library_defaults
 from metisfl.user_code.entrypoints import explain
 from metisfl_driver.prediction import PredictionError
 from metisfl_driver.prediction.given_data import paths_of
-from metisfl_driver.prediction.messages import Load, Predict, encode_batch, receive, send
+from metisfl_driver.prediction.messages import Load, Predict, encode_batch, receive, send, take_text
 from metisfl_driver.prediction.models import Model, load_model
 from metisfl_driver.prediction.reads import FileReads, absolute_path
 
@@ -34,14 +35,18 @@ def _terminate(*_: object) -> None:
 class _Answers(logging.Handler):
     """Sends messages to the program. As a handler, it turns what the model's code logs or warns of into notes."""
 
-    def __init__(self, pipe: IO[bytes]) -> None:
+    def __init__(self, pipe: IO[bytes], output: IO[bytes]) -> None:
         super().__init__(logging.WARNING)
         self._pipe = pipe
+        self._output = output
         self._sending = threading.Lock()
 
     def send(self, kind: str, content: object = None) -> None:
-        sys.stdout.flush()  # The program reads what was printed when it gets a message.
+        """Send what the code has printed to standard output since the last message, and then this one."""
+        sys.stdout.flush()
         with self._sending:
+            if printed := take_text(self._output):
+                send(self._pipe, json.dumps(["output", printed]).encode())
             send(self._pipe, json.dumps([kind, content]).encode())
 
     def emit(self, record: logging.LogRecord) -> None:
@@ -93,9 +98,10 @@ def _adopt_surroundings(load: Load) -> None:
 def main() -> None:
     # The model's code must neither read the requests nor print into the answers.
     requests = os.fdopen(os.dup(0), "rb", buffering=0)
-    answers = _Answers(os.fdopen(os.dup(1), "wb", buffering=0))
+    output = TemporaryFile("a+b", buffering=0)  # noqa: SIM115 - it lasts as long as the process
+    answers = _Answers(os.fdopen(os.dup(1), "wb", buffering=0), output)
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
-    os.dup2(2, 1)
+    os.dup2(output.fileno(), 1)
     logging.getLogger().addHandler(answers)
     logging.captureWarnings(True)
     signal.signal(signal.SIGTERM, _terminate)

@@ -188,7 +188,8 @@ def _private_copy(file: Path) -> mmap.mmap:
 
 
 def _listener(notes: list[str]) -> Listener:
-    return Listener(lambda line: notes.append(printable(line)), logging.getLogger("metisfl.prediction").info)
+    log = logging.getLogger("metisfl.prediction").info
+    return Listener(lambda line: notes.append(printable(line)), stdout=log, stderr=log)
 
 
 def _distinct(notes: Sequence[str]) -> list[str]:

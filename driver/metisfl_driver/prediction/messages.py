@@ -68,6 +68,14 @@ def _read(pipe: IO[bytes], size: int) -> bytearray:
     return content
 
 
+def take_text(file: IO[bytes]) -> str:
+    """Empty an unbuffered file to which an output stream appends, and return what it held."""
+    file.seek(0)
+    if text := file.read():
+        file.truncate(0)
+    return text.decode(errors="replace")
+
+
 def encode_batch(batch: Batch) -> dict[str, Any]:
     return {
         "identifiers": batch.identifiers,

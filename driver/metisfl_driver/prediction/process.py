@@ -20,7 +20,7 @@ from metisfl.display.formatting import printable
 from metisfl_driver.prediction import Notify, PredictionError
 from metisfl_driver.prediction.confined import confined_request, sandbox_request
 from metisfl_driver.prediction.given_data import GivenData
-from metisfl_driver.prediction.messages import Load, Predict, Unload, decode_batch, receive, send
+from metisfl_driver.prediction.messages import Load, Predict, Unload, decode_batch, receive, send, take_text
 from metisfl_driver.prediction.models import Batch, Description, ModelRequest
 
 _CHILD = "metisfl_driver.prediction.child"
@@ -33,8 +33,10 @@ class Listener:
     """Gets what the child says beside its answers."""
 
     notify: Notify
-    show: Callable[[str], object]
-    """A function that gets what the model's code has printed."""
+    stdout: Callable[[str], object]
+    """A function that gets what the model's code has printed to standard output."""
+
+    stderr: Callable[[str], object]
 
 
 @dataclass(frozen=True)
@@ -115,9 +117,11 @@ class ModelProcess:
                 send(self._child.stdin, message)
             while kind not in ("end", "error"):
                 kind, content = self._next_answer()
-                if printed := self._take_printed():
-                    listener.show(printed)
-                if kind == "note":
+                if printed := take_text(self._printed):
+                    listener.stderr(printed)
+                if kind == "output":
+                    listener.stdout(str(content))
+                elif kind == "note":
                     listener.notify(str(content))
                 elif kind in ("model", "batch"):
                     yield content
@@ -135,15 +139,9 @@ class ModelProcess:
             with suppress(subprocess.TimeoutExpired):
                 self._child.wait(_STOP_SECONDS)
             summary = f"the process that runs the model's code has ended with status {self._child.returncode}"
-            last_lines = self._take_printed().splitlines()[-_SHOWN_LINES:]
+            last_lines = take_text(self._printed).splitlines()[-_SHOWN_LINES:]
             raise PredictionError(_printable_lines([summary, *last_lines])) from None
         return kind, content
-
-    def _take_printed(self) -> str:
-        self._printed.seek(0)
-        if printed := self._printed.read():
-            self._printed.truncate(0)
-        return printed.decode(errors="replace")
 
 
 @dataclass

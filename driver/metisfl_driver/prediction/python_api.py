@@ -166,7 +166,9 @@ def _answers(request: ModelRequest, data: GivenData, *, labelled: bool, owns_pro
             yield Answers(model.description, model.batches, notify)
         return
 
-    listener = Listener(notify, lambda text: print(text, end="", file=sys.stderr))
+    # Confined code must not add lines to the predictions on standard output.
+    to_stderr = partial(print, end="", file=sys.stderr)
+    listener = Listener(notify, stdout=to_stderr if confinement else partial(print, end=""), stderr=to_stderr)
     launch = Launch(confinement=confinement, data=paths_of(data)) if confinement else Launch.like_this_program()
     with _process.reserved(launch) as process:
         try:

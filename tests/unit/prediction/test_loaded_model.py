@@ -212,6 +212,22 @@ def test_what_the_code_prints_is_not_shown_and_what_it_warns_of_is(capfd):
     assert capfd.readouterr() == ("", "")
 
 
+def test_predict_passes_on_what_the_code_prints_to_the_same_streams(capsys):
+    own_run("print('problem', file=sys.stderr) or 1")
+    metisfl.predict("run", "x.txt")
+    printed = capsys.readouterr()
+    assert (printed.out, printed.err.splitlines()[-1]) == ("loading\n", "problem")
+
+
+def test_files_that_the_code_creates_beside_a_settings_file_are_kept(monkeypatch):
+    code = "os.mkdir('maps') or np.savetxt('maps/x.txt', x) or np.savetxt('x.txt', x) or np.loadtxt('scale.txt')"
+    own_run(code, {"scale.txt": "2"})
+    Path("project/scale.txt").write_text("5")
+    monkeypatch.chdir("project")
+    assert metisfl.predict("../run", "../x.txt", project=".").columns["prediction"].item() == 2
+    assert [float(Path(file).read_text()) for file in ("maps/x.txt", "x.txt", "scale.txt")] == [3, 3, 5]
+
+
 def test_a_process_that_has_died_is_replaced_by_one_with_the_same_model():
     own_run("weight * os.getpid() if x[0] else sys.exit('out of luck')")
     assert command("export", "./run", "-o", "run.tar").exit_code == 0

@@ -172,9 +172,9 @@ def test_no_small_count_is_shown_or_follows_from_the_total(seed: int) -> None:
         assert each.count == np.isin(codes, members).sum()
 
 
-def test_the_command_names_a_missing_summary_and_merged_values(tmp_path: Path) -> None:
+def test_the_command_names_a_folder_without_a_run_and_merged_values(tmp_path: Path) -> None:
     result = CliRunner().invoke(main, ["statistics", str(tmp_path)])
-    assert (result.exit_code, "summary.json cannot be read" in result.output) == (1, True)
+    assert (result.exit_code, "nor the folder or archive of a run" in result.output) == (1, True)
     lines = list(statistics_lines(statistics(CATEGORY, np.array([0] * 40 + [1] * 9 + [2] * 2 + [-1], np.int32))))
     assert [line.split() for line in lines[2:]] == [
         ["n", "(missing:", "<11)"],
