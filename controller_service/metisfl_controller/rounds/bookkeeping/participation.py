@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from enum import IntEnum, auto
 
 from metisfl_controller.rounds.plan import quorum_of
+from metisfl_controller.rounds.values.deadline import Deadline
 from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport
 from metisfl_controller.rounds.values.names import failures_in_words
 from metisfl_controller.rounds.values.tasks import TaskId
@@ -62,7 +63,7 @@ class OpenRound:
     base_version: int
     quorum_percent: int
     started_at: float
-    deadline_at: float
+    deadline: Deadline
     over_select: int = 0
     """Number of learners that were selected in addition to those needed."""
 
@@ -120,7 +121,7 @@ class OpenRound:
         """Begin another attempt. `replacements` is the number of new participants that the caller is about to
         assign."""
         self.attempt += 1
-        self.deadline_at = deadline_at
+        self.deadline.at = deadline_at
         self._replacements += replacements
 
     def expects(self, task: TaskId) -> bool:

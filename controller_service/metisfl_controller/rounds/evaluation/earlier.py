@@ -11,11 +11,12 @@ from collections.abc import Callable, Sequence
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.learners import Learners
 from metisfl_controller.rounds.bookkeeping.termination import Termination
+from metisfl_controller.rounds.evaluation.request import EvaluationRequest
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.values.deadline import Deadline
 from metisfl_controller.rounds.values.evaluation import Evaluation
 from metisfl_controller.rounds.values.names import by_number
-from metisfl_controller.rounds.values.tasks import Kind, TaskId
+from metisfl_controller.rounds.values.tasks import Kind
 
 
 class EarlierEvaluation:
@@ -32,10 +33,8 @@ class EarlierEvaluation:
         self._then: Callable[[], None] | None = None
         self._remaining: list[int] | None = None
         """The versions that are still to be evaluated; None until the history has named them."""
-        self._evaluation: Evaluation | None = None
-        self._asked: dict[str, TaskId] = {}
+        self._request: EvaluationRequest | None = None
         self._attempt = 1
-        self._deadline = Deadline(0.0)
 
     @property
     def is_running(self) -> bool:
@@ -61,13 +60,13 @@ class EarlierEvaluation:
         match event:
             case m.EarlierResultsFound(versions):
                 self._remaining = list(versions)
-            case m.Evaluated(learner, version, report) if self._evaluation and self._evaluation.awaits(version):
-                self._evaluation.reports[learner] = report
-                self._asked.pop(learner, None)
-            case m.LearnerLost(learner) | m.LearnerReady(learner):
-                self._asked.pop(learner, None)
-            case m.TaskFailed(task) if self._asked.get(task.learner) == task:
-                del self._asked[task.learner]
+            case m.Evaluated(learner, version, report) if self._request:
+                if self._request.record(learner, version, report):
+                    self._request.release(learner)
+            case m.LearnerLost(learner) | m.LearnerReady(learner) if self._request:
+                self._request.release(learner)
+            case m.TaskFailed(task) if self._request and self._request.asks(task):
+                self._request.release(task.learner)
             case _:
                 pass
 
@@ -75,11 +74,12 @@ class EarlierEvaluation:
         """Record the metrics that are complete, and go on to the next version."""
         if self._remaining is None or self._then is None:
             return
-        if self._evaluation is not None:
-            if self._waits_for_reports(now):
+        if (request := self._request) is not None:
+            if request.outstanding and not request.is_overdue(now, request.outstanding):
                 return
-            self._record(self._evaluation)
-            self._evaluation = None
+            request.cancel("its deadline has passed")
+            self._record(request.evaluation)
+            self._request = None
         if self._remaining:
             self._ask(self._remaining.pop(0), plan.deadline(now))
         else:
@@ -88,23 +88,11 @@ class EarlierEvaluation:
 
     def _ask(self, version: int, deadline: Deadline) -> None:
         learners = self._learners
-        self._evaluation = Evaluation(version)
-        self._deadline = deadline
+        self._request = EvaluationRequest(learners, Evaluation(version), deadline)
         self._attempt += 1  # A learner would take the same id for a task that it has already done.
         for learner in by_number(learners.ready):
             learners.discard_others(None, learners.take_reported(learner))
-            task = self._asked[learner] = learners.task(Kind.EVALUATE, version, learner, self._attempt)
-            learners.emit(m.Dispatch(task, version, evaluate=True, deadline=deadline.at, may_be_final=True))
-
-    def _waits_for_reports(self, now: float) -> bool:
-        """Return whether a report may still arrive. After the deadline, this cancels the remaining tasks."""
-        if self._asked and self._deadline.has_passed(
-            now, lambda: self._learners.progress.any_working(self._asked, now)
-        ):
-            for task in self._asked.values():
-                self._learners.discard(task, "its deadline has passed")
-            self._asked.clear()
-        return bool(self._asked)
+            self._request.ask(learners.task(Kind.EVALUATE, version, learner, self._attempt), version)
 
     def _record(self, evaluation: Evaluation) -> None:
         panel = self._termination.panel_of(evaluation.reports)

@@ -5,12 +5,13 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from dataclasses import dataclass, field, replace
+from itertools import chain
 
 from metisfl.api.documents import LearnerActivity
 from metisfl.api.reasons import RunReason
 from metisfl_controller.rounds.bookkeeping.learners import Learners
 from metisfl_controller.rounds.evaluation.evaluators import Evaluators
-from metisfl_controller.rounds.messages import Dispatch
+from metisfl_controller.rounds.evaluation.request import EvaluationRequest
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.policies.termination.conclusion import Conclusion
 from metisfl_controller.rounds.values.deadline import Deadline
@@ -26,62 +27,46 @@ _URGENT = (RunReason.STOPPED, RunReason.MAX_DURATION_REACHED, RunReason.MAX_ACTI
 class LearnersPart:
     """The learners' part of the final evaluation: asks them, and collects their reports.
 
-    It waits for learners to connect until `complete_at`, and for their reports until `deadline`.
+    It waits for learners to connect until `complete_at`, and for their reports until the request's deadline.
     """
 
-    learners: Learners
-    evaluation: Evaluation
+    request: EvaluationRequest
     expected: int
     complete_at: float
-    deadline: Deadline
     waits_for_lost: bool
     """Whether it waits for a lost learner that is working: it finishes a cancelled task, or loads its data again."""
     _lost: set[str] = field(default_factory=set)
-    _asked: dict[str, TaskId] = field(default_factory=dict)
-    _outstanding: set[str] = field(default_factory=set)
-    """Connected learners that were asked and have not reported."""
+
+    @property
+    def evaluation(self) -> Evaluation:
+        return self.request.evaluation
 
     def ask(self, learner: str) -> None:
         """Ask a learner to evaluate the version. After it has reconnected, it is asked again with the same task."""
+        learners = self.request.learners
         version = self.evaluation.version
-        earlier_task = self._asked.get(learner) or self.learners.running_evaluation(learner, version)
+        earlier_task = self.request.tasks.get(learner) or learners.running_evaluation(learner, version)
         earlier_task_id = str(earlier_task) if earlier_task else None
-        self.learners.discard_others(earlier_task_id, self.learners.take_reported(learner))
+        learners.discard_others(earlier_task_id, learners.take_reported(learner))
 
-        task = earlier_task or self.learners.task(Kind.EVALUATE, version, learner, 1)
-        self._asked[learner] = task
         self._lost.discard(learner)
         self.evaluation.forget_held(learner)
-        if learner not in self.evaluation.reports:
-            self._outstanding.add(learner)
-        self.learners.emit(Dispatch(task, version, evaluate=True, deadline=self.deadline.at, may_be_final=True))
-
-    def reported(self, learner: str, report: EvaluationReport) -> None:
-        self.evaluation.reports[learner] = report
-        self._outstanding.discard(learner)
+        self.request.ask(earlier_task or learners.task(Kind.EVALUATE, version, learner, 1), version)
 
     def lost(self, learner: str) -> None:
-        if self.waits_for_lost and learner in self._outstanding:
+        if self.waits_for_lost and learner in self.request.outstanding:
             self._lost.add(learner)
-        self._outstanding.discard(learner)
-
-    def failed(self, task: TaskId) -> None:
-        """Stop waiting for the task's learner. Failures of older tasks are ignored."""
-        if self._asked.get(task.learner) == task:
-            del self._asked[task.learner]
-            self._outstanding.discard(task.learner)
+        self.request.outstanding.discard(learner)
 
     def done(self, now: float) -> bool:
         """Whether there is nothing left to wait for, or the time is over. Without any report, it always waits."""
-        if self.evaluation.settled:
+        learners, outstanding = self.request.learners, self.request.outstanding
+        if self.evaluation.settled or self.request.is_overdue(now, chain(outstanding, self._lost)):
             return True
-        progress = self.learners.progress
-        if self.deadline.has_passed(now, lambda: progress.any_working(self._outstanding | self._lost, now)):
-            return True
-        if not self._outstanding and progress.any_working(self._lost, now):
+        if outstanding or learners.progress.any_working(self._lost, now):
             return False
-        expects_more_learners = now < self.complete_at and len(self.learners.ready) < self.expected
-        return bool(self.evaluation.reports) and not self._outstanding and not expects_more_learners
+        expects_more_learners = now < self.complete_at and len(learners.ready) < self.expected
+        return bool(self.evaluation.reports) and not expects_more_learners
 
 
 @dataclass
@@ -154,11 +139,9 @@ class FinalEvaluation:
 
         is_urgent = conclusion is not None and conclusion.reason in _URGENT
         learners_part = LearnersPart(
-            learners,
-            evaluation,
+            EvaluationRequest(learners, evaluation, plan.deadline(now)),
             expected=plan.expected_learners,
             complete_at=grace_ends_at if returning else now,
-            deadline=plan.deadline(now),
             waits_for_lost=plan.waits_for_work and not is_urgent,
         )
         for learner in by_number(learners.ready):
@@ -167,22 +150,23 @@ class FinalEvaluation:
 
     def appeared(self, learner: str, now: float) -> bool:
         """Ask a learner that has become ready, unless only evaluators have time left. Returns whether it got a task."""
-        if self.learners_part is None or now >= self.learners_part.deadline.at:
+        if self.learners_part is None or now >= self.learners_part.request.deadline.at:
             return False
         self.learners_part.ask(learner)
         return True
 
     def reported(self, learner: str, version: int, report: EvaluationReport) -> None:
-        if self.learners_part is not None and self.learners_part.evaluation.awaits(version):
-            self.learners_part.reported(learner, report)
+        if self.learners_part is not None:
+            self.learners_part.request.record(learner, version, report)
 
     def lost(self, learner: str) -> None:
         if self.learners_part is not None:
             self.learners_part.lost(learner)
 
     def failed(self, task: TaskId) -> None:
-        if self.learners_part is not None:
-            self.learners_part.failed(task)
+        """Stop waiting for the task's learner. Failures of older tasks are ignored."""
+        if self.learners_part is not None and self.learners_part.request.asks(task):
+            self.learners_part.request.release(task.learner)
 
     def done(self, now: float) -> bool:
         learners_done = self.learners_part is None or self.learners_part.done(now)
@@ -194,7 +178,7 @@ class FinalEvaluation:
         message = self.conclusion.message
         if self.learners_part is not None and not self.learners_part.evaluation.reports:
             message += "; no learner evaluated the last version in time"
-            if not self.learners_part.deadline.waits_for_work:
+            if not self.learners_part.request.deadline.waits_for_work:
                 message += " (roundDeadlineSeconds)"
         if missing := self.evaluators_part.missing:
             noun = "evaluator" if len(missing) == 1 else "evaluators"

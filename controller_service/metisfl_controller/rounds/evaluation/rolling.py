@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Set
 
 from metisfl_controller.rounds.bookkeeping.learners import Learners
-from metisfl_controller.rounds.messages import Dispatch
+from metisfl_controller.rounds.evaluation.request import EvaluationRequest
 from metisfl_controller.rounds.values.deadline import Deadline
 from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
@@ -24,90 +24,77 @@ class RollingEvaluation:
         """Start without an open evaluation. `on_idle` is called for each learner whose evaluation task ends."""
         self._on_idle = on_idle
         self._learners = learners
-        self._evaluation: Evaluation | None = None
-        self._deadline = Deadline(0.0)
-        self._outstanding: set[str] = set()
-        """Learners that were connected when it was opened and have not reported."""
+        self._request: EvaluationRequest | None = None
+        """It waits for the learners that were connected when it was opened."""
         self._absent: set[str] = set()
         """The outstanding learners that are not connected now."""
-        self._asked: dict[str, TaskId] = {}
-        """Learners that are evaluating now. They have no other task."""
 
     def open(self, evaluation: Evaluation, deadline: Deadline) -> None:
         """Open an evaluation, unless another one is still open."""
-        if self._evaluation is None:
-            self._evaluation = evaluation
-            self._deadline = deadline
-            self._outstanding = set(self._learners.ready) - evaluation.reports.keys()
+        if self._request is None:
+            self._request = EvaluationRequest(self._learners, evaluation, deadline, may_be_final=False)
+            self._request.outstanding = set(self._learners.ready) - evaluation.reports.keys()
 
     @property
     def version(self) -> int | None:
-        return self._evaluation.version if self._evaluation is not None else None
+        return self._request.evaluation.version if self._request else None
 
     @property
     def busy(self) -> Set[str]:
-        return self._asked.keys()
+        """The learners that are evaluating now. They have no other task."""
+        return self._request.tasks.keys() if self._request else frozenset()
 
     def lacks(self, learner: str) -> bool:
         """Whether this learner's report is still needed."""
-        return learner in self._outstanding
+        return self._request is not None and learner in self._request.outstanding
 
     def ask(self, learner: str, round: int) -> None:
         """Ask a learner that has no other task to evaluate the open version."""
-        assert self._evaluation is not None
-        version = self._evaluation.version
-        task = self._asked[learner] = self._learners.task(Kind.EVALUATE, version, learner, 1)
-        self._learners.emit(Dispatch(task, round, evaluate=True, deadline=self._deadline.at))
+        assert self._request is not None
+        self._request.ask(self._learners.task(Kind.EVALUATE, self._request.evaluation.version, learner, 1), round)
 
     def asks(self, task: TaskId) -> bool:
-        return self._asked.get(task.learner) == task
+        return self._request is not None and self._request.asks(task)
 
     def lost(self, learner: str) -> None:
-        if learner in self._outstanding:
+        if self.lacks(learner):
             self._absent.add(learner)
 
     def returned(self, learner: str, running: str) -> None:
         """Note that a learner has reconnected. It may still be evaluating."""
         self._absent.discard(learner)
-        if learner in self._asked and str(self._asked[learner]) != running:
-            del self._asked[learner]
+        if self._request and learner in self.busy and str(self._request.tasks[learner]) != running:
+            del self._request.tasks[learner]
 
     def reported(self, learner: str, version: int, report: EvaluationReport) -> None:
-        if self._evaluation is not None and self._evaluation.awaits(version):
-            self._evaluation.reports[learner] = report
+        if self._request and self._request.record(learner, version, report):
             self.stop_waiting_for(learner)
 
     def stop_waiting_for(self, learner: str) -> None:
         """Do not wait for this learner's report."""
-        self._outstanding.discard(learner)
         self._absent.discard(learner)
-        if self._asked.pop(learner, None):
+        if self._request and self._request.release(learner):
             self._on_idle(learner)
 
     def close(self, now: float) -> Evaluation | None:
         """End and return the evaluation if all connected learners have reported or the time is over, and None
         otherwise."""
-        evaluation = self._evaluation
-        if evaluation is None:
+        request = self._request
+        if request is None:
             return None
-        awaits_connected_learner = len(self._outstanding) > len(self._absent)
-        if awaits_connected_learner and not self._deadline.has_passed(now, lambda: self._is_anybody_working(now)):
+        connected = (learner for learner in request.outstanding if learner not in self._absent)
+        if len(request.outstanding) > len(self._absent) and not request.is_overdue(now, connected):
             return None
         self._end()
-        return evaluation
-
-    def _is_anybody_working(self, now: float) -> bool:
-        return self._learners.progress.any_working(self._outstanding - self._absent, now)
+        return request.evaluation
 
     def abandon(self, reason: str) -> None:
-        for task in self._asked.values():
-            self._learners.discard(task, reason)
+        if self._request:
+            self._request.cancel(reason)
         self._end()
 
     def _end(self) -> None:
-        self._evaluation = None
-        self._outstanding.clear()
-        self._absent.clear()
-        for learner in self._asked:
+        for learner in self.busy:
             self._on_idle(learner)
-        self._asked.clear()
+        self._request = None
+        self._absent.clear()

@@ -9,6 +9,7 @@ from metisfl.spec.protocol import AsynchronousSpec, SemiSynchronousSpec
 from metisfl.spec.topology import SwarmSpec
 from metisfl.time_limits import DEADLINE_SECONDS
 from metisfl_controller.rounds.policies.staleness import Weight, constant, weight_of
+from metisfl_controller.rounds.values.deadline import Deadline
 from metisfl_controller.rounds.values.names import group_of
 
 
@@ -82,6 +83,10 @@ class Merging:
         groups = None if spec.merge_groups is None else frozenset(spec.merge_groups)
         seconds = spec.merge_deadline_seconds
         return cls(seconds or DEADLINE_SECONDS, groups, waits_for_work=seconds is None)
+
+    def turn(self, now: float) -> Deadline:
+        """Return the deadline of a turn that begins `now`."""
+        return Deadline(now + self.deadline, self.waits_for_work)
 
     def allows(self, learner: str) -> bool:
         return self.groups is None or group_of(learner) in self.groups

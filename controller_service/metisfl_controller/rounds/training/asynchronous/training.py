@@ -38,6 +38,7 @@ from metisfl_controller.rounds.training.asynchronous.balance import Balance, Equ
 from metisfl_controller.rounds.training.asynchronous.counted import update_key
 from metisfl_controller.rounds.training.asynchronous.running import RunningTasks
 from metisfl_controller.rounds.training.interface import Close, GiveUp, RoundStatus, SettledEvaluation, Step
+from metisfl_controller.rounds.values.deadline import Deadline
 from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport
 from metisfl_controller.rounds.values.names import failures_in_words
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
@@ -87,6 +88,7 @@ class BufferTraining:
         """When the current version began."""
         self._waiting_since = 0.0
         """When the current deadline began: at the latest result, or when there was another reason to start it again."""
+        self._deadline = Deadline(0.0)
         self._waited_until = 0.0
         """The last time at which the deadline was extended for work that had not stalled."""
 
@@ -106,7 +108,7 @@ class BufferTraining:
             contributions=len(self._arrivals.buffer),
             quorum=self._arrivals.buffering.size,
             started_at=self._began_at,
-            deadline_at=self._deadline_at,
+            deadline_at=self._deadline.at,
             waited_until=self._waited_until,
         )
 
@@ -207,9 +209,10 @@ class BufferTraining:
 
         self._resume_held(now)
         # While learners are held, the wait is limited by `_stop_waiting`, after which they train again.
-        if self.awaited or (now >= self._deadline_at and (self._waits_for_work(now) or self._balance.held)):
+        is_due = now >= self._deadline.at
+        if self.awaited or self._deadline.extend(now, lambda: self._may_finish(now)) or (is_due and self._balance.held):
             self._restart_deadline(now)
-        elif now >= self._deadline_at or all_failed:
+        elif is_due or all_failed:
             if self._attempt >= self._plan.max_attempts:
                 return GiveUp(RunReason.NO_UPDATES, self._no_updates_message)
             next_attempt = self._attempt + 1
@@ -219,10 +222,8 @@ class BufferTraining:
         self._give_work_to_idle(now)
         return None
 
-    def _waits_for_work(self, now: float) -> bool:
-        """Return whether the deadline begins again, because a learner may still finish its task."""
-        if not self._plan.waits_for_work:
-            return False
+    def _may_finish(self, now: float) -> bool:
+        """Return whether a learner may still finish its task, and note the time if one has not stalled."""
         progress = self._learners.progress
         busy = {*self._running.learners, *self._evaluations.busy, *filter(self._plan.is_member, progress.loading(now))}
         if progress.any_working(busy, now):
@@ -235,8 +236,7 @@ class BufferTraining:
             self._stop_waiting(now)
         if resumed := self._balance.resume(now):
             self._maybe_idle.update(resumed)
-            self._waiting_since = now
-            self._attempt = 1
+            self._begin_deadline(now)
 
     def _give_work_to_idle(self, now: float) -> None:
         """Give a task to each ready learner that has none, unless its last task has failed."""
@@ -277,14 +277,14 @@ class BufferTraining:
 
     def _restart_deadline(self, now: float) -> None:
         """Begin the deadline again with attempt 1, and let learners that have failed get tasks again."""
-        self._waiting_since = now
-        self._attempt = 1
+        self._begin_deadline(now)
         self._maybe_idle.update(self._failed)
         self._failed.clear()
 
-    @property
-    def _deadline_at(self) -> float:
-        return self._waiting_since + self._plan.round_deadline
+    def _begin_deadline(self, now: float) -> None:
+        self._waiting_since = now
+        self._deadline = self._plan.deadline(now)
+        self._attempt = 1
 
     @property
     def _no_updates_message(self) -> str:
@@ -339,8 +339,7 @@ class BufferTraining:
         step = self._balance.step(task.learner, weight, now, may_hold=self._arrivals.buffering.holds_learners)
         self._arrivals.add(Arrival(task, weight, report.batches, step))
 
-        self._waiting_since = now
-        self._attempt = 1
+        self._begin_deadline(now)
         if self._open:
             self._fold_waiting()
 

@@ -214,8 +214,8 @@ class MaskedTraining(RoundTraining):
         """
         why = f"round {open_round.number}: learners report more examples than their train_examples"
         if not self._plan.on_request:
-            open_round.deadline_at = now + self._plan.round_deadline
-        elif now >= max(self._plan.overtime_until, open_round.deadline_at):
+            open_round.deadline.at = now + self._plan.round_deadline
+        elif now >= max(self._plan.overtime_until, open_round.deadline.at):
             return GiveUp(
                 RunReason.SECURE_AGGREGATION_FAILED, f"{why}, and no time is left to weigh their updates again"
             )
@@ -275,7 +275,7 @@ class MaskedTraining(RoundTraining):
 
         self._readmitted_in = open_round
         if not self._plan.on_request:
-            open_round.deadline_at = now + self._plan.round_deadline
+            open_round.deadline.at = now + self._plan.round_deadline
         self._restart_session(open_round, now)
         return True
 

@@ -19,6 +19,7 @@ from metisfl_controller.rounds.training.swarm import messages as swarm
 from metisfl_controller.rounds.training.swarm.turns import Turns
 from metisfl_controller.rounds.training.synchronous.protocol import RoundProtocol
 from metisfl_controller.rounds.training.synchronous.training import RoundTraining
+from metisfl_controller.rounds.values.deadline import Deadline
 from metisfl_controller.rounds.values.evaluation import EvaluationReport
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 from metisfl_controller.rounds.values.training_report import TrainingReport
@@ -42,17 +43,17 @@ class SwarmTraining(RoundTraining):
         """Whether the result of the MERGE task has arrived."""
         self._merge_task_count = 0
         """Number of MERGE tasks so far, which makes their ids unique."""
-        self._deadline_at: float | None = None
+        self._deadline: Deadline | None = None
         """The deadline of the MERGE task or, without one, of the wait for a learner that may merge."""
         self._last_failure = ""
 
     @property
     def status(self) -> RoundStatus | None:
         status = super().status
-        if status is None or self._deadline_at is None:
+        if status is None or self._deadline is None:
             return status
         return replace(
-            status, merger=self._merge_task.learner if self._merge_task else "", deadline_at=self._deadline_at
+            status, merger=self._merge_task.learner if self._merge_task else "", deadline_at=self._deadline.at
         )
 
     @property
@@ -89,15 +90,11 @@ class SwarmTraining(RoundTraining):
         assert self.round is not None
         if self._merged:
             return Close()
-        if self._merge_task is not None:
-            assert self._deadline_at is not None
-            merging = self._plan.merging
-            is_working = self._learners.progress.is_working(self._merge_task.learner, now)
-            if now >= self._deadline_at and merging.waits_for_work and is_working:
-                self._deadline_at = now + merging.deadline
-            if now < self._deadline_at:
+        if (task := self._merge_task) is not None:
+            assert self._deadline is not None
+            if not self._deadline.has_passed(now, lambda: self._learners.progress.is_working(task.learner, now)):
                 return None
-            self._miss_turn(f"it did not merge within {merging.deadline:g} s (mergeDeadlineSeconds)")
+            self._miss_turn(f"it did not merge within {self._plan.merging.deadline:g} s (mergeDeadlineSeconds)")
 
         if last and self._last_failure:
             self.abandon("the run is ending")
@@ -115,9 +112,9 @@ class SwarmTraining(RoundTraining):
         if merger is None and not candidates:
             # Wait for a learner that may merge to connect. The deadline does not run while a site is awaited.
             self._last_failure = self._last_failure or "no learner that may merge is connected"
-            if self._deadline_at is None or self.awaited:
-                self._deadline_at = now + self._plan.merging.deadline
-            if now < self._deadline_at:
+            if self._deadline is None or self.awaited:
+                self._deadline = self._plan.merging.turn(now)
+            if now < self._deadline.at:
                 return None
         if merger is None:
             message = f"round {closed.number}: no learner has merged the updates ({self._last_failure})"
@@ -125,25 +122,25 @@ class SwarmTraining(RoundTraining):
 
         self._merge_task_count += 1
         self._merge_task = self._learners.task(Kind.MERGE, closed.base_version, merger, self._merge_task_count)
-        self._deadline_at = now + self._plan.merging.deadline
+        self._deadline = self._plan.merging.turn(now)
         self._ask_to_merge(now)
         return None
 
     def _ask_to_merge(self, now: float) -> None:
         """Ask the learner whose turn it is to merge the round's updates in the time that is left."""
         assert self._merge_task is not None
-        assert self._deadline_at is not None
+        assert self._deadline is not None
         # Floating-point sums depend on the order of their terms, which must not depend on who merges.
         task_of_learner = {task.learner: task for task in self._weights}
         ordered_tasks = [task_of_learner[name] for name in by_number(task_of_learner)]
         weights = {task: self._weights[task] for task in ordered_tasks}
-        self._emit(swarm.AskToMerge(self._merge_task, weights, self._deadline_at - now))
+        self._emit(swarm.AskToMerge(self._merge_task, weights, self._deadline.at - now))
 
     def _miss_turn(self, why: str) -> None:
         """End the current turn to merge without a result, and tell its learner to discard the task."""
         task = self._merge_task
         assert task is not None
-        self._merge_task = self._deadline_at = None
+        self._merge_task = self._deadline = None
         self._last_failure = f"{task.learner}: {why}"
         self._turns.missed(task.learner)
         self._emit(swarm.MergeFailed(task, why))
@@ -179,7 +176,7 @@ class SwarmTraining(RoundTraining):
         self._end_merging()
 
     def _end_merging(self) -> None:
-        self._merge_task = self._deadline_at = None
+        self._merge_task = self._deadline = None
         self._closing = self._merged = False
 
     # ---- what learners do
@@ -226,6 +223,6 @@ class SwarmTraining(RoundTraining):
         del self._weights[refused_task]
         self.round.renew(refused_task, Standing.EXCLUDED)
         self.round.participants[refused_task.learner].why = why
-        self._merge_task = self._deadline_at = None
+        self._merge_task = self._deadline = None
         self._emit(swarm.UpdateRefused(refused_task, why))
         self._emit(m.Drop(refused_task, why))

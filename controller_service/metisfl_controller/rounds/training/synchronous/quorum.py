@@ -36,7 +36,7 @@ class Synchronous:
             base_version=version,
             quorum_percent=self.plan.quorum_percent,
             started_at=now,
-            deadline_at=now + self.plan.round_deadline,
+            deadline=self.plan.deadline(now),
             over_select=self.plan.over_select,
             min_updates=self.plan.min_updates,
         )
@@ -58,7 +58,7 @@ class Synchronous:
 
         Otherwise, return None to keep waiting, AskAgain for another attempt, or GiveUp.
         """
-        is_late = now >= open_round.deadline_at
+        is_late = now >= open_round.deadline.at
         settles_for_quorum = open_round.all_reported or is_late
         if open_round.has_enough or (settles_for_quorum and open_round.has_quorum):
             return Close()

@@ -21,7 +21,7 @@ from metisfl_controller.rounds.values.evaluation import EvaluationReport
 class Sampled(Synchronous):
     def next_step(self, open_round: OpenRound, ready: Set[str], now: float) -> Step | None:
         waits = open_round.waits or self.plan.waits_for_deadline
-        return None if waits and now < open_round.deadline_at else Close()
+        return None if waits and now < open_round.deadline.at else Close()
 
 
 class SampledTraining(RoundTraining):

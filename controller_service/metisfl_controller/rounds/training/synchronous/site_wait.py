@@ -29,10 +29,10 @@ class SiteWait:
         was_waiting = bool(self.awaited)
         self.awaited = self._needed_sites(open_round, plan)
         if self.awaited and not was_waiting:
-            self._replace_at = open_round.deadline_at
+            self._replace_at = open_round.deadline.at
         if self.awaited or was_waiting:
             self.until = now
-            open_round.deadline_at = now + plan.round_deadline
+            open_round.deadline.at = now + plan.round_deadline
 
     def may_replace(self, open_round: OpenRound, now: float) -> bool:
         """Whether other learners may take the place of the awaited ones now, as they would of any participant."""

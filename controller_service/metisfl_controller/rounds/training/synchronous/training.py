@@ -51,7 +51,7 @@ class RoundTraining:
             contributions=self.round.done,
             quorum=self.round.quorum,
             started_at=self.round.started_at,
-            deadline_at=self.round.deadline_at,
+            deadline_at=self.round.deadline.at,
             waited_until=max(self._site_wait.until, self._work_wait.until),
         )
 
@@ -344,7 +344,7 @@ class RoundTraining:
                 task,
                 open_round.number,
                 evaluate=open_round.evaluation is not None,
-                deadline=open_round.deadline_at,
+                deadline=open_round.deadline.at,
                 steps=self._protocol.steps(task.learner),
                 resend=resend,
                 continues=continues,

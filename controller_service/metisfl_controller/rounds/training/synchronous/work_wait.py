@@ -1,4 +1,4 @@
-"""Extends the default deadline of a round that needs participants that are still working."""
+"""Says whose work the default `Deadline` of a round waits for."""
 
 from __future__ import annotations
 
@@ -27,27 +27,25 @@ class WorkWait:
     def extend(self, open_round: OpenRound, plan: Plan, now: float) -> bool:
         """Extend the round's deadline if it is due while a needed participant works. Returns whether it did."""
         # The duration of a round with a secret sample must not depend on who was drawn.
-        if now < open_round.deadline_at or not plan.waits_for_work or plan.sampling_rate is not None:
+        if plan.sampling_rate is not None:
             return False
+        is_extended = open_round.deadline.extend(now, lambda: self._needs_work(open_round, plan, now))
+        if is_extended and self.working(open_round, plan, now):
+            self.until = now
+        return is_extended
 
+    def _needs_work(self, open_round: OpenRound, plan: Plan, now: float) -> bool:
         if plan.needs_all_work and self.working(open_round, plan, now):
-            is_needed = True
-        elif open_round.has_quorum or now < plan.overtime_until:
-            is_needed = False
-        else:
-            is_needed = any(self.progress.may_finish(name, now) for name in _unfinished(open_round))
-
-        if is_needed:
-            open_round.deadline_at = now + DEADLINE_SECONDS
-            if self.working(open_round, plan, now):
-                self.until = now
-        return is_needed
+            return True
+        if open_round.has_quorum or now < plan.overtime_until:
+            return False
+        return any(self.progress.may_finish(name, now) for name in _unfinished(open_round))
 
     def delivered(self, open_round: OpenRound, now: float) -> None:
         """Give the other participants a whole deadline once an extended round has its quorum."""
         if self.until and open_round.done == open_round.quorum:
             self.until = now
-            open_round.deadline_at = now + DEADLINE_SECONDS
+            open_round.deadline.at = now + DEADLINE_SECONDS
 
 
 def _unfinished(open_round: OpenRound) -> tuple[str, ...]:

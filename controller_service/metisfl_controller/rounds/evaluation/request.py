@@ -1,0 +1,59 @@
+"""Asks learners for the metrics of one version in tasks of their own, and collects their reports."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+
+from metisfl_controller.rounds.bookkeeping.learners import Learners
+from metisfl_controller.rounds.messages import Dispatch
+from metisfl_controller.rounds.values.deadline import Deadline
+from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport
+from metisfl_controller.rounds.values.tasks import TaskId
+
+
+@dataclass
+class EvaluationRequest:
+    """Its owner decides whom to ask, and how long to wait for a learner that is lost."""
+
+    learners: Learners
+    evaluation: Evaluation
+    deadline: Deadline
+    may_be_final: bool = True
+    tasks: dict[str, TaskId] = field(default_factory=dict)
+    """The task of each learner that was asked, until it is released."""
+
+    outstanding: set[str] = field(default_factory=set)
+    """The learners whose reports it waits for."""
+
+    def ask(self, task: TaskId, round: int) -> None:
+        self.tasks[task.learner] = task
+        if task.learner not in self.evaluation.reports:
+            self.outstanding.add(task.learner)
+        self.learners.emit(
+            Dispatch(task, round, evaluate=True, deadline=self.deadline.at, may_be_final=self.may_be_final)
+        )
+
+    def asks(self, task: TaskId) -> bool:
+        return self.tasks.get(task.learner) == task
+
+    def record(self, learner: str, version: int, report: EvaluationReport) -> bool:
+        """Keep a report if it belongs to this evaluation, and return whether it does."""
+        belongs = self.evaluation.awaits(version)
+        if belongs:
+            self.evaluation.reports[learner] = report
+            self.outstanding.discard(learner)
+        return belongs
+
+    def release(self, learner: str) -> bool:
+        """Do not wait for a learner any longer. Returns whether it had a task."""
+        self.outstanding.discard(learner)
+        return self.tasks.pop(learner, None) is not None
+
+    def is_overdue(self, now: float, awaited: Iterable[str]) -> bool:
+        """Return whether the time is over. A default deadline waits while one of the `awaited` learners works."""
+        return self.deadline.has_passed(now, lambda: self.learners.progress.any_working(awaited, now))
+
+    def cancel(self, reason: str) -> None:
+        for task in self.tasks.values():
+            self.learners.discard(task, reason)
