@@ -315,7 +315,8 @@ class Conductor:
     def amend(self, configuration: Configuration) -> None:
         """Apply a changed configuration.
 
-        Changes to which learners may take part apply immediately. All others apply from the next round on.
+        Changes to which learners may take part apply immediately, and so do those that relax a wait. All others apply
+        from the next round on.
         """
         if self.committed.store.has_earlier_defaults:
             configuration = configuration.with_earlier_defaults()

@@ -270,12 +270,20 @@ class Machine:
                 self._next_plan = plan
                 # Also during a round, which would otherwise wait for learners that were removed by scaling down.
                 self._training.update_members(plan.may_return, self._now)
+                self._relax(plan)
             case m.Paused(paused):
                 self.paused = paused
             case m.Stopped():
                 self._stopped = True
             case _:
                 pass
+
+    def _relax(self, edited: Plan) -> None:
+        """Apply an edit's easier waits to the work in progress, which might otherwise never end."""
+        if self.phase in (Phase.TRAINING, Phase.CLOSING):
+            self._training.relax(edited)
+        self.plan = self.plan.relaxed_by(edited)
+        self.termination.relax(self.plan)
 
     def _give_task(self, learner: str) -> bool:
         """Offer a learner to the work of the current phase. Returns whether it has a task now."""
@@ -338,7 +346,7 @@ class Machine:
             step()
 
     def _adopt(self, plan: Plan) -> None:
-        """Put a changed plan into effect. This only happens between rounds, so that no round is judged by two plans."""
+        """Put a changed plan into effect. This only happens between rounds; see `_relax` for an open one."""
         self.plan = plan
         self._next_plan = None
         self._gathering.plan = plan

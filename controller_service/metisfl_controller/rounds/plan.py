@@ -257,6 +257,29 @@ class Plan:
             too_few_learners=None,
         )
 
+    def relaxed_by(self, edited: Plan) -> Plan:
+        """Return this plan with those parts of an edit that apply to an open round.
+
+        They can let the round close or go on, but not fail, unless the user limits a wait for absent learners. The
+        minimum number of updates stays, because masks and privacy depend on it.
+        """
+        relaxed = replace(
+            self,
+            quorum_percent=min(self.quorum_percent, edited.quorum_percent),
+            min_learners=min(self.min_learners, edited.min_learners),
+            max_duration=_longer(self.max_duration, edited.max_duration),
+            max_active=_longer(self.max_active, edited.max_active),
+            too_few_learners=edited.too_few_learners,
+        )
+        # The deadline of a requested round is the parent's.
+        if self.on_request:
+            return relaxed
+        return replace(
+            relaxed,
+            round_deadline=max(self.round_deadline, edited.round_deadline),
+            waits_for_work=self.waits_for_work or edited.waits_for_work,
+        )
+
     def deadline(self, now: float) -> Deadline:
         """Return the deadline of a learner's task that begins `now`."""
         return Deadline(now + self.round_deadline, self.waits_for_work)
@@ -323,6 +346,11 @@ class Plan:
 def quorum_of(participants: int, percent: int) -> int:
     """Return the number of updates for a quorum: `percent` of the participants, rounded up, and at least 1."""
     return max(1, math.ceil(participants * percent / 100))
+
+
+def _longer(limit: float | None, other: float | None) -> float | None:
+    """Return the longer of two limits, of which None is the longest."""
+    return None if limit is None or other is None else max(limit, other)
 
 
 def _awaited_learners(spec: FederationSpec, room: Callable[[str], float], departed: frozenset[str]) -> list[Candidate]:

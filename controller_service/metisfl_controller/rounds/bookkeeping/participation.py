@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -69,6 +70,9 @@ class OpenRound:
 
     min_updates: int = 1
     """Minimum for the quorum, whatever the percentage."""
+
+    settles_at: float = math.inf
+    """When a quorum is enough to close the round, if an edit has shortened the deadline."""
 
     attempt: int = 1
     evaluation: Evaluation | None = None

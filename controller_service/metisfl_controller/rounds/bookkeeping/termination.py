@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from metisfl.spec.termination import MetricSource
 from metisfl.text import listed
@@ -58,11 +58,16 @@ class Termination:
     def adopt(self, plan: Plan) -> None:
         """Apply a changed plan, also to all earlier metrics."""
         self._rounds = MaxRounds(plan.max_rounds, "round" if plan.buffering is None else "version")
-        self._duration = MaxDuration(plan.max_duration)
-        self._active = MaxActiveTime(plan.max_active)
         self._too_few = TooFewLearners(plan.min_learners, plan.too_few_learners)
         self._plan = plan
         self._judgements: dict[type, _Judgement] = {}
+        self.relax(plan)
+
+    def relax(self, plan: Plan) -> None:
+        """Apply only the time limits of a changed plan. A time without enough learners goes on counting."""
+        self._duration = MaxDuration(plan.max_duration)
+        self._active = MaxActiveTime(plan.max_active)
+        self._too_few = replace(self._too_few, minimum=plan.min_learners, seconds=plan.too_few_learners)
 
     def by_rounds(self, version: int) -> Conclusion | None:
         """Return a conclusion if the newest version is the last one."""

@@ -98,6 +98,9 @@ class Training(Protocol):
     def adopt(self, plan: Plan) -> None:
         """Apply a changed plan from the next version on. Its protocol is the same."""
 
+    def relax(self, edited: Plan) -> None:
+        """Apply those parts of a changed plan that `Plan.relaxed_by` names to the version that is being made."""
+
     def begin(self, version: int, reports: Mapping[str, EvaluationReport], now: float) -> None:
         """Start the next version from this one. `reports`: metrics of this version that have already arrived."""
 

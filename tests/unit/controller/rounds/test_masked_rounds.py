@@ -692,6 +692,20 @@ def test_a_round_continues_without_a_lost_learner_that_is_revoked_in_a_later_att
     assert f.now == 150
 
 
+@pytest.mark.parametrize(("away", "contributors"), [({"a-1"}, 4), ({"a-1", "a-2", "a-3"}, 3)])
+def test_a_lower_quorum_closes_a_masked_round_only_with_the_minimum_of_contributors(away, contributors) -> None:
+    f = Simulation(5, quorum_percent=100, plan={"min_learners": 5, "external_groups": frozenset({"a"})})
+    f.away = set(away)
+    f.fault = lambda f, site, command: site.name in f.away and f.dies(site)
+    while f.now < 150:
+        f.step()
+    f.tell(m.PlanChanged(replace(f.machine.plan, quorum_percent=1)))
+    while f.now < 300 and f.machine.version == 0:
+        f.step()
+    f.away = set()
+    assert len(first_commit(f).contributors) == contributors
+
+
 @pytest.mark.parametrize(("crashes", "private", "contributors"), [(1, False, 5), (2, False, 4), (1, True, 4)])
 def test_a_restarted_learner_gets_one_more_attempt_unless_that_spends_privacy(crashes, private, contributors) -> None:
     crashed: list[TaskId] = []

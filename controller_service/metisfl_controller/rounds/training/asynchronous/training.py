@@ -158,6 +158,10 @@ class BufferTraining:
         self._plan = plan
         self._arrivals.buffering = _buffering_for(plan, plan.buffering)
 
+    def relax(self, edited: Plan) -> None:
+        self._plan = self._plan.relaxed_by(edited)
+        self._deadline = self._plan.deadline(self._waiting_since)
+
     def begin(self, version: int, reports: Mapping[str, EvaluationReport], now: float) -> None:
         """Open the buffer for the version after `version`, and add the results that have been waiting for it."""
         self._began_at = now

@@ -59,7 +59,7 @@ class Synchronous:
         Otherwise, return None to keep waiting, AskAgain for another attempt, or GiveUp.
         """
         is_late = now >= open_round.deadline.at
-        settles_for_quorum = open_round.all_reported or is_late
+        settles_for_quorum = open_round.all_reported or is_late or now >= open_round.settles_at
         if open_round.has_enough or (settles_for_quorum and open_round.has_quorum):
             return Close()
 

@@ -3,6 +3,7 @@ closes."""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Collection, Mapping, Sequence, Set
 
 from metisfl_controller.rounds import messages as m
@@ -94,6 +95,19 @@ class RoundTraining:
 
     def adopt(self, plan: Plan) -> None:
         self._plan = self._protocol.plan = plan
+
+    def relax(self, edited: Plan) -> None:
+        """Also let a round with a quorum close once it is older than the edited deadline."""
+        # The duration of a round with a secret sample is settled before the draw.
+        if self.round is None or self._plan.sampling_rate is not None:
+            return
+        relaxed = self._plan.relaxed_by(edited)
+        self.round.quorum_percent = relaxed.quorum_percent
+        self.round.deadline.at += relaxed.round_deadline - self._plan.round_deadline
+        self.round.deadline.waits_for_work = relaxed.waits_for_work
+        is_shorter = edited.round_deadline < relaxed.round_deadline and not relaxed.on_request
+        self.round.settles_at = self.round.started_at + edited.round_deadline if is_shorter else math.inf
+        self.adopt(relaxed)
 
     def begin(self, version: int, reports: Mapping[str, EvaluationReport], now: float) -> None:
         chosen = self._choose(version + 1)
