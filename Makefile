@@ -31,7 +31,7 @@ MAIN_ADAPTER_TESTS := $(ADAPTER_TESTS) $(patsubst %,--ignore-glob '*/test_%*.py'
 OLDEST := $(abspath $(VENV))/oldest
 # Without cached bytecode, each of the tests' many processes would compile the project again.
 unexport PYTHONDONTWRITEBYTECODE
-CODE   := core analytics operator controller_service learner_image driver site_service simulation cli benchmarks tests examples hack/_cluster hack/cluster hack/images hack/release hack/docs_links.py hack/requirements hack/torch-index hack/check-python hack/_generate hack/manifests hack/dashboards hack/chart-readme hack/api-docs hack/settings-docs hack/site-docs hack/command-docs hack/metrics-docs hack/image-packages hack/python-docs hack/compatibility-docs hack/screenshots hack/_coverage hack/line-coverage
+CODE   := core analytics operator controller_service learner_image driver site_service simulation cli benchmarks tests examples hack/_cluster hack/cluster hack/images hack/release hack/docs_links.py hack/requirements hack/torch-index hack/check-python hack/_generate hack/manifests hack/dashboards hack/chart-readme hack/api-docs hack/settings-docs hack/site-docs hack/command-docs hack/metrics-docs hack/pod-schema hack/image-packages hack/python-docs hack/compatibility-docs hack/screenshots hack/_coverage hack/line-coverage
 
 .DEFAULT_GOAL := help
 .PHONY: help venv run apiserver kernels test first-checks quick-unit quick-processes test-full lint lint-macos format unit adapters main-adapters jax-adapter keras-adapter flower-adapter tracking frameworks examples ray extended processes processes-together processes-alone outcomes slow-outcomes slow slow-share coverage earlier-xgboost oldest-kubernetes newest-python lowest-versions integration charts browser e2e e2e-together e2e-alone e2e-manual kind images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
@@ -74,6 +74,7 @@ generate: $(READY) protos crd ## Write every generated file: stubs, CRD, referen
 	$(BIN)/python hack/site-docs
 	$(BIN)/python hack/command-docs
 	$(BIN)/python hack/metrics-docs
+	$(BIN)/python hack/pod-schema
 	$(BIN)/python hack/image-packages
 	$(BIN)/python hack/python-docs
 	$(BIN)/python hack/compatibility-docs

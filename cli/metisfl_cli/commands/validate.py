@@ -16,8 +16,9 @@ _UNREADABLE = 2
 def validate(context: click.Context, files: tuple[Path, ...]) -> None:
     """Check Federation files before they are run or applied.
 
-    Prints one line for each problem, with the field, its value and what is allowed. Notes name the values that need
-    quotes if you apply the file with kubectl. FILE can also be a folder with federation.yaml.
+    Prints one line for each problem, with the field, its value and what is allowed. Pod settings are checked with the
+    schema of Kubernetes. Notes name the fields that need a newer Kubernetes, and the values that need quotes if you
+    apply the file with kubectl. FILE can also be a folder with federation.yaml.
 
     \b
     Exit status:
@@ -38,6 +39,7 @@ def _validate(path: Path) -> int:
     from metisfl.display.formatting import shape
     from metisfl.spec import FederationFile, SpecError
     from metisfl.spec.loading import federation_file
+    from metisfl.spec.pod_schema import PodSchema
 
     try:
         path = federation_file(path)
@@ -50,6 +52,12 @@ def _validate(path: Path) -> int:
     except OSError as error:
         click.echo(f"{path}: cannot be read: {error.strerror or error}", err=True)
         return _UNREADABLE
+
+    findings = list(PodSchema.newest().findings(federation.spec))
+    for finding in findings:
+        click.echo(f"{path}: {finding.text}" if finding.is_error else f"{path}: note: {finding.text}")
+    if any(finding.is_error for finding in findings):
+        return _INVALID
     click.echo(f"{path}: valid (Federation {federation.metadata.name}: {shape(federation)})")
     for problem in file.kubectl_problems():
         click.echo(f"{path}: note, only for kubectl: {problem}")

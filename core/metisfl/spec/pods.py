@@ -1,7 +1,7 @@
 """Pod settings that the controller and learner groups have in common.
 
 Settings that Kubernetes defines have the same names as in a pod and are passed on unchanged. The API server validates
-them when the StatefulSet is applied.
+them when the StatefulSet is applied, and `pod_schema` lets `metisfl validate` do so earlier.
 """
 
 from __future__ import annotations

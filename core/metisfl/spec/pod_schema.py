@@ -1,0 +1,115 @@
+"""Checks the pod settings that a Federation passes on unchanged, with the schema of Kubernetes.
+
+The CRD takes any content there, so that the fields of newer Kubernetes releases can be used. For the same reason, an
+unknown field is only an error if it is a misspelt or misplaced known one.
+
+`hack/pod-schema` writes `pod_schema.json`. There, a type is a name, `[TYPE]` for a list, or `{"*": TYPE}` for a map.
+"""
+
+from __future__ import annotations
+
+import difflib
+import json
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from importlib.resources import files
+from typing import Any, NamedTuple
+
+from metisfl.spec.federation import FederationSpec
+from metisfl.spec.problems import path_text, shown
+
+_Location = tuple[str | int, ...]
+
+_QUANTITY = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?\d+)?")
+_RESOURCE_NAME = re.compile(r"cpu|memory|ephemeral-storage|.+/.+")
+_MIN_SIMILARITY = 0.88
+"""No field that Kubernetes has added since 1.25 is this similar to an older one."""
+
+_SCALARS: dict[str, tuple[tuple[type, ...], str]] = {
+    "string": ((str,), "text; put it in quotes"),
+    "integer": ((int,), "a whole number"),
+    "boolean": ((bool,), "true or false"),
+    "object": ((dict,), "a mapping"),
+    "IntOrString": ((int, str), "a whole number or text"),
+}
+
+
+class Finding(NamedTuple):
+    text: str
+    """A line of the form `path: what is wrong`."""
+
+    is_error: bool = True
+
+
+@dataclass(frozen=True)
+class PodSchema:
+    release: str
+    parts: Mapping[str, Any]
+    """The type of each pod setting."""
+
+    types: Mapping[str, Any]
+
+    @classmethod
+    def newest(cls) -> PodSchema:
+        return cls(**json.loads(files(__package__).joinpath("pod_schema.json").read_text()))
+
+    def findings(self, spec: FederationSpec) -> Iterator[Finding]:
+        """Yield what is wrong with the pod settings of the controller, the learner groups and their aggregators."""
+        document = spec.model_dump(mode="json", by_alias=True, exclude_none=True)
+        owners: dict[_Location, Any] = {("spec", "controller"): document.get("controller", {})}
+        for index, group in enumerate(document["learnerGroups"]):
+            owners["spec", "learnerGroups", index] = group
+            owners["spec", "learnerGroups", index, "aggregator"] = group.get("aggregator", {})
+
+        for location, owner in owners.items():
+            for name in filter(self.parts.__contains__, owner):
+                yield from self._check(owner[name], self.parts[name], (*location, name))
+
+    def _check(self, value: Any, kind: Any, location: _Location) -> Iterator[Finding]:
+        if value is None:
+            return
+        if wanted := self._wanted(value, kind):
+            yield Finding(f"{path_text(location)}: {shown(value)} is not {wanted}")
+        elif isinstance(kind, list):
+            for index, item in enumerate(value):
+                yield from self._check(item, kind[0], (*location, index))
+        elif isinstance(kind, dict):
+            for key, item in value.items():
+                yield from self._check(item, kind["*"], (*location, key))
+        elif kind in self.types:
+            fields = self.types[kind]["fields"]
+            for key, item in value.items():
+                if key in fields:
+                    yield from self._check(item, fields[key], (*location, key))
+                else:
+                    yield self._unknown(key, item, fields, path_text((*location, key)))
+            for key in self.types[kind]["required"]:
+                if value.get(key) is None:
+                    yield Finding(f"{path_text((*location, key))}: is required")
+
+    def _wanted(self, value: Any, kind: Any) -> str:
+        """Return what `value` should be, or nothing if it has the type `kind`. Its items are not checked."""
+        if isinstance(kind, list):
+            return "" if isinstance(value, list) else "a list"
+        if kind == "Quantity":
+            return "" if _QUANTITY.fullmatch(str(value).strip()) else "a quantity, such as '512Mi', '1G' or '500m'"
+        classes, wanted = _SCALARS["object" if isinstance(kind, dict) or kind in self.types else kind]
+        return "" if type(value) in classes else wanted
+
+    def _unknown(self, key: str, value: Any, fields: Mapping[str, Any], path: str) -> Finding:
+        """Judge a key that is none of the `fields` of its object."""
+        by_lower_case = {name.lower(): name for name in fields}
+        if similar := difflib.get_close_matches(key.lower(), by_lower_case, n=1, cutoff=_MIN_SIMILARITY):
+            return Finding(f"{path}: unknown field; did you mean '{by_lower_case[similar[0]]}'?")
+        if places := [name for name, inner in fields.items() if self._fits_below(inner, key, value)]:
+            return Finding(f"{path}: unknown field here; put it below {' or '.join(places)}")
+        return Finding(
+            f"{path}: Kubernetes {self.release} has no such field, so it needs a newer cluster", is_error=False
+        )
+
+    def _fits_below(self, kind: Any, key: str, value: Any) -> bool:
+        if kind == {"*": "Quantity"}:
+            return bool(_RESOURCE_NAME.fullmatch(key))
+        fields = self.types[kind]["fields"] if isinstance(kind, str) and kind in self.types else {}
+        return key in fields and not self._wanted(value, fields[key])
