@@ -9,6 +9,7 @@ spec:
   training:
     epochs: 2
     batchSize: 16
+    learningRate: "0.05"
   termination:
     maxRounds: 10
   ttlSecondsAfterFinished: 3600

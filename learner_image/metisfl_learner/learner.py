@@ -495,6 +495,13 @@ class TrainingTask:
     """Records which training rows each step uses, so that the learner can enforce the limits of the site's policy, such
     as `minBatchSize`. The method `batches` records its rows automatically."""
 
+    max_rounds: int = field(default=0, kw_only=True)
+    """`termination.maxRounds`, for example for a schedule. It is 0 if the controller's release does not send it."""
+
+    explicit_settings: tuple[str, ...] = field(default=(), kw_only=True, repr=False)
+    """The attributes, such as "epochs", that the Federation sets, even if only to their defaults. Kubernetes fills in
+    the defaults of `batchSize` and `learningRate`, so in a cluster these are listed only if they have other values."""
+
     @property
     def private_rng(self) -> PrivateRng:
         """A generator of random numbers that nobody can reproduce. Draw any noise that protects data from this

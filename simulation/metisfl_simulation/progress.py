@@ -9,6 +9,7 @@ from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
 
 from metisfl.display.formatting import duration, goal, number, shape
+from metisfl.display.training import training_line
 from metisfl_simulation.messages import Status
 from metisfl_simulation.scenario import Scenario
 
@@ -39,6 +40,8 @@ class SimulationProgress:
         kind = "" if scenario.training else " without training"
         self.note(f"simulating {name}{kind}: {shape(scenario.whole)}; {goal(scenario.for_controller)}")
         self.note(f"output in {output}")
+        if training := training_line(spec):
+            self.note(training)
         if self._console.is_terminal and not self._console.is_dumb_terminal:
             columns = BarColumn(20), TimeRemainingColumn(), TextColumn("{task.description}", markup=False)
             self._bar = Progress(*columns, console=self._console, transient=True, auto_refresh=False)

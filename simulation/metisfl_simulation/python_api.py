@@ -58,9 +58,10 @@ def simulate(
     When a simulation is resumed, all clients connect again, so later rounds may have different participants than in an
     uninterrupted run.
 
-    To simulate a `FlowerLearner`, set its attribute `train_examples`, from which the simulation computes the client's
-    training time. If the federation asks for a number of steps instead of epochs (with `training.steps` or the
-    SemiSynchronous protocol), a simulated Flower client ignores that number and trains for one epoch.
+    Unless a `FlowerLearner` sets `train_examples`, each client has a trial training before its first task, from which
+    the simulation computes its training time. If the federation asks for a number of steps instead of epochs (with
+    `training.steps` or the SemiSynchronous protocol), a simulated Flower client ignores that number and trains for one
+    epoch.
 
     A population file describes the simulated clients. It has these fields, with their defaults in parentheses:
 

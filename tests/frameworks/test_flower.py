@@ -108,18 +108,18 @@ def test_client_gets_its_settings_under_flowers_names(make_context: Make) -> Non
     client = Client()
     learner = FlowerLearner(make_context(lr="0.5", name="0.5a", flag="true"), client)
     learner.train(learner.initial_weights(), task(4))
-    assert client.seen == [
-        {
-            "server_round": 4, "local_epochs": 3, "batch_size": 24, "learning_rate": 0.1, "proximal_mu": 0.0,
-            "lr": 0.5, "name": "0.5a", "flag": True,
-        }
-    ]  # fmt: skip
+    expected = {
+        "server-round": 4, "local-epochs": 3, "batch-size": 24, "learning-rate": 0.5, "proximal-mu": 0.0,
+        "lr": 0.5, "name": "0.5a", "flag": True,
+    }  # fmt: skip
+    assert client.seen == [expected | {name.replace("-", "_"): value for name, value in expected.items()}]
 
 
 def test_only_numbers_are_metrics(make_context: Make) -> None:
     learner = FlowerLearner(make_context(), Client())
     assert learner.train(learner.initial_weights(), task()).metrics == {"steps": 3}
     assert learner.evaluate(learner.initial_weights()).metrics.keys() == {"loss", "R_squared"}
+    assert learner.context.warnings.messages["MetricsDropped"].endswith(": note")
 
 
 def test_app_keeps_its_state_between_tasks(make_context: Make) -> None:
@@ -135,7 +135,11 @@ def test_client_without_an_evaluation_has_no_held_out_examples(make_context: Mak
     class Trains(NumPyClient):
         fit = Client.fit
 
-    for client in (only_training, Trains()):
+    class Refuses(Trains):
+        def evaluate(self, parameters: Any, config: Any) -> Any:
+            raise NotImplementedError
+
+    for client in (only_training, Trains(), Refuses()):
         assert FlowerLearner(make_context(), client, START).test_examples == 0
 
 
@@ -384,6 +388,8 @@ def test_the_training_seed_decides_the_random_numbers_of_a_client(library):
         ({"epochs": 1, "learning_rate": 0.05}, {}, (4, 0.001)),
         ({"epochs": 2, "learning_rate": 0.1}, {}, (2, 0.1)),
         ({"epochs": 1, "learning_rate": 0.1}, {"local-epochs": "1"}, (1, 0.1)),
+        ({"epochs": 1, "learning_rate": 0.05, "explicit_settings": ("epochs",)}, {}, (1, 0.001)),
+        ({"epochs": 1, "learning_rate": 0.05}, {"learning-rate": "0.01", "local_epochs": "2"}, (2, 0.01)),
     ],
 )
 def test_the_settings_of_an_app_replace_only_defaults(tmp_path, monkeypatch, given, parameters, expected) -> None:
@@ -394,4 +400,4 @@ def test_the_settings_of_an_app_replace_only_defaults(tmp_path, monkeypatch, giv
     FlowerLearner(site, client, START).train(START, task(**given))
     (config,) = client.seen
     assert (config["local_epochs"], config["lr"], config["model.width"]) == (*expected, 7)
-    assert ("AppSettingsUsed" in site.warnings.messages) == (expected == (4, 0.001))
+    assert "DefaultSettingUsed" not in site.warnings.messages

@@ -49,6 +49,8 @@ NOT_DRAWN = {
         "best",
         "unrounded",
         "result",
+        "maxRounds",
+        "explicitSettings",
     },
     # The controller plays `masking`. The others belong to the call Sums.
     "SumTask": {"masking", "wait", "end", "following", "shares"},

@@ -6,8 +6,11 @@ from types import SimpleNamespace
 import pytest
 
 from metisfl.api.requests import RoundRequest
+from metisfl.display.training import training_line
 from metisfl.federation.terms import training_of
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.spec import FederationSpec
+from metisfl.spec.overrides import apply_override
 from metisfl.spec.training import TrainingSpec
 from metisfl.wire.training import TrainingSettings
 from metisfl_controller.conductor.requests.requested_round import RequestedRound
@@ -42,6 +45,50 @@ def test_a_field_of_the_spec_reaches_learners_directly_and_behind_an_aggregator(
 
     for training in (direct, received(task)):
         assert (getattr(training, name), training.round, training.seed) == (7, 3, 11)
+
+
+def test_the_rounds_and_the_explicit_settings_reach_learners_behind_an_aggregator():
+    training = training_of(TrainingSpec(), seed=1).message()
+    direct = received(pb.Task(round=3, training=training, max_rounds=6, explicit_settings=["epochs"]))
+    task = pb.Task()
+    RequestedRound(training_request("uid", {}, direct, 0.0, evaluate=False), deadline_at=0.0).fill(task)
+    assert (received(task).max_rounds, received(task).explicit_settings) == (6, ("epochs",))
+
+
+def federation_spec(*overrides, **learner):
+    spec = {"learner": learner or {"entrypoint": "a:B"}, "learnerGroups": [{"name": "site", "replicas": 2}]}
+    for override in overrides:
+        apply_override(spec, override, FederationSpec)
+    return FederationSpec.model_validate(spec)
+
+
+def test_set_names_a_parameter_with_dots():
+    spec = federation_spec("learner.parameters.optim.decay=0.25", "learnerGroups.site.parameters.a.b.c=1")
+    assert spec.learner.parameters == {"optim.decay": "0.25"}
+    assert spec.learner_groups[0].parameters == {"a.b.c": "1"}
+
+
+@pytest.mark.parametrize(
+    ("overrides", "expected"),
+    [
+        ([], "unless the learner's code has its own: 1 epoch per round, batch size 32, learning rate 0.05"),
+        (
+            ["training={steps: 5, batchSize: 8, learningRate: '0.1', proximalMu: '0.01'}"],
+            "5 steps per round, batch size 8, learning rate 0.1, proximal mu 0.01",
+        ),
+        (
+            ["training.epochs=1", "learner.parameters.lr=1e-3", "learner.parameters.token=abc"],
+            "1 epoch per round; parameters lr=1e-3; unless the learner's code has its own: batch size 32",
+        ),
+    ],
+)
+def test_a_run_begins_with_its_training_settings(overrides, expected):
+    assert training_line(federation_spec(*overrides)) == f"training: {expected}"
+
+
+def test_a_script_is_told_that_its_own_epochs_do_not_count():
+    assert "1 epoch per round instead of the script's own" in training_line(federation_spec(command=["train"]))
+    assert training_line(federation_spec("training.epochs=3", command=["train"])) == "training: 3 epochs per round"
 
 
 def test_the_seeds_of_tasks_increase_and_are_not_shared_between_runs():

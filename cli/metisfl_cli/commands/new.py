@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import click
+from click.core import ParameterSource
 
 from metisfl.host.extras import how_to_install, lacking
 from metisfl.user_code.entrypoints import KERAS_BACKEND
@@ -62,6 +63,18 @@ from metisfl_cli.projects.template import (
     help="A regular expression that finds the person in an image's path, such as ill/patient17_2.png. All images of a "
     "person are then either trained on or held out.",
 )
+@click.option(
+    "--from",
+    "app_folder",
+    metavar="APP_FOLDER",
+    type=click.Path(path_type=Path, exists=True, file_okay=False, resolve_path=True),
+    help="Move the Flower app in this folder. This runs its ServerApp up to the first message.",
+)
+@click.option(
+    "--sites",
+    type=click.IntRange(min=1),
+    help="With --from: the number of Flower's nodes.  [default: the app's num-supernodes, or 3]",
+)
 @parameters_option
 def new(
     folder: Path,
@@ -71,6 +84,8 @@ def new(
     task: str | None,
     pretrained: str | None,
     person: str | None,
+    app_folder: Path | None,
+    sites: int | None,
     parameters: dict[str, str],
 ) -> None:
     """Create a small project in DIR that you can run without changes, and then adapt.
@@ -89,7 +104,11 @@ def new(
       metisfl new moles --data moles --person 'patient[0-9]+'
       metisfl new heart --data heart.csv --target disease -p table.missing.chol=0
       metisfl new heart --data north.csv --data south.csv --target disease
+      metisfl new moved --from my-flower-app --sites 10
     """
+    if app_folder or sites:
+        _move_app(folder, app_folder, sites)
+        return
     template = _chosen_template(framework, data, target, task, parameters, person, pretrained)
     contents = {file: text.encode() for file, text in template.files(federation_name(folder)).items()}
     contents |= template.binary_files
@@ -104,6 +123,18 @@ def new(
         raise click.ClickException(f"cannot write to {folder}: {error.strerror or error}") from error
     click.echo(f"wrote {', '.join(contents)} to {folder}; next:")
     _print_next_steps(template, framework, folder)
+
+
+def _move_app(folder: Path, app_folder: Path | None, sites: int | None) -> None:
+    """Write the project for a Flower app. Raises click.UsageError if other options are given."""
+    from metisfl_cli.projects.flower import write_project
+
+    context = click.get_current_context()
+    given = {name for name in context.params if context.get_parameter_source(name) is ParameterSource.COMMANDLINE}
+    if app_folder is None or given - {"folder", "app_folder", "sites"}:
+        raise click.UsageError("--sites needs --from, and --from takes no other option")
+    write_project(folder, federation_name(folder), app_folder, sites)
+    _print_next_steps(Template("flower", "flower", ("flwr",), later_commands=()), "flower", folder)
 
 
 def _print_next_steps(template: Template, framework: str, folder: Path) -> None:

@@ -27,7 +27,8 @@ def apply_override(spec: dict[str, Any], override: str, schema: Any) -> None:
     # Walk to the object that holds the value, and create missing objects on the way.
     target: Any = spec
     walked: list[str | int] = []
-    for key in keys[:-1]:
+    while len(keys) > 1 and not _holds_texts(schema, walked):
+        key = keys.pop(0)
         _require_field(schema, walked, key, override)
         step = _step(target, key, override)
         walked.append(step)
@@ -35,9 +36,15 @@ def apply_override(spec: dict[str, Any], override: str, schema: Any) -> None:
             target[step] = {}
         target = target[step]
 
-    _require_field(schema, walked, keys[-1], override)
-    last_step = _step(target, keys[-1], override)
+    last_key = ".".join(keys)
+    _require_field(schema, walked, last_key, override)
+    last_step = _step(target, last_key, override)
     target[last_step] = text if type_at(schema, [*walked, last_step]) is str else _parse_value(text, override)
+
+
+def _holds_texts(schema: Any, path: Sequence[str | int]) -> bool:
+    """Return whether `path` leads to a map of strings, such as parameters or labels, whose keys may contain dots."""
+    return type_at(schema, [*path, "any.key"]) is str
 
 
 def _require_field(schema: Any, parent: Sequence[str | int], key: str, override: str) -> None:

@@ -42,6 +42,11 @@ class TrainingSpec(SpecModel):
         return own_seed or self.seed or 0
 
     @property
+    def explicit_fields(self) -> list[str]:
+        """The names of the attributes that the Federation sets, even if only to their defaults."""
+        return list(self.model_dump(exclude_unset=True, exclude_none=True))
+
+    @property
     def epochs_or_default(self) -> int:
         return self.epochs or 1
 

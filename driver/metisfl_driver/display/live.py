@@ -27,6 +27,7 @@ from metisfl.display.formatting import (
     training_time,
 )
 from metisfl.display.rows import partial_coverage
+from metisfl.display.training import training_line
 from metisfl.display.work import first_advice, timing
 from metisfl.spec import Federation
 from metisfl.text import plural
@@ -77,6 +78,8 @@ class LiveDisplay:
 
     def open(self, federation: Federation, output: str) -> None:
         self._federation = federation
+        if training := training_line(federation.spec):
+            self._console.print(Text(training, style="dim"), soft_wrap=True)
         self._live = Live(opening(federation), console=self._console, refresh_per_second=8)
         self._live.start()
 

@@ -8,6 +8,7 @@ from typing import Any
 from rich.console import Console, Group, RenderableType
 from rich.text import Text
 
+from metisfl.display.training import training_line
 from metisfl.spec import Federation
 from metisfl_driver.display.interface import Snapshot
 from metisfl_driver.display.live import frame, opening
@@ -28,6 +29,8 @@ class NotebookDisplay:
 
     def open(self, federation: Federation, output: str) -> None:
         self._federation = federation
+        if training := training_line(federation.spec):
+            self._notes.append(Text(training, style="dim"))
         self._show(opening(federation))
 
     def show_address(self, address: str) -> None:

@@ -22,6 +22,7 @@ from metisfl.display.formatting import (
     training_name,
 )
 from metisfl.display.rows import partial_coverage
+from metisfl.display.training import training_line
 from metisfl.display.work import first_advice, work_summary
 from metisfl.spec import Federation
 from metisfl.text import plural
@@ -93,6 +94,8 @@ class PlainDisplay(QuietDisplay):
         _print(self._console, f"federation {federation.metadata.name}: {shape(federation)}; {goal(federation)}")
         if output:
             _print(self._console, f"output in {output}")
+        if training := training_line(federation.spec):
+            _print(self._console, training)
 
     def show_address(self, address: str) -> None:
         _print(self._console, f"web page: {address}")

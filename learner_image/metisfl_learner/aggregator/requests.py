@@ -42,6 +42,8 @@ def training_request(
         # The group must not give up first: its parent would take that for a failure, and continue without it.
         overtime_seconds=max(PARENT_ATTEMPTS * seconds_left, MIN_OVERTIME_SECONDS),
         round=task.round,
+        max_rounds=task.max_rounds,
+        explicit_settings=list(task.explicit_settings),
         planned_rounds=None if plan is None else plan.rounds,
         divergences=None if plan is None else np.array(plan.divergences, "<f8").tobytes().hex(),
         **settings.arguments(),

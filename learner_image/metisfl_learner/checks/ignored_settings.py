@@ -1,8 +1,8 @@
 """Warns of parameters and fields of `spec.training` that were given and have no effect on a learner.
 
 A parameter is unread if the code has not read it by the end of its first training and evaluation. The warning is
-removed if the code reads it later. Copying all of `context.parameters` counts as reading every parameter, so those of a
-Flower app are not checked. A field of `spec.training` that has its default value causes no warning.
+removed if the code reads it later. Copying all of `context.parameters` counts as reading every parameter. A field of
+`spec.training` that has its default value causes no warning.
 """
 
 from __future__ import annotations
@@ -59,7 +59,12 @@ def warn_if_given(
     """
     if not _is_given(task, name) or any(is_same(value, getattr(task, name)) for value in own):
         return
-    context.ignored_settings[name] = f"training.{_FIELDS[name]} has no effect, because {cause}"
+    warn_of_ignored(context, name, f"training.{_FIELDS[name]} has no effect, because {cause}")
+
+
+def warn_of_ignored(context: LearnerContext, name: str, message: str) -> None:
+    """Add a message about the setting `name` to the warning SettingIgnored, which covers all ignored settings."""
+    context.ignored_settings[name] = message
     context.warn("SettingIgnored", "; ".join(context.ignored_settings.values()))
 
 

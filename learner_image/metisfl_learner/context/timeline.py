@@ -60,6 +60,11 @@ class Timeline:
         else:
             self.now = None
 
+    @property
+    def max_rounds(self) -> int:
+        """The federation's number of rounds according to the current task, or 0 if that is unknown."""
+        return 0 if self._task is None else self._task.max_rounds
+
     def repeat(self) -> None:
         """Begin another execution of the current task, so that kept state returns to what it was before the task."""
         if self.now is not None:

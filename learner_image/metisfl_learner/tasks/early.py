@@ -51,6 +51,8 @@ class EarlyTraining:
             round=task.round + 1,
             model_version=task.model_version + 1,
             training=task.next_training,
+            max_rounds=task.max_rounds,
+            explicit_settings=task.explicit_settings,
             privacy=task.privacy if task.HasField("privacy") else None,
             local_baseline=task.local_baseline,
             frozen_sha256=task.frozen_sha256,

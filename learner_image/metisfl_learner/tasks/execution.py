@@ -573,6 +573,8 @@ def _training(
         progress=progress,
         privacy=privacy,
         usage=usage,
+        max_rounds=task.max_rounds,
+        explicit_settings=tuple(task.explicit_settings),
         privacy_plan=task.privacy if task.HasField("privacy") else None,
         **settings.arguments(epochs=epochs, steps=settings.steps or None),
     )

@@ -5,13 +5,13 @@ Every other warning stays in the site's log, including one that is added later.
 """
 
 _FROM_CODE_OR_SETTINGS = {
-    "AppSettingsUsed",
     "AttestationsNotPassed",
     "BaselineWithheld",
     "BatchNormFrozen",
     "BatchNormInMicroBatches",
     "BatchNormNotFrozen",
     "BuffersTrainable",
+    "DefaultSettingUsed",
     "EarlierLayout",
     "EvaluatedInTrainingMode",
     "EvaluationStateLost",
@@ -92,6 +92,7 @@ ABOUT_VALUES = frozenset(
         "LocalBaselineFailed",
         "LossInMicroBatches",
         "MetricOfLocalModel",
+        "MetricsDropped",
         "PersonsNotCounted",
         "RanksDisagree",
         "RowsDropped",

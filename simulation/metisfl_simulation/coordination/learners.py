@@ -54,6 +54,11 @@ class Learners(ABC):
     def sizes(self, client: int) -> tuple[int, int]:
         """Return the numbers of training and held-out examples; zeros if the client has not been measured."""
 
+    def trial_batches(self, client: int) -> int:
+        """Return the client's `Measurements.batches`."""
+        del client
+        return 0
+
     @abstractmethod
     async def evaluator_sizes(self, name: str) -> tuple[int, int]:
         """Return the numbers of training and held-out examples of an evaluator."""
@@ -92,6 +97,7 @@ class RealLearners(Learners):
         self._sizes = np.zeros((len(clients), 2), np.int64)
         self._silent = np.zeros(len(clients), np.bool_)
         """See `Measurements.silent`."""
+        self._batches = np.zeros(len(clients), np.int64)
         self._failures: dict[str, int] = {}
         """The number of failures in a row of each client whose last task failed."""
 
@@ -114,9 +120,13 @@ class RealLearners(Learners):
             measured = await self._measurements(future)
             self._sizes[part] = measured.sizes
             self._silent[part] = measured.silent
+            self._batches[part] = measured.batches
 
     def sizes(self, client: int) -> tuple[int, int]:
         return self._sizes.item(client, 0), self._sizes.item(client, 1)
+
+    def trial_batches(self, client: int) -> int:
+        return self._batches.item(client)
 
     async def evaluator_sizes(self, name: str) -> tuple[int, int]:
         measured = await self._measurements(self._submit_measure([name]))

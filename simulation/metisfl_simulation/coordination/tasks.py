@@ -241,7 +241,7 @@ class Tasks:
                 ends_at=downloaded_at,
             )
 
-        batches = planned_batches(task, session.learner.train_examples)
+        batches = self._learners.trial_batches(client) or planned_batches(task, session.learner.train_examples)
         trainings = 2 if task.local_baseline else 1
         trained_at = downloaded_at + batches * trainings * self._clients.batch_seconds.item(client)
         ends_at = trained_at + self._traffic.up / bytes_per_second
@@ -347,7 +347,7 @@ class Tasks:
 
     def _compare_batches(self, work: Work, reported: int) -> None:
         """Warn once if a learner trains on another number of batches than its simulated time was computed from."""
-        is_as_planned = fits_plan(reported, work.task, work.session.learner.train_examples)
+        is_as_planned = reported == work.batches or fits_plan(reported, work.task, work.session.learner.train_examples)
         if not is_as_planned and not self._has_warned:
             self._has_warned = True
             message = (

@@ -90,6 +90,9 @@ class Measurements:
     """For each learner, whether it would have nothing to report in an evaluation, and nothing to store: it has no
     held-out examples, and creating it has caused no warning and has written no file."""
 
+    batches: Sequence[int]
+    """For each learner, the number of batches of a trial training, or 0 if it follows from the learner's size."""
+
     setup_seconds: float = 0.0
 
 

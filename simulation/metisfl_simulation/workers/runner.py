@@ -20,7 +20,7 @@ from metisfl.wire.limits import ALIGNMENT
 from metisfl.wire.reused_memory import REUSED_RESULT_BYTES, ReusedMemory
 from metisfl_learner.context.devices import free_memory_of, step_deviation
 from metisfl_learner.exits import FatalError
-from metisfl_learner.learner import Learner, LearnerContext, Reusable, TaskCancelled
+from metisfl_learner.learner import Learner, LearnerContext, Progress, Reusable, TaskCancelled
 from metisfl_learner.state.snapshots import GlobalGenerator
 from metisfl_learner.tasks import execution
 from metisfl_learner.tasks.execution import PreparedLearner
@@ -152,12 +152,36 @@ class Runner:
         began = time.perf_counter()
         sizes = []
         silent = []
+        batches = []
         for learner in job.learners:
             with self._prepared_learner(learner, {}, reuses=True) as prepared:
                 _require_same_model(job.expected, prepared.description)
-                sizes.append((prepared.description.train_examples, prepared.description.test_examples))
                 silent.append(_is_silent(prepared))
-        return jobs.Measurements(sizes, silent, time.perf_counter() - began)
+                trial = self._trial_training(prepared)
+                train_examples = trial.examples or prepared.description.train_examples
+                sizes.append((train_examples, prepared.description.test_examples))
+                batches.append(trial.batches)
+        return jobs.Measurements(sizes, silent, batches, time.perf_counter() - began)
+
+    def _trial_training(self, prepared: PreparedLearner) -> pb.TrainingReport:
+        """Train a Flower client whose class does not set `train_examples`, because only a result tells its size.
+
+        The report is empty for other learners, and if the training fails, which the first real task reports.
+        """
+        if prepared.learner.framework != "flower" or prepared.description.train_examples != 1:
+            return pb.TrainingReport()
+        spec = self._spec
+        task = pb.Task(
+            round=1,
+            training=training_of(spec.training, seed=1).message(),
+            max_rounds=spec.termination.max_rounds,
+            explicit_settings=spec.training.explicit_fields,
+        )
+        try:
+            model = prepared.pack("initial_weights()", prepared.learner.initial_weights())
+            return execution.fit(prepared, task, ReceivedModel(model), Progress()).report
+        except LearnerError:
+            return pb.TrainingReport()
 
     def _execute(self, job: jobs.Execute) -> jobs.Executed:
         """Run a job on its learner, and return the results with the learner's new state.

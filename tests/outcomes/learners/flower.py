@@ -5,7 +5,7 @@ from flwr.client import NumPyClient
 
 from metisfl_learner.adapters.flower import FlowerLearner
 from tests.outcomes import plain
-from tests.outcomes.problems import site_of
+from tests.outcomes.problems import BATCH_SIZE, site_of
 
 
 class Client(NumPyClient):
@@ -14,7 +14,9 @@ class Client(NumPyClient):
         self.random = np.random.default_rng(0)
 
     def fit(self, parameters, config):
-        trained = plain.train_epoch(self.named(parameters), self.train, plain.optimizer_of(self.problem), self.random)
+        assert config.get("batch_size", BATCH_SIZE) == BATCH_SIZE
+        optimizer = plain.optimizer_of(self.problem, config.get("lr"))
+        trained = plain.train_epoch(self.named(parameters), self.train, optimizer, self.random)
         return list(trained.values()), len(self.train[1]), {}
 
     def evaluate(self, parameters, config):

@@ -217,7 +217,8 @@ def test_plain_progress_has_one_line_for_each_round() -> None:
     console = Console(file=io.StringIO(), width=40)
     waiting = snapshot(0, FederationState.WAITING_FOR_LEARNERS)
     lines = lines_of(PlainDisplay(console), console, [waiting, waiting, snapshot(1), snapshot(3), snapshot(3)])
-    assert lines[2:5] == [
+    assert lines[2].startswith("training: ")
+    assert lines[3:6] == [
         "waiting for 4 learners",
         "training",
         "round 1/20: 4 of 4 learners in 2.0 s, training loss 1.75, accuracy 0.6, loss 1.98, about 38 s left",
@@ -261,7 +262,7 @@ def test_a_group_behind_an_aggregator_has_no_number_of_rounds_of_its_own() -> No
 def test_plain_progress_tells_what_happened_in_its_order_however_quick_the_rounds_were() -> None:
     console = Console(file=io.StringIO(), width=40)
     shown = [snapshot(0, FederationState.INITIALISING), snapshot(2, FederationState.COMPLETE)]
-    words = [line.split(" ")[0] for line in lines_of(PlainDisplay(console), console, shown)[2:-1]]
+    words = [line.split(" ")[0] for line in lines_of(PlainDisplay(console), console, shown)[3:-1]]
     assert words == ["fetching", "training", "round", "round"]
 
 

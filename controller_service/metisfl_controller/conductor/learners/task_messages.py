@@ -38,6 +38,9 @@ def task_message(dispatch: Dispatch, spec: FederationSpec, now: float) -> pb.Tas
         training=training.message() if task.kind is Kind.TRAIN else None,
         next_training=training_of(spec.training, seed=dispatch.round + 1).message() if announces_next_round else None,
         deadline_seconds=0.0 if dispatch.deadline is None else max(0.001, dispatch.deadline - now),
+        # Behind an aggregator, the parent decides the number of rounds.
+        max_rounds=spec.termination.max_rounds if spec.parent is None else 0,
+        explicit_settings=spec.training.explicit_fields if task.kind is Kind.TRAIN else (),
         local_baseline=spec.evaluation.local_baseline,
         continues=dispatch.continues,
         unrounded=dispatch.may_be_final and evaluates_unrounded(spec),

@@ -76,6 +76,8 @@ class RequestedRound:
         """Add the parent's training settings to a learner's task."""
         task.round = self.asked.round
         task.training.CopyFrom(TrainingSettings.of(self.asked).message())
+        task.max_rounds = self.asked.max_rounds
+        task.explicit_settings[:] = self.asked.explicit_settings
         if self.asked.planned_rounds is not None:
             task.privacy.rounds = self.asked.planned_rounds
             # The parent sends its divergences as hexadecimal float64 values. For each order, the larger one counts.

@@ -1762,6 +1762,8 @@ class Task(_message.Message):
     UNROUNDED_FIELD_NUMBER: _builtins.int
     SUM_FIELD_NUMBER: _builtins.int
     RESULT_FIELD_NUMBER: _builtins.int
+    MAX_ROUNDS_FIELD_NUMBER: _builtins.int
+    EXPLICIT_SETTINGS_FIELD_NUMBER: _builtins.int
     task_id: _builtins.str
     kind: Global___TaskKind.ValueType
     round: _builtins.int
@@ -1790,6 +1792,8 @@ class Task(_message.Message):
     """TRAIN: the first attempt to upload the result may set UploadHeader.granted."""
     unrounded: _builtins.bool
     """EVALUATE: download the version with DownloadRequest.unrounded, so that the metrics are those of the saved model."""
+    max_rounds: _builtins.int
+    """spec.termination.maxRounds; 0 if the controller does not say."""
     @_builtins.property
     def training(self) -> Global___Training: ...
     @_builtins.property
@@ -1834,6 +1838,10 @@ class Task(_message.Message):
     def result(self) -> Global___RunResult:
         """STOP: set if the federation is complete and has a model."""
 
+    @_builtins.property
+    def explicit_settings(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """TRAIN: the fields of Training that the Federation sets, even if only to their defaults."""
+
     def __init__(
         self,
         *,
@@ -1862,10 +1870,12 @@ class Task(_message.Message):
         unrounded: _builtins.bool = ...,
         sum: Global___SumTask | None = ...,
         result: Global___RunResult | None = ...,
+        max_rounds: _builtins.int = ...,
+        explicit_settings: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["best", b"best", "masking", b"masking", "next_training", b"next_training", "privacy", b"privacy", "published", b"published", "result", b"result", "sum", b"sum", "training", b"training"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["best", b"best", "continues", b"continues", "counted", b"counted", "deadline_seconds", b"deadline_seconds", "download", b"download", "evaluate", b"evaluate", "frozen_sha256", b"frozen_sha256", "granted", b"granted", "kind", b"kind", "local_baseline", b"local_baseline", "masking", b"masking", "model_version", b"model_version", "next_training", b"next_training", "privacy", b"privacy", "published", b"published", "reason", b"reason", "result", b"result", "round", b"round", "sum", b"sum", "task_id", b"task_id", "training", b"training", "uncommitted", b"uncommitted", "unrounded", b"unrounded", "updates", b"updates", "without_ties", b"without_ties"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["best", b"best", "continues", b"continues", "counted", b"counted", "deadline_seconds", b"deadline_seconds", "download", b"download", "evaluate", b"evaluate", "explicit_settings", b"explicit_settings", "frozen_sha256", b"frozen_sha256", "granted", b"granted", "kind", b"kind", "local_baseline", b"local_baseline", "masking", b"masking", "max_rounds", b"max_rounds", "model_version", b"model_version", "next_training", b"next_training", "privacy", b"privacy", "published", b"published", "reason", b"reason", "result", b"result", "round", b"round", "sum", b"sum", "task_id", b"task_id", "training", b"training", "uncommitted", b"uncommitted", "unrounded", b"unrounded", "updates", b"updates", "without_ties", b"without_ties"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

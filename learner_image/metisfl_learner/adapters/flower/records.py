@@ -7,10 +7,15 @@ names of their own for everything.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import inspect
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
 from typing import Any, NamedTuple, Protocol
 
-from flwr.app import Array, ArrayRecord, ConfigRecord, MessageType, RecordDict
+from flwr.app import Array, ArrayRecord, ConfigRecord, Context, Message, MessageType, MetricRecord, RecordDict
+from flwr.clientapp import ClientApp
+from flwr.common import Code
 
 from metisfl_learner.learner import Weights
 
@@ -27,25 +32,30 @@ class Reply(NamedTuple):
 class Records(Protocol):
     """The message format of one kind of Flower app. In its methods, `kind` is a MessageType."""
 
-    def request(self, kind: str, weights: Weights, config: Mapping[str, Any]) -> RecordDict: ...
+    def request(self, kind: str, weights: Weights, config: ConfigRecord) -> RecordDict: ...
 
     def reply(self, kind: str, content: RecordDict, names: Weights) -> Reply:
         """Read what the client has returned. `names` has the names of the model's arrays, in their order."""
         ...
 
 
+@dataclass(frozen=True)
 class FunctionRecords:
     """The records of apps with `@app.train()` and `@app.evaluate()`."""
 
-    def request(self, kind: str, weights: Weights, config: Mapping[str, Any]) -> RecordDict:
+    arrays_key: str = "arrays"
+    config_key: str = "config"
+    examples_key: str = "num-examples"
+
+    def request(self, kind: str, weights: Weights, config: ConfigRecord) -> RecordDict:
         del kind
-        return RecordDict({"arrays": arrays_of(weights), "config": ConfigRecord(dict(config))})
+        return RecordDict({self.arrays_key: arrays_of(weights), self.config_key: config})
 
     def reply(self, kind: str, content: RecordDict, names: Weights) -> Reply:
         metrics = {name: value for record in content.metric_records.values() for name, value in record.items()}
-        if "num-examples" not in metrics:
-            raise ValueError(f'the ClientApp\'s {kind} function returned no metric "num-examples"')
-        examples = int(metrics.pop("num-examples"))
+        if self.examples_key not in metrics:
+            raise ValueError(f'the ClientApp\'s {kind} function returned no metric "{self.examples_key}"')
+        examples = int(metrics.pop(self.examples_key))
         if kind == MessageType.EVALUATE:
             return Reply(examples, metrics, {})
 
@@ -60,14 +70,15 @@ class ClientRecords:
 
     _NAMES = {MessageType.TRAIN: "fit", MessageType.EVALUATE: "evaluate"}
 
-    def request(self, kind: str, weights: Weights, config: Mapping[str, Any]) -> RecordDict:
+    def request(self, kind: str, weights: Weights, config: ConfigRecord) -> RecordDict:
         method = self._NAMES[kind]
-        # These clients are written in Python's style: config["local_epochs"].
-        settings = ConfigRecord({key.replace("-", "_"): value for key, value in config.items()})
-        return RecordDict({f"{method}ins.parameters": arrays_of(weights), f"{method}ins.config": settings})
+        return RecordDict({f"{method}ins.parameters": arrays_of(weights), f"{method}ins.config": config})
 
     def reply(self, kind: str, content: RecordDict, names: Weights) -> Reply:
         prefix = f"{self._NAMES[kind]}res"
+        status = content[f"{prefix}.status"]
+        if kind == MessageType.EVALUATE and status["code"] == Code.EVALUATE_NOT_IMPLEMENTED.value:
+            return Reply(0, {}, {})
         examples = int(content[f"{prefix}.num_examples"]["num_examples"])
         metrics = dict(content[f"{prefix}.metrics"])
         if kind == MessageType.EVALUATE:
@@ -77,6 +88,36 @@ class ClientRecords:
         if len(arrays) != len(names):
             raise ValueError(f"the client's fit returned {len(arrays)} arrays, and the model has {len(names)}")
         return Reply(examples, metrics, dict(zip(names, arrays, strict=True)))
+
+
+def records_of(app: ClientApp, functions: FunctionRecords) -> Records:
+    """Return the message format that fits this kind of app, which is `functions` if it has no `client_fn`.
+
+    If the app has no evaluate function, register one that reports zero examples.
+    """
+
+    def evaluate(message: Message, context: Context) -> Message:
+        del context
+        return Message(RecordDict({"metrics": MetricRecord({functions.examples_key: 0})}), reply_to=message)
+
+    try:
+        register = app.evaluate()
+    except ValueError:  # The app was built from a client_fn.
+        return ClientRecords()
+    with suppress(ValueError):  # The app already has an evaluate function.
+        register(evaluate)
+    return functions
+
+
+def call_evaluate_fn(evaluate_fn: Callable[..., Any], round: int, weights: Weights) -> Mapping[str, Any]:
+    """Return the metrics of a server's `evaluate_fn`. That of the older API is known by its third argument."""
+    try:
+        inspect.signature(evaluate_fn).bind(round, weights)
+    except TypeError:
+        result = evaluate_fn(round, [array.copy() for array in weights.values()], {})
+        return {} if result is None else {"loss": result[0], **result[1]}
+    result = evaluate_fn(round, arrays_of(weights))
+    return {} if result is None else dict(result)
 
 
 def arrays_of(weights: Weights) -> ArrayRecord:

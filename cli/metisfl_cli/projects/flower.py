@@ -1,0 +1,207 @@
+"""`metisfl new --from`: writes a project around a Flower app. All functions raise click.ClickException."""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import re
+import shutil
+import sys
+import tomllib
+from contextlib import chdir
+from pathlib import Path
+from pprint import pformat
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from metisfl.host.files import TextError, read_text
+from metisfl.project.file_rules import Reason
+from metisfl.spec import SpecError, parse_federation
+from metisfl.spec.fields import PARAMETER_KEY_PATTERN
+from metisfl.spec.reading.documents import yaml_text
+from metisfl.text import listed, plural
+from metisfl.training_names import is_number_of_rounds
+from metisfl.wire.tensor_files import content
+from metisfl_cli.extras import require
+from metisfl_cli.projects.template import Template
+from metisfl_driver.submission.files import select
+
+if TYPE_CHECKING:
+    from metisfl_learner.adapters.flower.moving import MovedApp
+
+_DEFAULT_SITES = 3
+_MOST_PARAMETERS = 48
+"""This leaves room for the user's own parameters. Further settings stay where the app has them."""
+_MODEL_FILE = "initial.safetensors"
+
+
+def write_project(folder: Path, name: str, app_folder: Path, sites: int | None) -> None:
+    """Write a project for the federation `name` to `folder`, and print what was carried over and what was not."""
+    require("flower", "flwr")
+    from metisfl_learner.adapters.flower.pyproject import flower_table
+
+    pyproject = app_folder / "pyproject.toml"
+    try:
+        components, config = flower_table(pyproject, "app.components"), flower_table(pyproject, "app.config")
+        federations = flower_table(pyproject, "federations")
+        dependencies = tomllib.loads(read_text(pyproject)).get("project", {}).get("dependencies", [])
+    except (OSError, TextError, tomllib.TOMLDecodeError) as error:
+        raise click.ClickException(f"--from needs a Flower app, but {pyproject} cannot be read: {error}") from error
+    if not {"serverapp", "clientapp"} <= components.keys():
+        raise click.ClickException(
+            f"{pyproject} names no serverapp and clientapp under [tool.flwr.app.components]; wrap the client in a "
+            "FlowerLearner yourself (docs/start/migrating.md)"
+        )
+    sites = sites or federations.get(f"{federations.get('default')}.options.num-supernodes")
+    nodes = sites or _DEFAULT_SITES
+
+    app_files = _app_files(app_folder)  # The server may add files when it runs.
+    app = _ask_app(app_folder, components, config, nodes)
+    parameters = _parameters(app, config)
+    files = {
+        "federation.yaml": _federation_yaml(name, app, parameters).encode(),
+        "flower_learner.py": _learner_code(app, components["clientapp"]).encode(),
+    }
+    if app.weights:
+        files[_MODEL_FILE] = b"".join(map(bytes, content(app.weights, {})))
+    if "requirements.txt" not in app_files:
+        # The extra replaces Flower's own requirement, whose extra `simulation` would install Ray.
+        others = [line for line in dependencies if not re.match(r"flwr(?![-\w])", line)]
+        files["requirements.txt"] = "\n".join(["metisfl-operator[flower]", *others, ""]).encode()
+    _write(folder, files, app_folder, app_files)
+    _report(app, parameters, are_sites_chosen=sites is not None)
+    click.echo(f"wrote {', '.join(files)} and the app's files to {folder}; next:")
+
+
+def _app_files(app_folder: Path) -> dict[str, bool]:
+    """Return whether to copy each of the app's files. The others are data, to which the project only links."""
+    selection = select(app_folder)
+    unwanted = (Reason.NOT_NEEDED, Reason.RUN, Reason.SITE)
+    left_out = [name.rstrip("/") for name, reason in selection.left_out.items() if reason not in unwanted]
+    return dict.fromkeys(selection.sent, True) | {name: name.endswith((".py", ".toml")) for name in left_out}
+
+
+def _ask_app(app_folder: Path, components: dict[str, str], config: dict[str, Any], nodes: int) -> MovedApp:
+    os.environ["FLWR_TELEMETRY_ENABLED"] = "0"
+    from metisfl_learner.adapters.flower.moving import move
+    from metisfl_learner.adapters.flower.server_probe import NotMovableError
+    from metisfl_learner.user_code.loading import explain
+
+    click.echo(f"running {components['serverapp']} up to its first message")
+    sys.path.insert(0, str(app_folder))
+    logging.disable(logging.INFO)  # Flower logs each round that is asked for as if it had been trained.
+    try:
+        with chdir(app_folder):
+            return move(components, config, nodes)
+    except NotMovableError as error:
+        raise click.ClickException(f"this app cannot be moved as it is: {error}") from error
+    except (Exception, SystemExit) as error:
+        advice = "Its packages, and the data of its server, must be on this machine"
+        raise click.ClickException(f"the app raised {explain(error)}. {advice}") from error
+    finally:
+        logging.disable(logging.NOTSET)
+
+
+def _parameters(app: MovedApp, config: dict[str, Any]) -> dict[str, str]:
+    """Return, as parameters, the settings that have one value in the whole app."""
+    server = app.server
+    everywhere = [*server.configs, config]
+    round_keys = [*server.train.round_keys, *(server.evaluate.round_keys if server.evaluate else ())]
+    parameters = {}
+    for name, value in (item for values in everywhere for item in values.items()):
+        if not isinstance(value, bool | int | float | str) or is_number_of_rounds(name, config):
+            continue
+        text = value if isinstance(value, str) else json.dumps(value)
+        is_constant = all(repr(values.get(name, value)) == repr(value) for values in everywhere)
+        # `submit` refuses the paths of this machine, and these names have their own meaning for a learner.
+        is_taken = Path(text).is_absolute() or name in ("data", "device", "threads", *round_keys)
+        fits = re.fullmatch(PARAMETER_KEY_PATTERN, name) and len(name) <= 63 and len(text) <= 1024
+        if is_constant and fits and not is_taken:
+            parameters[name] = text
+    return dict(list(parameters.items())[:_MOST_PARAMETERS])
+
+
+def _federation_yaml(name: str, app: MovedApp, parameters: dict[str, str]) -> str:
+    groups: list[dict[str, Any]] = [{"name": "site", "replicas": app.server.nodes}]
+    if app.server.app:
+        groups.append({"name": "server", "role": "Evaluator"})
+    learner = {"entrypoint": "flower_learner:MyLearner", "sourceRef": {"name": name}, "parameters": parameters}
+    initial_model = {"from": "File", "file": _MODEL_FILE} if app.weights else {"from": "FirstLearner"}
+    spec = {"learner": learner, "initialModel": initial_model, **app.spec}
+    spec |= {"ttlSecondsAfterFinished": 3600, "learnerGroups": groups}
+    document = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": name}, "spec": spec}
+    try:
+        parse_federation(document)
+    except SpecError as error:
+        raise click.ClickException(f"this app cannot be moved as it is: {'; '.join(error.problems)}") from error
+    comment = "# The parameters are the app's settings. Changing one affects the clients, but not the other fields."
+    return f"{comment}\n{yaml_text(document)}"
+
+
+def _learner_code(app: MovedApp, client_app: str) -> str:
+    from metisfl_learner.adapters.buffers import buffers
+
+    module, _, attribute = client_app.partition(":")
+    # Flower's strategies treat buffers like all other arrays, which only matters beyond a plain mean.
+    not_trainable = buffers(app.weights) if app.spec["aggregation"] == {"rule": "FedAvg"} else []
+    arguments = "".join(f"    {name}={_code(value)},\n" for name, value in vars(app.server).items())
+    arrays = "".join(f"    {name!r}: {(array.shape, array.dtype.name)},\n" for name, array in app.weights.items())
+    replacements = {
+        "from client_app import app": f"from {module} import {attribute} as app".replace(" app as app", " app"),
+        "(train=RecordedMessages())": f"(\n{arguments})",
+        "ARRAYS = {}": f"ARRAYS = {{\n{arrays}}}",
+        "BUFFERS = []": f"BUFFERS = {_code(not_trainable)}",
+    }
+    return Template("flower", "flower", (), replacements).files("")["flower_learner.py"]
+
+
+def _code(value: object) -> str:
+    return pformat(value, width=100, sort_dicts=False).replace("\n", "\n        ")
+
+
+def _write(folder: Path, files: dict[str, bytes], app_folder: Path, app_files: dict[str, bool]) -> None:
+    if folder.resolve() == app_folder:
+        app_files = {}
+    for name in [*files, *app_files]:
+        if (folder / name).exists():
+            raise click.UsageError(f"{folder} already has a {name}; choose another folder")
+        if name in files and name in app_files:
+            raise click.UsageError(f"the app has a {name} of its own; rename it")
+    try:
+        folder.mkdir(parents=True, exist_ok=True)
+        for name, is_copied in app_files.items():
+            (folder / name).parent.mkdir(parents=True, exist_ok=True)
+            (shutil.copyfile if is_copied else os.symlink)(app_folder / name, folder / name)
+        for name, data in files.items():
+            (folder / name).write_bytes(data)
+    except OSError as error:
+        raise click.ClickException(f"cannot write to {folder}: {error.strerror or error}") from error
+
+
+def _report(app: MovedApp, parameters: dict[str, str], *, are_sites_chosen: bool) -> None:
+    server = app.server
+    rounds = plural(app.spec["termination"]["maxRounds"], "round")
+    carried = [f"{app.strategy} for {rounds}, each with {app.participants} of {plural(server.nodes, 'site')}"]
+    if app.weights:
+        carried.append(f"the initial model, with {plural(len(app.weights), 'array')}")
+    if parameters:
+        carried.append(listed((f"{name}={text}" for name, text in parameters.items()), _MOST_PARAMETERS))
+    if len(server.train.configs) > 1:
+        carried.append(
+            f"a schedule of the config, which changes in round {listed(map(str, [*server.train.configs][1:]))}"
+        )
+    if server.app:
+        carried.append("evaluate_fn, which the evaluator `server` runs")
+    left_out = [*app.left_out, "each node's --node-config; give the sites learner groups with these parameters"]
+    if not are_sites_chosen:
+        left_out.append("the number of nodes, which the app does not give; choose it with --sites")
+    sections = {
+        "carried over": carried,
+        "not carried over": left_out,
+        "may train differently; runs warn until you empty `differences` in flower_learner.py": server.differences,
+    }
+    for heading, lines in sections.items():
+        if lines:
+            click.echo("\n  - ".join([f"{heading}:", *lines]))

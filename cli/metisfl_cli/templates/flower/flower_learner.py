@@ -1,0 +1,21 @@
+"""Runs the client of a Flower app with the settings that its server would send."""
+
+import numpy as np
+from client_app import app
+
+from metisfl_learner.adapters.flower import FlowerLearner, RecordedMessages, RecordedServer
+
+# `configs` has the config of each round in which it changes. The parameters in federation.yaml override its values.
+SERVER = RecordedServer(train=RecordedMessages())
+
+# The shapes and types of the model's arrays. Their values come from spec.initialModel.
+ARRAYS = {}
+BUFFERS = []
+
+
+class MyLearner(FlowerLearner):
+    needs_initial_model = bool(ARRAYS)
+
+    def __init__(self, context):
+        weights = {name: np.zeros(shape, dtype) for name, (shape, dtype) in ARRAYS.items()}
+        super().__init__(context, app, weights or None, not_trainable=BUFFERS, server=SERVER)

@@ -1,0 +1,167 @@
+"""Works out the Federation that trains as a Flower app does."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pkgutil import resolve_name
+from typing import Any
+
+import numpy as np
+
+from metisfl_learner.adapters.flower.mods import check_mods
+from metisfl_learner.adapters.flower.recorded_server import RecordedMessages, RecordedServer
+from metisfl_learner.adapters.flower.server_probe import NotMovableError, ProbedServer, Request, probe
+from metisfl_learner.adapters.flower.strategies import aggregation_of, flower_class, fraction_of, own_methods
+from metisfl_learner.learner import Weights
+
+_EVALUATING_METHODS = {"aggregate_evaluate", "evaluate", "evaluate_round"}
+_METRIC_FUNCTIONS = (
+    "train_metrics_aggr_fn",
+    "evaluate_metrics_aggr_fn",
+    "fit_metrics_aggregation_fn",
+    "evaluate_metrics_aggregation_fn",
+)
+
+
+@dataclass(frozen=True)
+class MovedApp:
+    """The parts of a project that replace the app's server."""
+
+    strategy: str
+    participants: int
+    spec: dict[str, Any]
+    """The fields of the Federation's spec, without the learners."""
+    weights: Weights
+    server: RecordedServer
+    left_out: list[str]
+    """What the app's server does besides training, each with its replacement."""
+
+
+def move(components: Mapping[str, str], run_config: Mapping[str, Any], nodes: int) -> MovedApp:
+    """Import an app and ask its server. `components` is the table of that name in its pyproject.toml.
+
+    Raises NotMovableError, and whatever the app raises.
+    """
+    try:
+        check_mods(resolve_name(components["clientapp"]))
+    except ValueError as error:
+        raise NotMovableError(str(error)) from error
+    probed = probe(resolve_name(components["serverapp"]), run_config, nodes)
+    strategy = probed.strategy
+    first_requests = probed.requests(1, True)
+    participants = len(first_requests)
+    if not participants:
+        raise NotMovableError("its strategy lets no client train")
+    aggregation, other_arithmetic = aggregation_of(strategy, participants)
+
+    # Both kinds alternate as in Flower, because a strategy may change its config from call to call.
+    train_configs: list[Mapping[str, Any] | None] = []
+    evaluate_configs: list[Mapping[str, Any] | None] = []
+    differences = [other_arithmetic] if other_arithmetic else []
+    for round in range(1, probed.rounds + 1):
+        requests = probed.requests(round, True) if round > 1 else first_requests
+        train_configs.append(_common_config(requests, probed.weights))
+        evaluate_configs.append(_common_config(probed.requests(round, False), probed.weights))
+        if len(requests) != participants:
+            raise NotMovableError(f"its strategy selects {participants} clients at first, {len(requests)} later")
+
+    spec: dict[str, Any] = {"aggregation": aggregation, "termination": {"maxRounds": probed.rounds}}
+    if participants < nodes:
+        spec["selection"] = {"type": "Random", "random": {"fraction": fraction_of(participants, nodes)}}
+        if any(_overrides(strategy, name) for name in ("configure_train", "configure_fit")):
+            differences.append("sites are selected at random; if the strategy has its own choice, write a selection")
+
+    evaluates = any(config is not None for config in evaluate_configs)
+    keys = ("arrayrecord_key", "configrecord_key", "weighted_by_key")
+    server = RecordedServer(
+        train=_recorded(train_configs),
+        evaluate=_recorded(evaluate_configs) if evaluates else None,
+        app=components["serverapp"] if probed.evaluate_fn else "",
+        nodes=nodes,
+        record_keys=tuple(map(getattr, [strategy] * 3, keys, RecordedServer.record_keys)),
+        differences=differences + _differences(probed),
+    )
+    left_out = _left_out(probed, server)
+    return MovedApp(flower_class(strategy).__name__, participants, spec, probed.weights, server, left_out)
+
+
+def _overrides(strategy: object, name: str) -> bool:
+    return getattr(type(strategy), name, None) is not getattr(flower_class(strategy), name, None)
+
+
+def _common_config(requests: list[Request], model: Weights) -> Mapping[str, Any] | None:
+    """Return the config of a round's requests, or None if there are none. Raises NotMovableError."""
+    for request in requests:
+        is_model = request.weights is model or (
+            request.weights.keys() == model.keys()
+            and all(np.array_equal(request.weights[name], model[name]) for name in model)
+        )
+        if request.has_other_records or not is_model:
+            raise NotMovableError("its strategy sends more than the global model and a config, or another model")
+        if request.config != requests[0].config:
+            raise NotMovableError(
+                "its strategy sends each client another config; move the app with one config for all, and then give "
+                "each site a learner group with its own parameters"
+            )
+    return requests[0].config if requests else None
+
+
+def _recorded(configs: list[Mapping[str, Any] | None]) -> RecordedMessages:
+    """Return the configs of rounds 1, 2, … without repetitions. A round without requests has None."""
+    by_round = {round: config for round, config in enumerate(configs, 1) if config is not None}
+    round_keys = []
+    for key in next(iter(by_round.values())):
+        counts_rounds = all(repr(config.get(key)) == str(round) for round, config in by_round.items())
+        # In an app with one round, any setting that is 1 equals the round.
+        if counts_rounds and (len(by_round) > 1 or "round" in key):
+            round_keys.append(key)
+
+    changes: dict[int, Mapping[str, Any]] = {}
+    for round, config in by_round.items():
+        values = {key: _plain(value) for key, value in config.items() if key not in round_keys}
+        if not changes:
+            changes[1] = values
+        elif values != changes[max(changes)]:
+            changes[round] = values
+    return RecordedMessages(configs=changes, round_keys=round_keys)
+
+
+def _plain(value: Any) -> Any:
+    """Return a value without NumPy's types, so that it can be written as Python code."""
+    if isinstance(value, list):
+        return list(map(_plain, value))
+    if isinstance(value, float) and not math.isfinite(value):
+        raise NotMovableError(f"its strategy sends the value {value}; send a large number instead")
+    return value.item() if isinstance(value, np.generic) else value
+
+
+def _differences(probed: ProbedServer) -> list[str]:
+    """Return the ways in which the app's own code at the server may change the training."""
+    differences = []
+    for owner in filter(None, (probed.strategy, probed.server)):
+        if methods := [f"{name}()" for name in own_methods(owner) if name not in _EVALUATING_METHODS]:
+            differences.append(
+                f"{type(owner).__name__} has its own {', '.join(methods)}; if that changes the model or drops "
+                "replies, write it as a rule (aggregation.rule: Custom)"
+            )
+    if probed.starts_again:
+        differences.append("main() may start a strategy again; run each later stage as a federation of its own")
+    return differences
+
+
+def _left_out(probed: ProbedServer, server: RecordedServer) -> list[str]:
+    strategy = probed.strategy
+    left_out = ["what the server saves or logs; a run keeps the model and the metrics in its output folder"]
+    functions = {name: getattr(strategy, name, None) for name in _METRIC_FUNCTIONS}
+    own = [name for name, each in functions.items() if each and not each.__module__.startswith("flwr.")]
+    if own := own + [name for name in own_methods(strategy) if name in _EVALUATING_METHODS]:
+        left_out.append(f"{', '.join(own)}; each metric is the mean of the sites' values, weighted by their examples")
+    if server.evaluate is not None and strategy.fraction_evaluate < 1:
+        left_out.append("fraction_evaluate; the sites that train also evaluate, and all evaluate the last version")
+    if server.app:
+        left_out.append("checkpoints that evaluate_fn writes for certain rounds; a slow evaluator skips versions")
+    if len(server.train.configs) > 1:
+        left_out.append(f"the schedule after round {probed.rounds}; for more rounds, extend it in the learner's file")
+    return left_out

@@ -1,0 +1,85 @@
+"""The mappings in which a Flower client gets its settings. They report what it reads."""
+
+from __future__ import annotations
+
+import sys
+from collections import OrderedDict
+from collections.abc import Callable, Iterator, Mapping
+from typing import TYPE_CHECKING, Any
+
+from flwr.app import ConfigRecord
+
+from metisfl_learner.adapters.flower.settings import Setting, Settings
+
+if TYPE_CHECKING:
+    _Base = dict[str, Any]
+else:
+    _Base = object
+
+
+class _Observed(_Base):
+    """Reports each key that is read. Copying the mapping reads all keys.
+
+    A default that nobody has chosen does not count as present, so the fallback in `config.get(key, 4)` wins over it.
+    """
+
+    def __init__(self, settings: Mapping[str, Setting], on_read: Callable[[str, Setting], None]) -> None:
+        super().__init__({name: setting.value for name, setting in settings.items()})
+        self._settings = settings
+        self._on_read = on_read
+
+    def __getitem__(self, name: str) -> Any:
+        if not super().__contains__(name):
+            error = KeyError(name)
+            error.add_note(
+                f"advice: the client reads the setting {name!r}, which it got from Flower's server or node. Add "
+                f"`parameters: {{{name}: VALUE}}` to spec.learner or to the learner's group; at a site, use "
+                f"-p {name}=VALUE"
+            )
+            raise error
+        if name in self._settings:
+            self._on_read(name, self._settings[name])
+        return super().__getitem__(name)
+
+    def __setitem__(self, name: str, value: Any) -> None:
+        super().__setitem__(name, value)
+        # What the client has stored itself is no longer one of the settings.
+        self._settings = {key: each for key, each in getattr(self, "_settings", {}).items() if key != name}
+
+    def __contains__(self, name: Any) -> bool:
+        is_default = name in self._settings and self._settings[name].source == "default"
+        return super().__contains__(name) and not is_default
+
+    def __iter__(self) -> Iterator[str]:
+        # Unless this method is overridden, dict() copies a dictionary without calling __getitem__.
+        return super().__iter__()
+
+    def __reduce__(self) -> Any:
+        return OrderedDict(self).__reduce__()
+
+    def get(self, name: str, default: Any = None) -> Any:
+        return self[name] if name in self else default  # noqa: SIM401 - this is that method
+
+    def items(self) -> Any:
+        return dict(self).items()
+
+    def copy(self) -> Any:
+        return dict(self)
+
+
+class ObservedRecord(_Observed, ConfigRecord):
+    """The `config` of a message."""
+
+
+class ObservedDict(_Observed, dict[str, Any]):
+    """A `run_config` or a `node_config`."""
+
+
+def observed_dict(values: Mapping[str, Setting], settings: Settings) -> dict[str, Any]:
+    """Return a dictionary with the values, which reports to `settings`."""
+    observed = ObservedDict(values, settings.note_read)
+    if yaml := sys.modules.get("yaml"):
+        yaml.SafeDumper.add_representer(ObservedDict, yaml.SafeDumper.represent_dict)
+    if "omegaconf" in sys.modules:
+        return dict(observed)  # OmegaConf.create refuses subclasses of dict, and would read all values.
+    return observed

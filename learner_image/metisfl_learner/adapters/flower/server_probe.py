@@ -1,0 +1,191 @@
+"""Asks a ServerApp what it would do, by running it against a grid that stops it at its first message."""
+
+from __future__ import annotations
+
+import dis
+import inspect
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from types import FrameType
+from typing import Any
+
+from flwr.app import ArrayRecord, ConfigRecord, Context, Message, RecordDict
+from flwr.common import Parameters, ndarrays_to_parameters, parameters_to_ndarrays
+from flwr.server import SimpleClientManager
+from flwr.server.compat.grid_client_proxy import GridClientProxy
+from flwr.server.server import init_defaults
+from flwr.serverapp import ServerApp
+from flwr.serverapp.strategy import Strategy
+from flwr.supercore.task_identity import TaskIdentity
+
+from metisfl_learner.adapters.flower.weights import by_name
+from metisfl_learner.learner import Weights
+
+_MOST_POLLS = 6
+"""A server that asks for the nodes more often before it sends a message is waiting for more of them."""
+
+
+class NotMovableError(ValueError):
+    """The app does something that a Federation cannot do. The message says what to do instead."""
+
+
+@dataclass(frozen=True)
+class Request:
+    """What a server sends to one node."""
+
+    weights: Weights
+    config: Mapping[str, Any]
+    has_other_records: bool = False
+
+
+@dataclass(frozen=True)
+class ProbedServer:
+    """A ServerApp at the beginning of its first round."""
+
+    strategy: Any
+    rounds: int
+    weights: Weights
+    """The initial model. It is empty if the server takes it from a client."""
+    evaluate_fn: Callable[..., Any] | None
+    requests: Callable[[int, bool], list[Request]]
+    """Takes a round, and whether to train or to evaluate, and asks the strategy for its requests."""
+    server: object = None
+    """The Server of the older API."""
+    starts_again: bool = False
+    """Whether main() may start a strategy again after this one has ended."""
+
+
+def probe(app: ServerApp, run_config: Mapping[str, Any], nodes: int) -> ProbedServer:
+    """Run the app up to its first message. Raises NotMovableError, and whatever the app raises."""
+    # Flower creates messages only in a process that has these ids.
+    TaskIdentity.task_id = TaskIdentity.run_id = TaskIdentity.node_id = 1
+    context = Context(run_id=1, node_id=1, node_config={}, state=RecordDict(), run_config=dict(run_config))
+    grid = _Grid(nodes)
+    if app._main is None:
+        return _probe_components(app, context, grid)
+    with suppress(_Stopped):
+        app(grid, context)
+    if grid.probed is None:
+        raise NotMovableError(
+            "its ServerApp does not train by calling start() of a strategy. Write a Federation by hand around its "
+            "client (docs/start/migrating.md); for queries, use an analysis. Vertical learning is not supported"
+        )
+    return grid.probed
+
+
+class _Stopped(BaseException):
+    """Ends the ServerApp. The app's own handlers of exceptions do not catch it."""
+
+
+class _Grid:
+    """A grid whose nodes never get a message."""
+
+    def __init__(self, nodes: int) -> None:
+        self.node_ids = list(range(2, nodes + 2))
+        self.probed: ProbedServer | None = None
+        self._polls = 0
+
+    def get_node_ids(self) -> list[int]:
+        self._polls += 1
+        if self._polls > _MOST_POLLS:
+            raise NotMovableError(f"its server waits for more than {len(self.node_ids)} nodes; set --sites")
+        return self.node_ids
+
+    def send_and_receive(self, messages: Iterable[Message], **_: Any) -> None:
+        for frame in _callers(inspect.currentframe()):
+            if frame.f_code.co_name == "start" and isinstance(frame.f_locals.get("self"), Strategy):
+                self.probed = self._probe_start(frame, list(messages))
+                break
+        raise _Stopped
+
+    push_messages = send_and_receive
+
+    def __getattr__(self, name: str) -> Any:
+        if name == "run":  # Only workflows ask for it.
+            raise _Stopped
+        raise AttributeError(name)
+
+    def _probe_start(self, frame: FrameType, first_messages: list[Message]) -> ProbedServer:
+        """Describe a server from the arguments of its strategy's `start`, which is running in `frame`."""
+        arguments = dict(frame.f_locals)
+        strategy = arguments["self"]
+        if not {"initial_arrays", "num_rounds"} <= arguments.keys():
+            raise NotMovableError(f"{type(strategy).__name__}.start() has other arguments than Flower's")
+        arrays = arguments["initial_arrays"]
+
+        def requests(round: int, trains: bool) -> list[Request]:
+            self._polls = 0
+            if trains and round == 1:
+                messages = first_messages
+            elif trains:
+                messages = strategy.configure_train(round, arrays, arguments.get("train_config"), self)
+            else:
+                config = arguments.get("evaluate_config")
+                config = ConfigRecord() if config is None else config
+                messages = strategy.configure_evaluate(round, arrays, config, self)
+            return [request_of(message.content) for message in messages]
+
+        def request_of(content: RecordDict) -> Request:
+            sent = content.get(getattr(strategy, "arrayrecord_key", "arrays"), ArrayRecord())
+            config = dict(content.get(getattr(strategy, "configrecord_key", "config"), {}))
+            return Request(weights if sent is arrays else by_name(sent), config, len(content) != 2)
+
+        weights = by_name(arrays)
+        return ProbedServer(
+            strategy=strategy,
+            rounds=arguments["num_rounds"],
+            weights=weights,
+            evaluate_fn=arguments.get("evaluate_fn"),
+            requests=requests,
+            starts_again=any(map(_may_start_again, _callers(frame))),
+        )
+
+
+def _probe_components(app: ServerApp, context: Context, grid: _Grid) -> ProbedServer:
+    """Describe an app of the older API, which hands its strategy over instead of starting it."""
+    names = ("server", "config", "strategy", "client_manager")
+    with app._lifespan(context):
+        if app._server_fn is None:
+            components = [getattr(app, f"_{name}") for name in names]
+        else:
+            returned = app._server_fn(context)
+            components = [getattr(returned, name) for name in names]
+    server, config = init_defaults(*components)
+    strategy, manager = server.strategy, server.client_manager()
+    if type(manager) is not SimpleClientManager:
+        raise NotMovableError(f"it selects clients with {type(manager).__name__}; write a selection policy for that")
+    minimums = ("min_available_clients", "min_fit_clients")
+    if (needed := max(getattr(strategy, name, 0) for name in minimums)) > len(grid.node_ids):
+        raise NotMovableError(f"its server waits for {needed} nodes; set --sites")
+    for node in grid.node_ids:
+        manager.register(GridClientProxy(node, grid, context.run_id))
+    initial = strategy.initialize_parameters(manager) or ndarrays_to_parameters([])
+    weights = by_name(parameters_to_ndarrays(initial))
+
+    def weights_of(sent: Parameters) -> Weights:
+        return weights if sent is initial else by_name(parameters_to_ndarrays(sent))
+
+    def requests(round: int, trains: bool) -> list[Request]:
+        configure = strategy.configure_fit if trains else strategy.configure_evaluate
+        return [
+            Request(weights_of(each.parameters), dict(each.config)) for _, each in configure(round, initial, manager)
+        ]
+
+    return ProbedServer(strategy, config.num_rounds, weights, getattr(strategy, "evaluate_fn", None), requests, server)
+
+
+def _callers(frame: FrameType | None) -> Iterator[FrameType]:
+    """Yield a frame and its callers, up to `probe`."""
+    while frame is not None and frame.f_code is not probe.__code__:
+        yield frame
+        frame = frame.f_back
+
+
+def _may_start_again(frame: FrameType) -> bool:
+    """Return whether a function has a later call of a method `start`, or is making the current call in a loop."""
+    if frame.f_code.co_name == "start":
+        return False
+    later = [each for each in dis.get_instructions(frame.f_code) if each.offset > frame.f_lasti]
+    loop_starts = [each.argval for each in later if "JUMP_BACKWARD" in each.opname]
+    return any(each.argval == "start" for each in later) or any(start < frame.f_lasti for start in loop_starts)

@@ -1,0 +1,156 @@
+"""Decides which settings a Flower client gets, and names those that were guessed or had no effect.
+
+A setting has the app's value, unless `spec.training` sets it, unless a parameter does. Names that differ only in
+hyphens and underscores are the same setting, and so are "lr" and "learning-rate".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, replace
+from typing import Any, Literal
+
+from metisfl.training_names import FIELDS, field_named, is_number_of_rounds, parameter_value
+from metisfl_learner.checks.ignored_settings import (
+    DEFAULT_BATCH_SIZE,
+    DEFAULT_LEARNING_RATE,
+    is_same,
+    warn_if_given,
+    warn_of_ignored,
+)
+from metisfl_learner.context.parameters import Parameters, unobserved
+from metisfl_learner.learner import LearnerContext, TrainingTask
+
+_DEFAULTS = {"epochs": 1, "batch_size": DEFAULT_BATCH_SIZE, "learning_rate": DEFAULT_LEARNING_RATE, "proximal_mu": 0}
+
+
+@dataclass(frozen=True)
+class Setting:
+    """A value, and who has chosen it."""
+
+    value: Any
+    source: Literal["parameter", "federation", "app", "default"]
+    parameter: str = ""
+    """The name of the parameter, if that is the source."""
+
+
+def with_explicit_settings(task: TrainingTask) -> TrainingTask:
+    """Return the task with all that the Federation has set in `explicit_settings`. Earlier controllers list nothing."""
+    explicit = {name for name, default in _DEFAULTS.items() if not is_same(getattr(task, name), default)}
+    if task.steps:
+        explicit.add("epochs")
+    return replace(task, explicit_settings=tuple(sorted(explicit.union(task.explicit_settings))))
+
+
+class Settings:
+    """The settings of one client. `app` has the app's own values, from its pyproject.toml and from its server."""
+
+    def __init__(self, context: LearnerContext, app: Mapping[str, Any]) -> None:
+        self._context = context
+        self._app = app
+        texts = unobserved(context.parameters)
+        self.parameters = {name: parameter_value(text, app.get(name)) for name, text in texts.items()}
+        self.read: dict[str, Setting] = {}
+        """The settings that the client has read, by the names that it used."""
+
+        # A parameter that repeats the app's value loses nothing if only the app's server used it.
+        self._mark_as_asked(name for name, value in self.parameters.items() if app.get(name) == value)
+
+    @property
+    def added_parameters(self) -> dict[str, Any]:
+        """The parameters that are no settings of the app, under any spelling."""
+        of_app = set(map(_setting_named, self._app))
+        return {name: value for name, value in self.parameters.items() if _setting_named(name) not in of_app}
+
+    @property
+    def asked_parameters(self) -> dict[str, Any]:
+        """The parameters that the client or the learner's class has read."""
+        asked = getattr(self._context.parameters, "asked", ())
+        return {name: value for name, value in self.parameters.items() if name in asked}
+
+    def resolve(self, name: str, task: TrainingTask, own: Mapping[str, Any]) -> Setting | None:
+        """Return the setting of this name, or None if it has no value. `own` has the app's values that apply."""
+        for parameter in _spellings(name, self.parameters):
+            # If the app itself has both spellings, they are two settings.
+            if parameter == name or not {parameter, name} <= self._app.keys():
+                return Setting(self.parameters[parameter], "parameter", parameter)
+        field = field_named(name)
+        if field and field in task.explicit_settings:
+            return Setting(getattr(task, field), "federation")
+        if is_number_of_rounds(name, self._app) and task.max_rounds:
+            return Setting(task.max_rounds, "federation")
+        if spellings := _spellings(name, own):
+            return Setting(own[spellings[0]], "app")
+        return Setting(getattr(task, field), "default") if field else None
+
+    def resolve_all(self, names: Iterable[str], task: TrainingTask, own: Mapping[str, Any]) -> dict[str, Setting]:
+        """Return those of the named settings that have a value."""
+        return {name: setting for name in names if (setting := self.resolve(name, task, own))}
+
+    def with_usual_names(self, task: TrainingTask) -> dict[str, Setting]:
+        """Return the app's settings, the parameters, and the task's settings under the names of Flower's examples."""
+        own = {**self._app, "server-round": task.round}
+        return self.resolve_all([*own, *FIELDS, "num-server-rounds", *self.parameters], task, own)
+
+    def effective(self, task: TrainingTask) -> TrainingTask:
+        """Return the task with the epochs and the batch size that the client gets."""
+        for name in ("local-epochs", "batch-size"):
+            setting = self.resolve(name, task, self._app)
+            if setting is not None and isinstance(setting.value, int) and setting.value > 0:
+                count: dict[str, Any] = {FIELDS[name]: setting.value}
+                task = replace(task, **count)
+        return task
+
+    def note_read(self, name: str, setting: Setting) -> None:
+        """Record that the client has read a setting."""
+        self.read[name] = setting
+        self._mark_as_asked([setting.parameter or name])
+
+    def note_all_read(self) -> None:
+        """Record that any parameter may have been read."""
+        self._mark_as_asked(self.parameters)
+
+    def forget_defaults(self) -> None:
+        """Forget the defaults that were read so far, which may have been placeholders."""
+        self.read = {name: setting for name, setting in self.read.items() if setting.source != "default"}
+
+    def warn_of_defaults(self) -> None:
+        """Warn of the values that the client has read, and that nobody has chosen."""
+        if defaults := [f"{name} = {each.value:g}" for name, each in self.read.items() if each.source == "default"]:
+            self._context.warn(
+                "DefaultSettingUsed",
+                f"the client reads {', '.join(defaults)}, which neither the app's pyproject.toml nor the Federation "
+                "sets; set learner.parameters of these names to the values that the app's server sent, or move the "
+                "app with `metisfl new --from`",
+            )
+
+    def warn_of_unread_fields(self, task: TrainingTask) -> None:
+        """Warn of the fields of `spec.training` whose values the client has not read."""
+        for field in _DEFAULTS:
+            read = [setting for name, setting in self.read.items() if field_named(name) == field]
+            if any(setting.source == "federation" for setting in read):
+                continue
+            if parameters := [setting.parameter for setting in read if setting.parameter]:
+                cause = f"the parameter {parameters[0]} overrides it"
+            else:
+                name = next(name for name in FIELDS if FIELDS[name] == field)
+                cause = f'the client does not read "{name}"; set a parameter with the name that the app uses'
+            if field != "proximal_mu":
+                used = [setting.value for setting in read if isinstance(setting.value, int | float)]
+                warn_if_given(self._context, task, "steps" if field == "epochs" and task.steps else field, cause, used)
+            elif task.proximal_mu:
+                warn_of_ignored(self._context, field, f"training.proximalMu has no effect, because {cause}")
+
+    def _mark_as_asked(self, names: Iterable[str]) -> None:
+        if isinstance(self._context.parameters, Parameters):
+            self._context.parameters.asked.update(names)
+
+
+def _setting_named(name: str) -> str:
+    return field_named(name) or name.replace("_", "-")
+
+
+def _spellings(name: str, names: Iterable[str]) -> list[str]:
+    """Return those of `names` that stand for the same setting as `name`, beginning with `name` itself."""
+    same = [other for other in names if _setting_named(other) == _setting_named(name)]
+    return sorted(same, key=lambda other: other != name)

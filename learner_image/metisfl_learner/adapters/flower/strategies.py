@@ -1,0 +1,84 @@
+"""Translates a Flower strategy to fields of a Federation, and finds what the translation leaves out."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Iterator
+from typing import Any
+
+import numpy as np
+
+from metisfl.extensions import flower as flower_rules
+from metisfl_learner.adapters.flower.mods import CLIPPING
+from metisfl_learner.adapters.flower.server_probe import NotMovableError
+
+_WITHOUT_EFFECT = {"__init__", "__repr__", "summary", "initialize_parameters"}
+_ASKED = {"configure_train", "configure_fit", "configure_evaluate", "num_fit_clients", "num_evaluation_clients"}
+"""The methods that are called for every round when an app is moved."""
+
+
+def flower_class(instance: object) -> type:
+    """Return the nearest of Flower's own classes among the class of the instance and its bases."""
+    return next((base for base in type(instance).__mro__ if base.__module__.startswith("flwr.")), type(instance))
+
+
+def own_methods(instance: object) -> Iterator[str]:
+    """Yield the names of the methods of Flower's class that the app overrides, and whose effect is lost."""
+    for name, function in inspect.getmembers(flower_class(instance), inspect.isfunction):
+        method = getattr(instance, name)
+        if getattr(method, "__func__", method) is not function and name not in _WITHOUT_EFFECT | _ASKED:
+            yield name
+
+
+def aggregation_of(strategy: Any, participants: int) -> tuple[dict[str, Any], str]:
+    """Return `spec.aggregation` for rounds with so many participants, and how it differs from the strategy, if it does.
+
+    Raises NotMovableError if the strategy has no counterpart.
+    """
+    name = flower_class(strategy).__name__
+    # The two APIs of Flower name these differently.
+    attackers = getattr(strategy, "num_malicious_nodes", getattr(strategy, "num_malicious_clients", 0))
+    selected = getattr(strategy, "num_nodes_to_select", getattr(strategy, "num_clients_to_keep", 0))
+    match name:
+        case "FedAvgM" if strategy.server_opt:
+            rate, momentum = decimal(strategy.server_learning_rate), decimal(strategy.server_momentum)
+            return {"serverOptimizer": {"type": "Momentum", "learningRate": rate, "momentum": momentum}}, ""
+        case "FedAvg" | "FedAvgM" | "FedProx":  # With FedProx, the client adds the term.
+            return {"rule": "FedAvg"}, ""
+        case "FedAdagrad" | "FedAdam" | "FedYogi":
+            return _rule(name, {key: getattr(strategy, key) for key in getattr(flower_rules, name).defaults}), ""
+        case "FedMedian":
+            return {"rule": "Median"}, ""
+        case "FedTrimmedAvg":
+            # Flower rounds the number of trimmed values down, and TrimmedMean rounds it up.
+            fraction = fraction_of(int(strategy.beta * participants), participants)
+            return {"rule": "TrimmedMean", "trimmedMean": {"fraction": fraction}}, ""
+        case "Krum" | "MultiKrum" if selected > 1:
+            return _rule("MultiKrum", {"num_malicious_nodes": attackers, "num_nodes_to_select": selected}), ""
+        case "Krum" | "MultiKrum":
+            return {"rule": "Krum", "krum": {"byzantine": attackers}}, ""
+        case "Bulyan":
+            difference = "Bulyan here follows its paper, and may choose other updates than Flower's class"
+            return {"rule": "Bulyan", "bulyan": {"byzantine": attackers}}, difference
+    if name.startswith(("DifferentialPrivacy", "DPFedAvg")):
+        raise NotMovableError(f"{name} is not translated; move the strategy that it wraps, and then {CLIPPING}")
+    if name.startswith("FedXgb"):
+        raise NotMovableError(f"{name} exchanges trees; use an analysis of boosted trees (docs/tables/analyses.md)")
+    raise NotMovableError(
+        f"{type(strategy).__name__} has no counterpart; move the app with FedAvg, and then write the strategy as a "
+        "rule (docs/training/aggregation.md)"
+    )
+
+
+def fraction_of(part: int, whole: int) -> str:
+    """Return a decimal fraction whose product with `whole` is `part` when rounded up."""
+    return decimal(part * 10**9 // whole / 10**9)
+
+
+def decimal(value: float) -> str:
+    return str(np.format_float_positional(value, precision=12, trim="-"))
+
+
+def _rule(name: str, constants: dict[str, float]) -> dict[str, Any]:
+    parameters = {key: str(value) for key, value in constants.items()}
+    return {"rule": "Custom", "custom": {"entrypoint": f"{flower_rules.__name__}:{name}", "parameters": parameters}}

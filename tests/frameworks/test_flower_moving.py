@@ -1,0 +1,281 @@
+"""`metisfl new --from` with small apps, against their own ServerApp in a plain loop."""
+
+import copy
+import sys
+import textwrap
+from importlib import import_module
+from types import SimpleNamespace
+
+import numpy as np
+import pytest
+import yaml
+from click.testing import CliRunner
+
+import metisfl
+from metisfl_cli.commands.new import new
+from metisfl_driver.submission.project import Project
+
+pytest.importorskip("flwr", reason="needs the extra flower, in an environment of its own")
+
+from flwr.app import Context, RecordDict
+
+PYPROJECT = """
+[project]
+dependencies = ["flwr[simulation]>=1.27", "flwr-datasets"]
+
+[tool.flwr.app.components]
+serverapp = "walk.server:app"
+clientapp = "walk.client:app"
+
+[tool.flwr.app.config]
+num-server-rounds = 3
+learning-rate = 0.25
+optim.label = "7"
+
+[tool.flwr.federations]
+default = "local"
+local.options.num-supernodes = 7
+"""
+CONFIG = {"num-server-rounds": 3, "learning-rate": 0.25, "optim.label": "7"}
+
+STEP = """
+import numpy as np
+from flwr.app import ArrayRecord, Message, MetricRecord, RecordDict
+from flwr.client import NumPyClient
+from flwr.clientapp import ClientApp
+
+def step(arrays, config, context):
+    assert context.run_config["optim.label"] == "7"
+    site = context.node_config["partition-id"]
+    mu = config.get("proximal-mu", config.get("proximal_mu", 0))
+    rate = config["lr"] * config.get("local-epochs", 2) / (1 + mu)
+    targets = np.random.default_rng(site).normal(size=(2, 5)) * [[1], [0.01]]
+    return [array + rate * (target - array) for array, target in zip(arrays, targets)], 10 + 7 * site
+"""
+CLIENTS = {
+    "new": """
+app = ClientApp()
+
+@app.train()
+def train(message, context):
+    arrays, examples = step(message.content["arrays"].to_numpy_ndarrays(), message.content["config"], context)
+    content = {"arrays": ArrayRecord(arrays), "metrics": MetricRecord({"num-examples": examples})}
+    return Message(RecordDict(content), reply_to=message)
+""",
+    "old": """
+class Client(NumPyClient):
+    def __init__(self, node):
+        self.node = node
+
+    def fit(self, arrays, config):
+        return *step(arrays, config, self.node), {}
+
+app = ClientApp(lambda context: Client(context).to_client())
+""",
+}
+SERVERS = {
+    "new": """
+import numpy as np
+from flwr.app import ArrayRecord, ConfigRecord, Message, MetricRecord, RecordDict
+from flwr.serverapp import ServerApp
+from flwr.serverapp.strategy import *
+
+app, versions = ServerApp(), []
+{code}
+
+def evaluate(round, arrays):
+    versions.append(arrays.to_numpy_ndarrays())
+    return MetricRecord({{"first": versions[-1][0][0].item(), "round": round}})
+
+@app.main()
+def main(grid, context):
+    config = ConfigRecord({{"lr": context.run_config["learning-rate"] / 2}})
+    strategy = {strategy}
+    strategy.fraction_evaluate = 0
+    initial = ArrayRecord([np.linspace(1, 2, 5), np.zeros(5)])
+    strategy.start(grid, initial, context.run_config["num-server-rounds"], train_config=config, evaluate_fn=evaluate)
+    {then}
+""",
+    "old": """
+import numpy as np
+from flwr.common import ndarrays_to_parameters
+from flwr.server import ServerApp, ServerAppComponents, ServerConfig
+from flwr.server.strategy import *
+
+versions = []
+
+def evaluate(round, arrays, config):
+    versions.append(arrays)
+    return 0.0, {{"first": arrays[0][0].item(), "round": round}}
+
+def server_fn(context):
+    common = dict(
+        initial_parameters=ndarrays_to_parameters([np.linspace(1, 2, 5), np.zeros(5)]),
+        on_fit_config_fn=lambda round: {{"lr": 0.25 if round < 3 else 0.125, "now": round}},
+        evaluate_fn=evaluate,
+        fraction_evaluate=0.0,
+    )
+    return ServerAppComponents(strategy={strategy}, config=ServerConfig(num_rounds=3))
+
+app = ServerApp(server_fn=server_fn)
+""",
+}
+HALVES = """
+class Halves(FedAvg):
+    def configure_train(self, server_round, arrays, config, grid):
+        config["lr"] /= 2
+        return super().configure_train(server_round, arrays, config, grid)
+"""
+
+
+@pytest.fixture
+def move(tmp_path, monkeypatch):
+    monkeypatch.setattr(sys, "path", list(sys.path))
+
+    def move(strategy, *options, api="new", code="", then=""):
+        package = tmp_path / "app" / "walk"
+        package.mkdir(parents=True)
+        (package.parent / "pyproject.toml").write_text(PYPROJECT)
+        (package.parent / "rows.csv").write_text("a,b\n1,2\n")
+        (package / "__init__.py").touch()
+        (package / "client.py").write_text(STEP + CLIENTS[api])
+        (package / "server.py").write_text(
+            SERVERS[api].format(strategy=strategy, code=textwrap.dedent(code), then=then)
+        )
+        return CliRunner().invoke(new, [str(tmp_path / "moved"), "--from", str(package.parent), *options])
+
+    yield move
+    for name in ("walk", "walk.client", "walk.server"):
+        sys.modules.pop(name, None)
+
+
+def in_flower(sites=7):
+    """Return the model after the app's own server has trained it."""
+    client, server = import_module("walk.client"), import_module("walk.server")
+    nodes = {site + 2: Context(1, site + 2, {"partition-id": site}, RecordDict(), CONFIG) for site in range(sites)}
+
+    def send_and_receive(messages, timeout=None):
+        return [client.app(copy.deepcopy(each), nodes[each.metadata.dst_node_id]) for each in messages]
+
+    run = SimpleNamespace(run_id=1)
+    grid = SimpleNamespace(run=run, get_node_ids=lambda: list(nodes), send_and_receive=send_and_receive)
+    server.app(grid, Context(1, 1, {}, RecordDict(), CONFIG))
+    return server.versions[-1]
+
+
+def spec_in(folder):
+    return yaml.safe_load((folder / "moved" / "federation.yaml").read_text())["spec"]
+
+
+def slow(api, strategy):
+    return pytest.param(api, strategy, marks=pytest.mark.slow)
+
+
+@pytest.mark.parametrize(
+    ("api", "strategy"),
+    [
+        ("new", "Halves()"),
+        ("old", "FedYogi(**common)"),
+        slow("new", "FedAvg()"),
+        slow("new", "FedProx(proximal_mu=0.5)"),
+        slow("new", "FedAvgM(server_learning_rate=0.8, server_momentum=0.5)"),
+        slow("new", "FedAdagrad()"),
+        slow("new", "FedAdam(eta=0.05, beta_2=0.9)"),
+        slow("new", "FedYogi()"),
+        slow("new", "FedMedian()"),
+        slow("new", "FedTrimmedAvg(beta=0.2)"),
+        slow("new", "Krum(num_malicious_nodes=1)"),
+        slow("new", "MultiKrum(num_malicious_nodes=1, num_nodes_to_select=3)"),
+        slow("old", "FedProx(proximal_mu=0.5, **common)"),
+        slow("old", "Krum(num_malicious_clients=1, num_clients_to_keep=3, **common)"),
+        slow("old", "Bulyan(num_malicious_clients=1, to_keep=0, **common)"),
+    ],
+)
+def test_a_moved_app_trains_as_it_did(move, tmp_path, api, strategy):
+    moved = move(strategy, api=api, code=HALVES)
+    assert moved.exit_code == 0, moved.output
+    result = metisfl.simulate(tmp_path / "moved", output=tmp_path / "out", progress=False, workers=1)
+    np.testing.assert_allclose(list(result.model.values()), in_flower(), atol=1e-6)
+    assert not result.warnings
+
+
+@pytest.mark.slow
+def test_a_moved_app_runs_with_its_central_evaluation(move, tmp_path):
+    move("FedAvg()", "--sites", "2")
+    result = metisfl.run(tmp_path / "moved", output=tmp_path / "out", progress=False)
+    expected = in_flower(sites=2)
+    np.testing.assert_allclose(list(result.model.values()), expected, atol=1e-6)
+    assert list(result.metrics["evaluators_first"])[-1] == pytest.approx(expected[0][0])
+    assert list(result.metrics["evaluators_round"])[-1] == 3
+    assert not result.warnings
+
+
+@pytest.mark.parametrize("name", ["FedAdagrad", "FedAdam", "FedYogi", "MultiKrum"])
+def test_the_rules_have_flowers_defaults(name):
+    defaults = getattr(import_module("metisfl.extensions.flower"), name).defaults
+    strategy = getattr(import_module("flwr.serverapp.strategy"), name)()
+    assert defaults == {key: getattr(strategy, key) for key in defaults}
+
+
+def test_the_project_spells_out_the_settings_and_can_be_submitted(move, tmp_path):
+    moved = move("FedAvg(fraction_train=0.5)")
+    assert "FedAvg for 3 rounds, each with 3 of 7 sites" in moved.output
+    assert "may train differently" not in moved.output
+    spec = spec_in(tmp_path)
+    assert spec["learner"]["parameters"] == {"lr": "0.125", "learning-rate": "0.25", "optim.label": "7"}
+    assert 2 < float(spec["selection"]["random"]["fraction"]) * 7 <= 3
+    assert (tmp_path / "moved" / "rows.csv").read_text() == "a,b\n1,2\n"
+    assert (tmp_path / "moved" / "requirements.txt").read_text() == "metisfl-operator[flower]\nflwr-datasets\n"
+    sent = Project.read(tmp_path / "moved").selection.sent
+    assert {"flower_learner.py", "pyproject.toml", "walk/client.py", "requirements.txt"} <= sent.keys()
+
+
+OWN_MEAN = """
+class Own(FedAvg):
+    def aggregate_train(self, server_round, replies):
+        return super().aggregate_train(server_round, list(replies)[1:])
+"""
+
+
+@pytest.mark.parametrize(
+    ("strategy", "options", "expected"),
+    [
+        ("Own()", {"code": OWN_MEAN}, "Own has its own aggregate_train()"),
+        ("FedAvg()", {"then": "FedMedian().start(grid, initial)"}, "may start a strategy again"),
+        ("Halves(fraction_train=0.5)", {"code": HALVES}, "sites are selected at random"),
+        ("Bulyan(num_malicious_nodes=1)", {}, "may choose other updates"),
+    ],
+)
+def test_what_may_change_the_training_is_named_now_and_in_every_run(
+    move, tmp_path, make_context, strategy, options, expected
+):
+    assert expected in move(strategy, **options).output.partition("may train differently")[2]
+    wrapper = {"__name__": __name__}
+    exec((tmp_path / "moved" / "flower_learner.py").read_text(), wrapper)
+    assert expected in wrapper["MyLearner"](make_context()).context.warnings.messages["SettingIgnored"]
+
+
+FOR_EACH = """
+class ForEach(FedAvg):
+    def configure_train(self, server_round, arrays, config, grid):
+        contents = {node: {"arrays": arrays, "config": ConfigRecord({"lr": 1 / node})} for node in grid.get_node_ids()}
+        return [Message(RecordDict(content), node, "train") for node, content in contents.items()]
+"""
+
+
+@pytest.mark.parametrize(
+    ("strategy", "options", "expected"),
+    [
+        ("QFedAvg(client_learning_rate=0.1)", {}, "QFedAvg has no counterpart"),
+        ("DifferentialPrivacyServerSideFixedClipping(FedAvg(), 1.0, 1.0, 7)", {}, "unit: Learner"),
+        ("ForEach()", {"code": FOR_EACH}, "sends each client another config"),
+        ("grid.send_and_receive([])", {}, "does not train by calling start()"),
+        ("FedAvg(min_available_clients=9, **common)", {"api": "old"}, "waits for 9 nodes; set --sites"),
+        ("open('test.csv')", {}, "FileNotFoundError"),
+    ],
+)
+def test_an_app_that_cannot_train_as_it_did_is_refused(move, tmp_path, strategy, options, expected):
+    moved = move(strategy, **options)
+    assert moved.exit_code == 1
+    assert expected in moved.output
+    assert not (tmp_path / "moved").exists()
