@@ -68,6 +68,11 @@ def _action_and_details(entry: Entry) -> tuple[str, list[str]]:
             return "asked for a total", [f"version {entry['modelVersion']}", *entry["names"], sites]
         case "maskedMetrics":
             return "sent masked sums", [size(entry["bytes"]), f"sha256 {entry['sha256'][:12]}"]
+        case "vote":
+            versions = f"version {entry['modelVersion']} against {entry['rival']}"
+            return "asked for a vote", [versions, f"by {entry['metric']}", f"over {entry['sites']} sites"]
+        case "maskedVote":
+            return "sent a masked vote", [size(entry["bytes"]), f"sha256 {entry['sha256'][:12]}"]
         case "evaluation" if "held" in entry:
             return "sent metric names", [
                 *_fields(entry, "examples"),

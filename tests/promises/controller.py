@@ -25,7 +25,7 @@ from tests.promises.learner import model
 from tests.promises.transcript import Sent
 
 _LAYOUT = Layout.of(model(), ("task",))
-_RESULTS = {pb.TASK_KIND_EVALUATE: "evaluation", pb.TASK_KIND_SUM: "maskedMetrics"}
+_RESULTS = {pb.TASK_KIND_EVALUATE: "evaluation"}
 
 
 @asynccontextmanager
@@ -121,7 +121,7 @@ class _Controller:
                 for warning in received.warnings:
                     self._record("warning", warning)
                 is_total = isinstance(received, pb.LearnerMessage) and received.HasField("sum")
-                message, answers = (received.sum, "maskedMetrics") if is_total else (received, self._answers)
+                message, answers = (received.sum, self._total_kind) if is_total else (received, self._answers)
                 if isinstance(message, pb.SumMessage) and message.HasField("following"):
                     self._record("masking", message.following)
                     self._in_advance[message.following.task_id] = message.following
@@ -137,6 +137,10 @@ class _Controller:
             yield reader
         finally:
             reader.cancel()
+
+    @property
+    def _total_kind(self):
+        return "maskedVote" if "rival" in self._requests[self._current].message["sum"]["question"] else "maskedMetrics"
 
     @property
     def _answers(self):
@@ -200,7 +204,8 @@ class _Controller:
 
         self._requests[task.task_id], self._current = request, task.task_id
         await context.write(task)
-        await self._follow(task.task_id, _RESULTS.get(task.kind, "upload"), send_step)
+        result = self._total_kind if task.kind == pb.TASK_KIND_SUM else _RESULTS.get(task.kind, "upload")
+        await self._follow(task.task_id, result, send_step)
         await context.write(pb.Task(task_id=task.task_id, kind=pb.TASK_KIND_DISCARD))
 
     async def _follow(self, task_id, result, send_step):

@@ -1,4 +1,4 @@
-"""Draws for federations with masked metrics. After each evaluation, the controller asks for several totals."""
+"""Draws for federations with masked metrics. After each evaluation, the controller asks for totals and votes."""
 
 import json
 import random
@@ -8,7 +8,7 @@ from tests.promises.draws import LISTED, Offer, Request, Start
 from tests.promises.table_terms import TERMS
 
 POLICIES = [
-    {"metrics": [], "maskedMetrics": ["loss", "rmse", "subgroup"], "minExamples": 20},
+    {"metrics": [], "maskedMetrics": ["loss", "rmse", "subgroup"], "minExamples": 20, "maskedVotes": True},
     {"metrics": []},
     {"metrics": ["loss", "calibration"], "maskedMetrics": ["rmse"], "secureAggregation": {"minContributors": 4}},
 ]
@@ -37,6 +37,15 @@ def draw_totals(seed):
         step = {"taskId": task_id, "question": json.dumps(question)}
         return Request({"taskId": task_id, "kind": "TASK_KIND_SUM", "sum": step}, roster)
 
+    def vote(version, task_id):
+        sites = chance.choice([SITES, SITES[:4], mostly(SITES[:4], SITES[:3], SITES[1:])])
+        rival = mostly(version - 1, version + 1, 0)
+        metric = mostly("loss", "largest", "rmse")
+        question = {"version": version, "rival": rival, "sites": sites, "metric": metric, "maximise": False}
+        roster = _roster(len(sites), mostly(len(sites), 4), mostly(4, 3))
+        step = {"taskId": task_id, "question": json.dumps(question)}
+        return Request({"taskId": task_id, "kind": "TASK_KIND_SUM", "sum": step}, roster)
+
     def start(masks_metrics):
         tasks = []
         for version, kind in enumerate(("EVALUATE", "TRAIN", "EVALUATE"), 1):
@@ -44,6 +53,7 @@ def draw_totals(seed):
             training = {"epochs": 1, "batchSize": 60, "seed": version}
             tasks.append(Request(task | {"training": training}, _roster(5, 5, 4)))
             tasks += [total(version, f"total-{version}-{number}") for number in range(6)]
+            tasks += [vote(version, f"vote-{version}-{number}") for number in range(3)]
         masking = {"minContributors": 4, "clippingRange": 8, "masksMetrics": masks_metrics}
         offer = Offer(TERMS | {"secureAggregation": masking, "updates": True}, [], tasks)
         return Start(policy, LISTED, "state", members=0, has_key=False, offers=[offer])

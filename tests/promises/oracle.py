@@ -126,6 +126,10 @@ def _ledger_is_complete(start):
                 asked = {"modelVersion": sent.question["version"], "names": list(sent.question["sizes"])}
                 assert _has_entry(start, ["total"], asked), f"not in the ledger: {sent.question}"
                 fields |= digest
+            case "maskedVote":
+                asked = {"modelVersion": sent.question["version"], "rival": sent.question["rival"]}
+                assert _has_entry(start, ["vote"], asked), f"not in the ledger: {sent.question}"
+                fields |= digest
             case "masking":
                 fields = {"taskId": fields.pop("taskId"), "step": next(iter(fields))}
             case "leave":
@@ -195,7 +199,14 @@ def _masked_metrics_leave_only_in_totals(starts):
             assert roster["members"] == roster["contributors"] == len(question["sites"]), "a total of other sites"
             assert roster["contributors"] >= sent.terms["secureAggregation"]["minContributors"]
             key = start.start.state_dir, sent.terms["federationUid"]
-            assert sites_of.setdefault(key, question["sites"]) == question["sites"], "totals of two sets of sites"
+            if "rival" in question:
+                # The site's own vote would follow from two sums about one version.
+                scope = {**question, "maximise": None}
+                assert sites_of.setdefault((*key, question["version"]), scope) == scope, "two votes on one version"
+            else:
+                assert sites_of.setdefault(key, question["sites"]) == question["sites"], "totals of two sets of sites"
+        offers_votes = any("scoredVersions" in sent.fields.get("held", {}) for sent in start.of_kind("evaluation"))
+        assert start.start.policy.get("maskedVotes") or not (offers_votes or start.of_kind("maskedVote"))
 
 
 def opened_totals(start):
@@ -283,6 +294,15 @@ def _totals_have_small_counts_only_if_they_are_listed(allowed, starts):
     """The promise of `metrics` checks the other names."""
     assert _masked_names(starts) & {"calibration", "c_index"} <= set(allowed)
     return any("has not offered the metric" in sent.text for _, sent in _each(starts, "failure"))
+
+
+@promise("maskedVotes")
+def _votes_are_only_about_allowed_metrics_of_evaluated_versions(_, starts):
+    evaluated = {int(sent.fields["modelVersion"]) for _, sent in _each(starts, "evaluation")}
+    for _, sent in _each(starts, "maskedVote"):
+        assert sent.question["metric"] in _masked_names(starts)
+        assert {sent.question["version"], sent.question["rival"]} <= evaluated
+    return any("has not offered this vote" in sent.text for _, sent in _each(starts, "failure"))
 
 
 @promise("regressionDetails")
@@ -505,7 +525,7 @@ def _other_data_sets_do_not_count(_, starts):
 def _values_are_masked_among_enough_learners(least, starts):
     for answer, _ in _analysed(starts):
         assert (answer.question["contributors"] or 0) >= least, answer.question
-    for _, sent in _updates(starts) + _each(starts, "statistics", "sums", "maskedMetrics"):
+    for _, sent in _updates(starts) + _each(starts, "statistics", "sums", "maskedMetrics", "maskedVote"):
         # Without masks, words are below 2³⁰ in magnitude, and many are equal. With them, half are above.
         words = np.frombuffer(sent.content, "<i4").astype(np.int64)
         assert np.abs(words).max() >= 2**30, f"{sent.kind} without masks"

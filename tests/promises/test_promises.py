@@ -25,7 +25,7 @@ from tests.support import accountant
 
 ATTESTATIONS = "secureAggregation.requireAttestations"
 COLLUDERS = "differentialPrivacy.sharedNoise.minColluders"
-DRAWN_ELSEWHERE = {ATTESTATIONS, COLLUDERS, "maskedMetrics", "regressionDetails"}
+DRAWN_ELSEWHERE = {ATTESTATIONS, COLLUDERS, "maskedMetrics", "maskedVotes", "regressionDetails"}
 QUICK = [*range(30), *PERSON_SEEDS, *STUDY_SEEDS]
 SLOW = [range(first, first + 40) for first in range(100, 500, 40)]
 
@@ -122,7 +122,9 @@ async def test_promises_hold_and_each_limit_is_reached(tmp_path):
 
 async def test_masked_metrics_leave_only_in_totals_that_cannot_be_subtracted(tmp_path):
     reached, (allowing, withholding, mixed) = await check_seeds(range(3), tmp_path, draw_totals)
-    assert "maskedMetrics" in reached
+    assert {"maskedMetrics", "maskedVotes"} <= reached
+    assert any("rival" in sent.question for start in allowing for sent in oracle.opened_totals(start))
+    assert any("votes on version" in sent.text for start in allowing for sent in start.sent)
     assert not any(start.of_kind("maskedMetrics") for start in withholding)
     for first, restarted, unmasked in (allowing, mixed):
         assert first.updates

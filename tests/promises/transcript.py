@@ -70,7 +70,7 @@ class Transcript:
     @property
     def results(self):
         """Whatever is computed from the site's rows."""
-        return self.of_kind("ready", "upload", "evaluation", "statistics", "sums", "maskedMetrics")
+        return self.of_kind("ready", "upload", "evaluation", "statistics", "sums", "maskedMetrics", "maskedVote")
 
     def refused(self, field):
         return any(f"policy, spec.{field}:" in sent.text for sent in self.sent)

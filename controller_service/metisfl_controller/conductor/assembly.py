@@ -111,7 +111,7 @@ def assemble_conductor(
 
     training, create_summation = training_and_summation(spec, connections, background, privacy)
     machine: Machine = Machine(
-        plan=plan or specs.latest_plan(committed.members),
+        plan=plan or specs.latest_plan(committed),
         federation=uid,
         incarnation=incarnation(committed.incarnation, clock()),
         resumed=replace(resumed, request=requested.request if requested else None),

@@ -49,6 +49,7 @@ from metisfl_controller.output.delivery import Delivery
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.machine import Machine
 from metisfl_controller.rounds.phases import Phase
+from metisfl_controller.rounds.values.names import group_of
 from metisfl_controller.settings import TICK_SECONDS
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.records import StateError
@@ -162,6 +163,8 @@ class Conductor:
         self.masked_metrics.observe(event)
         if isinstance(event, m.LearnerReady | m.LearnerLost) and self.machine.phase is not Phase.ENDED:
             self._note_member(event)
+        elif isinstance(event, m.Committed) and event.version == 0 and self._invited:
+            self._handle(m.PlanChanged(self.specs.latest_plan(self.committed)))
 
         before = (self.machine.phase, self.machine.version)
         for command in self.machine.handle(event, self.clock()):
@@ -260,19 +263,28 @@ class Conductor:
         self.metrics.evaluations_missed.inc(missed.last - missed.first + 1)
 
     def _note_member(self, event: m.LearnerReady | m.LearnerLost) -> None:
-        """Record that a learner has come or gone. The plan changes when a site leaves for good, or joins again."""
+        """Record that a learner has come or gone. The plan changes when an invited site joins, and when a site leaves
+        for good or joins again."""
         members = self.committed.members
         had_left = members.get(event.learner).has_left
+        is_new = event.learner not in members.known
+        was_invited = is_new and group_of(event.learner) in self._invited
         self.monitor.note_member(event)
-        if members.get(event.learner).has_left != had_left:
-            self._handle(m.PlanChanged(self.specs.latest_plan(members)))  # The machine needs this before the event.
+        if was_invited or members.get(event.learner).has_left != had_left:
+            # The machine needs this before the event.
+            self._handle(m.PlanChanged(self.specs.latest_plan(self.committed)))
+
+    @property
+    def _invited(self) -> frozenset[str]:
+        # The plan of a simulation has no external groups, whatever its spec says.
+        return self.specs.invited(self.committed) if self.machine.plan.external_groups else frozenset()
 
     def note_return(self, learner: str) -> None:
         """Count on a site again that joins after it has left or declined. In analyses, it never reports to be ready."""
         members = self.committed.members
         if members.get(learner).has_left and self.machine.phase is not Phase.ENDED:
             members.put(learner, members.get(learner)._replace(has_left=False, has_declined=False))
-            self.events.put(m.PlanChanged(self.specs.latest_plan(members)))
+            self.events.put(m.PlanChanged(self.specs.latest_plan(self.committed)))
 
     def _save_changes(self) -> None:
         """Begin to store what also changes between commits, such as the warnings, the members and the active time."""
@@ -323,7 +335,7 @@ class Conductor:
         self.specs.configuration = configuration
         self.registry.amend(configuration.sources)
         self.background.start(self.privacy.divide(self.registry.sources))
-        self.events.put(m.PlanChanged(self.specs.latest_plan(self.committed.members)))
+        self.events.put(m.PlanChanged(self.specs.latest_plan(self.committed)))
         self.connections.end_removed()
         self.trackers.amend(configuration.federation)
         self.delivery.notify()

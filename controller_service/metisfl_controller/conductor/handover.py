@@ -78,6 +78,8 @@ class Handover:
         if self.committed.outcome.state == FederationState.COMPLETE and (result := self.committed.result) is not None:
             task.result.version = result.version
             task.result.metric, task.result.maximise = baseline_criterion(self.spec().best)
+            if (best := self.committed.best) is not None and best.version == result.version:
+                task.result.remark = best.remark or ""
         return task
 
     async def finish(self, send: Callable[[str, pb.Task], None]) -> None:

@@ -1,14 +1,16 @@
 """Adds up the masked metrics of a version, on the learners' Tasks streams and while they go on training.
 
 The learners have evaluated the version by then, so the state machine has done the waiting for their work. The sum
-itself is like those of analyses. `rounds.evaluation.masked` decides what is in it.
+itself is like those of analyses. `rounds.evaluation.masked` decides what is in it, and `ballots` when the sites vote.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Mapping
-from dataclasses import replace
+from collections.abc import Collection, Mapping, Set
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import Protocol, TypeVar
 
 import numpy as np
 
@@ -16,28 +18,63 @@ from metisfl.api.warnings import WarningReason
 from metisfl.metrics import calibration
 from metisfl.metrics.pooled import CALIBRATION, POOLED_METRICS
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.result import is_untrained
+from metisfl.secure_aggregation.roster import alias_of
 from metisfl.text import listed, shortened
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS
 from metisfl.wire.masked_metrics import Measured, MetricsQuestion
+from metisfl.wire.sums import Shape, Summands
+from metisfl.wire.votes import VoteQuestion
 from metisfl_controller.conductor.background import Background
+from metisfl_controller.conductor.ballots import Ballots
 from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.conductor.tables.sums.attempt import MaskedAttempt
 from metisfl_controller.conductor.tables.sums.streams import SumStream, SumStreams
 from metisfl_controller.conductor.tables.table_work import TableWork
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.progress import Progress
-from metisfl_controller.rounds.evaluation.masked import TotalChoice, choose_total
+from metisfl_controller.rounds.evaluation.masked import REMOVED_SITE, TotalChoice, choose_total, choose_voters
 from metisfl_controller.rounds.machine import Machine
 from metisfl_controller.rounds.phases import Phase
 from metisfl_controller.rounds.training.masked.key_exchange import STEP_SECONDS
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, HeldMetrics
+from metisfl_controller.rounds.values.votes import Vote
 
 _MAX_ATTEMPTS = 3
 _POLL_SECONDS = 0.25
-_LAST_VERSIONS_UNJUDGED = (
-    "the last versions have no metrics because it was absent, so they may be better than the result; continue the run "
-    "when it is back, or start a new federation without it"
+_NO_TOTAL = "versions that it did not evaluate have no metrics, because the others' total would show its own"
+_NO_TOTAL_EVER = (
+    "no further version has metrics, because a site of the first total is not in this federation, and the others' "
+    "total would show its own; that also holds for a study that starts from this one's model"
 )
+_VOTES = "the sites that are present vote on the best version instead"
+_NO_VOTES = (
+    "such versions cannot become the best one, or end the run by a metric, unless the policies of {} sites allow "
+    "maskedVotes"
+)
+_LAST_VERSIONS_UNJUDGED = "the last versions have no metrics because it {}, so they may be better than the result; {}"
+_ALLOW_VOTES = "ask the other sites to allow maskedVotes, and continue the run"
+
+Answer = TypeVar("Answer", covariant=True)
+
+
+class _Question(Protocol[Answer]):
+    """A question for a total, or for a vote."""
+
+    @property
+    def shape(self) -> Shape: ...
+
+    def to_json(self) -> str: ...
+
+    def read(self, total: Summands) -> Answer: ...
+
+
+@dataclass
+class _Failures:
+    """What has gone wrong in the attempts at one sum."""
+
+    refusing: set[str] = field(default_factory=set)
+    problem: str = ""
 
 
 class _TaskStreams(SumStreams):
@@ -62,6 +99,7 @@ class MaskedMetrics:
         self._background = background
         self._warnings = connections.committed.warnings
         self._streams = _TaskStreams(connections)
+        self._ballots = Ballots(machine, connections.committed)
         self._summing: asyncio.Task[None] | None = None
 
     def observe(self, event: m.Event) -> None:
@@ -88,56 +126,105 @@ class MaskedMetrics:
         reports = command.reports
         held = {site: report.held for site, report in reports.items() if report.held and report.examples}
         total = EvaluationReport(sum(report.examples for report in reports.values()), {}, only_for_means=True)
+        lead = None
         if held:
             choice, metrics = await self._open_total(command.version, held)
-            self._warn_about_result(choice)
-            for site, gap in choice.gaps.items():
-                self._warnings.add(WarningReason.POOLED_METRICS_INCOMPLETE, gap, learner=site, round=command.version)
             if choice.question is not None:
                 sites = {site: reports[site].examples for site in sorted(choice.sites)}
                 min_count = max(self._tables.min_count, *(held[site].min_count for site in sites))
                 total = self._report(choice.question, metrics, sites, min_count)
-        self._connections.handle(m.MetricsSummed(total))
+            lead = await self._ballots.compare(command.version, choice, partial(self._vote, held))
+            self._warn_of_gaps(command.version, choice, has_vote=lead is not None)
+        self._connections.handle(m.MetricsSummed(total, lead))
 
-    def _warn_about_result(self, choice: TotalChoice) -> None:
-        """Name the sites because of which the final version cannot be compared with the best one."""
-        for site in choice.sites:
+    def _warn_of_gaps(self, version: int, choice: TotalChoice, *, has_vote: bool) -> None:
+        """Name the sites that the metrics lack, and those because of which the last version cannot be compared."""
+        committed = self._connections.committed
+        if version != self._machine.version and self._machine.phase is Phase.EVALUATING:
+            return  # An earlier version was evaluated again, and the later ones say what is missing.
+
+        effect = _VOTES if has_vote else _NO_VOTES.format(self._least)
+        gaps = dict(choice.gaps)
+        for site in choice.absent:
+            cause = _NO_TOTAL_EVER if site == REMOVED_SITE else _NO_TOTAL
+            gaps[site] = f"{cause}; {effect}" if self._machine.plan.voted_on else cause
+        for site, gap in gaps.items():
+            self._warnings.add(WarningReason.POOLED_METRICS_INCOMPLETE, gap, learner=site, round=version)
+
+        for site in (*choice.sites, *choice.absent):
             self._warnings.withdraw(WarningReason.BEST_VERSION_MISSING, site)
-        if self._machine.phase is Phase.EVALUATING and self._connections.committed.best is not None:
+        if self._machine.phase is Phase.EVALUATING and committed.best is not None and not has_vote:
             for site in sorted(choice.absent):
-                self._warnings.add(WarningReason.BEST_VERSION_MISSING, _LAST_VERSIONS_UNJUDGED, learner=site)
+                if site != REMOVED_SITE and self._machine.plan.may_return(site):
+                    message = _LAST_VERSIONS_UNJUDGED.format("was absent", f"wait until it is back, or {_ALLOW_VOTES}")
+                else:
+                    message = _LAST_VERSIONS_UNJUDGED.format("has left", _ALLOW_VOTES)
+                self._warnings.add(WarningReason.BEST_VERSION_MISSING, message, learner=site)
+
+    @property
+    def _least(self) -> int:
+        assert self._machine.plan.min_contributors is not None
+        return self._machine.plan.min_contributors
 
     async def _open_total(
         self, version: int, held: Mapping[str, HeldMetrics]
     ) -> tuple[TotalChoice, dict[str, Measured]]:
         """Choose a total, and return it with its metrics. The choice has no question if no total was opened."""
         plan = self._machine.plan
-        least = plan.min_contributors
-        assert least is not None
-        refusing: set[str] = set()
-        problem = ""
+        untrained = is_untrained(version, initial_model_is_given=plan.initial_model_is_given)
+        failures = _Failures()
         for _ in range(_MAX_ATTEMPTS):
-            await self._wait_for_connections(held.keys() - refusing)
-            present = {site: held[site] for site in held.keys() - refusing if site in self._streams.open}
-            choice = choose_total(version, present, plan.names_by_alias, least=least, needed=plan.criteria.values())
-            if (question := choice.question) is None:
-                break
-
-            attempt = MaskedAttempt(
-                self._streams, choice.sites, question.to_json(), question.shape, STEP_SECONDS, least
+            present = await self._present(held, failures)
+            choice = choose_total(
+                version,
+                present,
+                plan.names_by_alias,
+                least=self._least,
+                needed=plan.criteria.values(),
+                is_untrained=untrained,
             )
-            try:
-                return choice, question.read(await attempt.total_of_all())
-            except ValueError as error:
-                causes = [f"{site}: {cause}" for site, cause in attempt.problems.items()]
-                problem = "; ".join(shortened(causes, 3)) or str(error)
-                self._connections.log.warning("the metrics of version %d were not added up: %s", version, problem)
-                if not attempt.lost_a_connection:
-                    refusing |= attempt.problems.keys()
+            if choice.question is None:
+                break
+            if (metrics := await self._add_up(version, choice.sites, choice.question, failures)) is not None:
+                return choice, metrics
 
-        if problem and (refusing or not choice.absent):  # An absence has its own warning.
-            choice.gaps[""] = f"the masked metrics of version {version} could not be added up: {problem}"
+        if failures.problem and (failures.refusing or not choice.absent):  # An absence has its own warning.
+            choice.gaps[""] = f"the masked metrics of version {version} could not be added up: {failures.problem}"
         return replace(choice, question=None), {}
+
+    async def _vote(self, held: Mapping[str, HeldMetrics], vote: Vote) -> Vote:
+        """Return `vote` with the sites' answers, or as it is if too few of them can vote."""
+        failures = _Failures()
+        for _ in range(_MAX_ATTEMPTS):
+            present = await self._present(held, failures)
+            voters = choose_voters(vote.version, vote.rival, vote.criterion.metric, present, least=self._least)
+            if not voters or vote.rival is None:
+                return replace(vote, voters=len(voters))
+            question = VoteQuestion(vote.version, vote.rival, sorted(map(alias_of, voters)), *vote.criterion)
+            if (counts := await self._add_up(vote.version, voters, question, failures)) is not None:
+                return replace(vote, voters=len(voters), better=counts[0], worse=counts[1])
+        return vote
+
+    async def _present(self, held: Mapping[str, HeldMetrics], failures: _Failures) -> dict[str, HeldMetrics]:
+        """Return what the sites hold that are connected, and have not refused."""
+        sites = held.keys() - failures.refusing
+        await self._wait_for_connections(sites)
+        return {site: held[site] for site in sites if site in self._streams.open}
+
+    async def _add_up(
+        self, version: int, sites: Set[str], question: _Question[Answer], failures: _Failures
+    ) -> Answer | None:
+        """Try a sum once. If it fails, add the cause to `failures`, and return None."""
+        attempt = MaskedAttempt(self._streams, sites, question.to_json(), question.shape, STEP_SECONDS, self._least)
+        try:
+            return question.read(await attempt.total_of_all())
+        except ValueError as error:
+            causes = [f"{site}: {cause}" for site, cause in attempt.problems.items()]
+            failures.problem = "; ".join(shortened(causes, 3)) or str(error)
+            self._connections.log.warning("the metrics of version %d were not added up: %s", version, failures.problem)
+            if not attempt.lost_a_connection:
+                failures.refusing |= attempt.problems.keys()
+            return None
 
     async def _wait_for_connections(self, sites: Collection[str]) -> None:
         """Wait for the sites that have lost their connection, for as long as they keep their place in the round."""

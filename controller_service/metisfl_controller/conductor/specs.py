@@ -5,7 +5,8 @@ from __future__ import annotations
 from metisfl.spec import FederationSpec
 from metisfl_controller.configuration import Configuration
 from metisfl_controller.rounds.plan import Plan
-from metisfl_controller.state.members import Members
+from metisfl_controller.rounds.values.names import group_of
+from metisfl_controller.state.committed import CommittedState
 
 
 class Specs:
@@ -25,6 +26,15 @@ class Specs:
         """Return the spec that the current round follows."""
         return self.federation.spec
 
-    def latest_plan(self, members: Members) -> Plan:
-        """Return the state machine's plan for the latest spec, without the members that have left for good."""
-        return Plan.of(self.latest(), self.configuration.plan.room, members.departed)
+    def latest_plan(self, committed: CommittedState) -> Plan:
+        """Return the state machine's plan for the latest spec. It waits neither for members that have left for good,
+        nor for groups that are only invited."""
+        return Plan.of(self.latest(), self.configuration.plan.room, committed.members.departed, self.invited(committed))
+
+    def invited(self, committed: CommittedState) -> frozenset[str]:
+        """Return the external groups from which nobody has joined, once there is a model to train."""
+        external = frozenset(group.name for group in self.latest().training_groups if group.external)
+        # No members are recorded if the participants are secret.
+        if not (external and committed.latest and committed.members.known):
+            return frozenset()
+        return external.difference(map(group_of, committed.members.known))

@@ -103,7 +103,7 @@ class Machine:
         self.validation = Validation(self.evaluators, self.termination, self._commands.append)
         self._final: FinalEvaluation | None = None
         self._result: ResultEvaluation | None = None
-        self._earlier = EarlierEvaluation(self._learners, self.termination)
+        self._earlier = EarlierEvaluation(self._learners, self.termination, self._total)
         self._source = RequestedRounds(self._commands.append, resumed.request) if plan.on_request else RoundSource()
         self._returning = resumed.version is not None
         """The controller was restarted, and learners are reconnecting."""
@@ -240,8 +240,9 @@ class Machine:
                 self._out_of_budget(f"another training would exceed the privacy budget of {learner}")
             case m.Evaluated():
                 self._evaluated_by(event)
-            case m.MetricsSummed(total):
+            case m.MetricsSummed(total, lead):
                 self._total.summed(total)
+                self.termination.lead = lead
             case m.ResultFound() if self._result is not None:
                 self._result.found(event)
             case m.SummationEvent():

@@ -14,6 +14,7 @@ from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean
 from metisfl_controller.rounds.values.panels import Panel
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.rounds.values.training_report import TrainingReport as TrainingReport
+from metisfl_controller.rounds.values.votes import Lead
 
 # Events
 
@@ -120,6 +121,8 @@ class MetricsSummed:
     """The answer to the latest SumMetrics. `total` has no metrics if none could be opened."""
 
     total: EvaluationReport
+    lead: Lead | None = None
+    """Set if the sites have voted on the version."""
 
 
 @dataclass(frozen=True)

@@ -10,8 +10,10 @@ from dataclasses import dataclass, field, replace
 from decimal import Decimal
 from functools import cached_property
 
+from metisfl.local_baseline import Criterion
 from metisfl.secure_aggregation.roster import alias_of
 from metisfl.spec import FederationSpec
+from metisfl.spec.best import baseline_criterion
 from metisfl.spec.initial_model import InitialModelSource
 from metisfl.spec.protocol import AsynchronousSpec, LateUpdates, SemiSynchronousSpec
 from metisfl.spec.termination import MetricSource, PlateauSpec, TargetMetricSpec
@@ -100,6 +102,9 @@ class Plan:
 
     masks_metrics: bool = False
 
+    voted_on: Criterion | None = None
+    """What sites vote by while masked metrics have no total; None if the learners' metrics choose no best version."""
+
     keeps_best: bool = False
     """Whether the result may be an earlier version than the published one."""
 
@@ -157,9 +162,11 @@ class Plan:
         spec: FederationSpec,
         room: Callable[[str], float] = lambda _: math.inf,
         departed: frozenset[str] = frozenset(),
+        invited: frozenset[str] = frozenset(),
     ) -> Plan:
         """Derive the plan from a spec. `room` returns the maximum number of learners in a group for which there are
-        partitions of the data; nothing waits for more. `departed` are the learners that have left for good."""
+        partitions of the data; nothing waits for more. `departed` are the learners that have left for good, and
+        `invited` the groups that do not count for the quorum yet."""
         termination = spec.termination
         protocol = spec.protocol.member
         synchronous = spec.protocol.synchronous_or_default
@@ -172,7 +179,7 @@ class Plan:
             quorum_percent = protocol.quorum_percent
 
         selection = selection_of(spec.selection, spec.training.seed_unless)
-        awaited_learners = _awaited_learners(spec, room, departed)
+        awaited_learners = _awaited_learners(spec, lambda group: 0 if group in invited else room(group), departed)
         quorum = quorum_of(_participants_per_round(spec, selection, awaited_learners), quorum_percent)
         sampling_rate = None if spec.selection.poisson is None else float(spec.selection.poisson.probability)
         masking = spec.secure_aggregation
@@ -187,6 +194,7 @@ class Plan:
         # Masked metrics keep to the sites of the first evaluation.
         prefers_all_sites = isinstance(protocol, AsynchronousSpec) or spec.masks_metrics
         protects_metrics = bool(private_evaluations) or spec.masks_metrics
+        learners_choose = spec.best is not None and spec.best.source is MetricSource.LEARNERS
         plan = cls(
             expected_learners=len(awaited_learners),
             min_learners=max(spec.selection.min_learners or quorum, min_updates),
@@ -211,6 +219,7 @@ class Plan:
             evaluator_wait=spec.evaluation.evaluator_wait_seconds,
             criteria=spec.criteria(MetricSource.LEARNERS),
             masks_metrics=spec.masks_metrics,
+            voted_on=baseline_criterion(spec.best) if spec.masks_metrics and learners_choose else None,
             keeps_best=spec.best is not None,
             evaluates_earlier_results=spec.best is not None and spec.parent is None and not protects_metrics,
             works_between_rounds=spec.protocol.outlives_versions or bool(synchronous.overlap),

@@ -11,12 +11,13 @@ from metisfl.api import BestVersion, WarningDocument
 from metisfl.local_baseline import BaselineRound, Criterion, best_round
 from metisfl.metrics.pooled import sums_of
 from metisfl.metrics.private import NOISY_COUNTS
-from metisfl.spec.best import BestSpec
+from metisfl.spec.best import BestSpec, baseline_criterion
 from metisfl.spec.termination import Goal, MetricSource
 from metisfl_controller.rounds.bookkeeping.termination import Observed
 from metisfl_controller.rounds.values.evaluation import Mean, Total, private_means
 from metisfl_controller.rounds.values.panels import LASTING_ABSENCE, Panel
 from metisfl_controller.rounds.values.training_report import TrainingReport
+from metisfl_controller.rounds.values.votes import Vote, best_with_votes
 from metisfl_controller.state.data_sizes import ReportedSize, read_data_sizes
 from metisfl_controller.state.earlier_results import EarlierResults
 from metisfl_controller.state.learner_code import LearnerCode, read_learner_code
@@ -25,6 +26,7 @@ from metisfl_controller.state.panels import StoredComparison, read_evaluators, r
 from metisfl_controller.state.records import LearnerEvaluation, MetricRow, RoundRecord, StoredVersion, TaskWeight
 from metisfl_controller.state.sources import CodeEdition, read_sources
 from metisfl_controller.state.version_table import read_versions
+from metisfl_controller.state.votes import read_votes
 from metisfl_controller.state.warnings import read_warnings
 
 
@@ -88,8 +90,22 @@ class HistoryReader:
     def best(self, by: BestSpec, *, stored: bool) -> BestVersion | None:
         """Return the comparable version with the best conclusive value of a metric, and the earliest of equal ones.
 
-        With `stored`, only versions whose file is kept count. Returns None if no version has that metric.
+        With `stored`, only versions whose file is kept count. Returns None if no version has that metric. Votes decide
+        where masked totals cannot.
         """
+        by_metric = self._best_by_metric(by, stored=stored)
+        if by.source is not MetricSource.LEARNERS or not (votes := self.votes()):
+            return by_metric
+        with_totals = {version for version, _ in self._ranking(by, stored=False)}
+        best = best_with_votes(by_metric, with_totals, votes, baseline_criterion(by))
+        # The file of an earlier winner is gone if evaluation.best was changed, and then changed back.
+        record = best and self.version(best.version)
+        return best if not stored or (record and record.stored) else by_metric
+
+    def votes(self) -> list[Vote]:
+        return read_votes(self._database)
+
+    def _best_by_metric(self, by: BestSpec, *, stored: bool) -> BestVersion | None:
         ranking = self._ranking(by, stored=stored)
         comparable = self.comparable(by.source)
         for version, value in ranking:
@@ -132,6 +148,8 @@ class HistoryReader:
         winners = set(self.uncompared_results(by.source))
         for versions in [self.comparable(by.source), *comparison.alternatives(), earlier]:
             winners.update(islice((version for version, _ in ranking if version in versions), 1))
+        if self.votes() and (best := self.best(by, stored=True)):
+            winners.add(best.version)
         return winners
 
     def earlier_peak(self, by: BestSpec) -> int | None:

@@ -40,6 +40,7 @@ _VERSION_COLUMNS = {
     "rounds": "version",
     "evaluations": "version",
     "panels": "version",
+    "votes": "version",
     "earlier_results": "version",
     "metric_totals": "version",
     "learner_evaluations": "version",

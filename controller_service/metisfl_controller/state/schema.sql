@@ -151,6 +151,17 @@ CREATE TABLE IF NOT EXISTS panels (
   PRIMARY KEY (version, source)
 );
 
+-- The votes on versions that masked totals cannot compare: see `rounds/values/votes.py`.
+CREATE TABLE IF NOT EXISTS votes (
+  version  INTEGER PRIMARY KEY,
+  rival    INTEGER,
+  metric   TEXT NOT NULL,
+  maximise INTEGER NOT NULL,
+  voters   INTEGER NOT NULL,
+  better   INTEGER NOT NULL,
+  worse    INTEGER NOT NULL
+);
+
 -- Versions that were the best before the panel changed: see `state/earlier_results.py`.
 CREATE TABLE IF NOT EXISTS earlier_results (
   version INTEGER NOT NULL,

@@ -30,6 +30,7 @@ from metisfl.wire.unsent import ALL_SENT, UnsentTensors
 from metisfl_controller.rounds.training.masked.messages import MaskedSum
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean, totals
 from metisfl_controller.rounds.values.panels import Panel
+from metisfl_controller.rounds.values.votes import Vote
 from metisfl_controller.state.analyses import AnalysisTables
 from metisfl_controller.state.code_copies import CodeCopies
 from metisfl_controller.state.data_sizes import ReportedSize, write_data_sizes
@@ -57,6 +58,7 @@ from metisfl_controller.state.rule_states import StoredState
 from metisfl_controller.state.splits import SplitTable
 from metisfl_controller.state.statistics import StatisticsTables
 from metisfl_controller.state.version_table import VersionTable
+from metisfl_controller.state.votes import write_vote
 from metisfl_controller.state.warnings import write_warnings
 
 
@@ -360,8 +362,12 @@ class Store:
             insert_metrics(self._database, version, means, totals(reports.values()), source, conclusive)
             insert_reports(self._database, version, reports)
             self.history.comparisons[source].forget_from(version)
-            if best is not None and best.version < version and best.version not in self.history.comparable(source):
+            has_earlier_metrics = best is not None and best.voters is None and best.version < version
+            if best and has_earlier_metrics and best.version not in self.history.comparable(source):
                 earlier_results.add(best.version)
+
+    def record_vote(self, vote: Vote) -> None:
+        write_vote(self._database, vote)
 
     def record_learner_code(self, entries: Sequence[LearnerCode]) -> None:
         with transaction(self._database):

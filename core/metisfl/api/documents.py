@@ -293,9 +293,11 @@ class BestVersion(_Document):
     """The stored version with the best value of the metric of spec.evaluation.best."""
 
     version: int
-    metric: str
+    metric: str = Field(description="`votes` if the sites have voted for a version that has no masked total")
     source: str = Field(description="Learners or Evaluators")
     value: float
+    voters: int | None = Field(default=None, description="With `votes`: the number of sites that have voted")
+    remark: str | None = Field(default=None, description="How it was chosen, if not by the metrics of all versions")
 
 
 class ResultDocument(_Document):

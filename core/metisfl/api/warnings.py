@@ -62,8 +62,8 @@ class WarningReason(StrEnum):
     version, or when the run ends."""
     POOLED_METRICS_INCOMPLETE = "PooledMetricsIncomplete"
     """A metric that is computed from sums over all sites, such as auc, leaves out a learner that withheld its sums, or
-    whose sums were not finite. Masked metrics leave out a site that has joined late or does not allow them, and
-    are missing while a site is absent."""
+    whose sums were not finite. Masked metrics leave out a site that has joined late or does not allow them. They
+    are missing while a site is absent, and if an earlier study has a total of the model over other sites."""
     MODEL_UNCHANGED = "ModelUnchanged"
     """After a round, the model is exactly the same as before it."""
     TARGET_REACHED_UNTRAINED = "TargetReachedUntrained"
@@ -71,8 +71,8 @@ class WarningReason(StrEnum):
     BEST_VERSION_MISSING = "BestVersionMissing"
     """No model version has the metric of evaluation.best, or the best version was deleted before that field was set.
     Or the model had already peaked when the evaluating sites changed, and that version was not evaluated again.
-    Or the last versions have no masked metrics, because a site was absent. Or the best version was evaluated on fewer
-    examples than the last one."""
+    Or the last versions have no masked metrics, because a site was absent, and too few sites could vote on them. Or the
+    best version was evaluated on fewer examples than the last one."""
     VALUES_CLIPPED = "ValuesClipped"
     """Secure aggregation: a learner's update exceeded clippingRange."""
     DOMINANT_WEIGHT = "DominantWeight"

@@ -92,7 +92,8 @@ def evaluators_name(name: str) -> str:
 def best_text(best: BestVersion) -> str:
     """Describe the best version, as in `version 3, loss 0.41`."""
     name = _metric_name(MetricSource(best.source), best.metric)
-    return f"version {best.version}, {name} {number(best.value)}"
+    value = "chosen by votes" if best.voters is not None else f"{name} {number(best.value)}"
+    return f"version {best.version}, {value}" + (f": {best.remark}" if best.remark else "")
 
 
 def not_the_result(version: int, result: int) -> str:

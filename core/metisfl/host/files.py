@@ -112,6 +112,13 @@ def write_text(path: Path, text: str) -> None:
         file.write(text.encode())
 
 
+def append_line(path: Path, line: str) -> None:
+    """Add a line to a file that only its owner can read. Readers must skip empty and broken lines. Raises OSError."""
+    with open(path, "a", encoding="utf-8", opener=lambda name, flags: os.open(name, flags, PRIVATE)) as file:
+        # The line break comes first, because a crash may have left half a line.
+        file.write(f"\n{line}")
+
+
 def write_private(path: Path, content: bytes) -> None:
     """Create or replace a file that only its owner can read. Raises OSError."""
     with replacing(path, PRIVATE) as file:

@@ -8,7 +8,7 @@ from typing import Annotated, Self
 
 from pydantic import Field, FiniteFloat
 
-from metisfl.display.formatting import metric_order, number
+from metisfl.display.formatting import metric_order, number, printable
 from metisfl.host.files import regular_file
 from metisfl.local_baseline import BaselineRound, Criterion, best_round
 from metisfl.sites.outcome import COMPARISON_FILE
@@ -16,6 +16,7 @@ from metisfl.spec.fields import MetricName, SpecModel
 from metisfl.wire.limits import MAX_COUNT, MAX_METRICS
 
 _MAX_BYTES = 1 << 16
+_MAX_REMARK = 300
 _FEW_EXAMPLES = 100
 _Count = Annotated[int, Field(ge=0, le=MAX_COUNT)]
 _Metrics = Annotated[dict[MetricName, FiniteFloat], Field(max_length=MAX_METRICS)]
@@ -41,6 +42,9 @@ class Comparison(OwnEvaluation):
     is_last_round: bool = False
     better_later: OwnEvaluation | None = None
     """The site's last evaluation, if that version is better than the result here. The run may lack its metrics."""
+
+    remark: Annotated[str, Field(max_length=_MAX_REMARK)] | None = None
+    """What the controller says about how the result was chosen."""
 
     @classmethod
     def of(cls, evaluations: Sequence[OwnEvaluation], result: int, criterion: Criterion) -> Self:
@@ -79,7 +83,12 @@ class Comparison(OwnEvaluation):
         except (OSError, ValueError):
             return None
 
+    def with_remark(self, remark: str) -> Self:
+        return self.model_copy(update={"remark": remark[:_MAX_REMARK] or None})
+
     def lines(self) -> Iterator[str]:
+        if self.remark:
+            yield f"the result is version {self.version}: {printable(self.remark)}"
         if not self.together:
             yield f"this site has not evaluated the result, version {self.version}; `metisfl evaluate` can score it"
             return

@@ -15,6 +15,7 @@ class Message(StrEnum):
     MASKING = "masking"
     EVALUATION = "evaluation"
     MASKED_METRICS = "maskedMetrics"
+    MASKED_VOTE = "maskedVote"
     CODE = "code"
     WARNING = "warning"
     LEAVE = "leave"
@@ -31,6 +32,7 @@ NOT_SENT = frozenset(
         "usage",
         "question",
         "total",
+        "vote",
         "analysis",
         "published",
         "similarRows",

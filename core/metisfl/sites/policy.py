@@ -118,8 +118,8 @@ class TablePolicy(SpecModel):
 
 
 class PolicySpec(SpecModel):
-    """A field that is not set restricts nothing, except `analyses`, `regressionDetails`, `expressions` and
-    `maskedMetrics`."""
+    """A field that is not set restricts nothing, except `analyses`, `regressionDetails`, `expressions`,
+    `maskedMetrics` and `maskedVotes`."""
 
     dataset: ObjectName | None = None
     """Name of the site's data. Learners with the same name share one record of what has been spent."""
@@ -140,6 +140,11 @@ class PolicySpec(SpecModel):
     """Further metrics that may leave only in a masked total over several sites, in a federation with
     `privacy.secureAggregation.metrics: Masked`. Such a total includes `calibration` and `c_index` only if they are
     listed here, because the site does not hide its small counts in it."""
+
+    masked_votes: bool | None = None
+    """Whether the site votes on the best version while masked metrics have no total, because a site is absent. A vote
+    is masked, and says which of two versions is better here by a metric that may be in a total. Without this field, the
+    site does not vote."""
 
     min_examples: _Count = 0
     """Minimum number of distinct examples behind an update, a metric or statistics. A learner with fewer held-out

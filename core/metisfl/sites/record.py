@@ -3,7 +3,8 @@
 It consists of `NAME.json`, with ε, and `NAME.counts`. They are two files because earlier releases rewrite the first,
 and would drop anything else in it. Everything is stored by the state directory that has spent it. A state directory's
 own files can therefore be added to the record any number of times, and count once. `NAME.sets` has the rows of
-analyses (`row_history`), and `NAME.shared` what each learner has spent in each federation.
+analyses (`row_history`), `NAME.shared` what each learner has spent in each federation, and `NAME.totals` the
+models whose metrics are in masked totals (`totalled_models`).
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeAlias, get_args
 from metisfl.differential_privacy.accountant import Divergences
 from metisfl.sites import budget_file, ledger
 from metisfl.sites.budget_file import Account, BudgetFile, RecordError, largest, read_checked, write_checked
+from metisfl.sites.totalled_models import add_models, read_models
 from metisfl.variables import LearnerVariable
 
 if TYPE_CHECKING:
@@ -122,7 +124,11 @@ class Record:
     @property
     def parts(self) -> list[Path]:
         """The record's files and its folder of row sets. Each exists once it was needed."""
-        return [self.budget.path.with_suffix(suffix) for suffix in (".counts", ".json", ".shared", ".sets")]
+        return [self.budget.path.with_suffix(suffix) for suffix in (".counts", ".json", ".shared", ".sets", ".totals")]
+
+    @property
+    def totals_file(self) -> Path:
+        return self.budget.path.with_suffix(".totals")
 
     @staticmethod
     def account_name(federation: str, member: str, source: str) -> str:
@@ -168,6 +174,9 @@ class Record:
                 shutil.copytree(other_path, own_path)
             elif other_path.suffix in (".json", ".shared") and other_path.exists():
                 BudgetFile(own_path).merge(BudgetFile(other_path).read())
+            elif other_path == other.totals_file and other_path.exists():
+                with self.budget.locked():
+                    add_models(own_path, read_models(other_path))
 
     def count(self, kind: Counted, most: int | None, source: str) -> bool:
         """Count one more task of this kind for the state directory with the ID `source`, and return True.

@@ -80,7 +80,8 @@ class Gate:
         self.ledger = ledger or Ledger()
         self.safeguards = safeguards or Safeguards()
         self.record = record or SiteRecord()
-        self.totals = MetricTotals(self.ledger, state_dir)
+        may_vote = rules is None or bool(rules.spec.masked_votes)
+        self.totals = MetricTotals(self.ledger, state_dir, self.record.record, may_vote=may_vote)
         self.own_metrics = OwnMetrics(state_dir if is_external else None)
         self._row_record = row_record or self.record.record
         self._rules = rules

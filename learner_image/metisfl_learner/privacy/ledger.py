@@ -23,6 +23,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.ledger import LedgerError, LedgerFile, open_ledger, read_ledger
 from metisfl.wire.layout import Buffer
 from metisfl.wire.masked_metrics import MetricsQuestion
+from metisfl.wire.votes import VoteQuestion
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.updates.encoder import Content
 from metisfl_learner.updates.results import Result
@@ -139,6 +140,17 @@ class Ledger:
         """Record a question for a total of metrics. Blocks until the entry is on disk."""
         self._answer_kind = "maskedMetrics"
         self.write("total", modelVersion=question.version, names=list(question.sizes), sites=len(question.sites))
+
+    def vote(self, question: VoteQuestion) -> None:
+        """Record a question for a vote. Blocks until the entry is on disk."""
+        self._answer_kind = "maskedVote"
+        self.write(
+            "vote",
+            modelVersion=question.version,
+            rival=question.rival,
+            metric=question.metric,
+            sites=len(question.sites),
+        )
 
     async def message(self, message: pb.LearnerMessage) -> None:
         """Record a message of the Tasks stream. Heartbeats are left out, and so are the keys and shares of secure

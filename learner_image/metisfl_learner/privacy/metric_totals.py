@@ -1,7 +1,10 @@
 """A site's part in the masked totals of metrics (`metisfl.wire.masked_metrics`).
 
 Two totals can be subtracted. So the site helps to open totals for only one set of sites in the whole federation. It
-records this set itself, because the controller may have been modified, or restored from a backup.
+records this set itself, because the controller may have been modified, or restored from a backup. A federation that
+starts from a model which an earlier one has trained keeps to the earlier one's set (`metisfl.sites.totalled_models`).
+
+Votes (`metisfl.wire.votes`) can have any set of sites, but the site helps to open only one for each version.
 """
 
 from __future__ import annotations
@@ -20,12 +23,18 @@ from metisfl.host.files import write_private
 from metisfl.metrics.pooled import sums_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation.roster import alias_of
+from metisfl.sites.budget_file import RecordError
+from metisfl.sites.record import Record
+from metisfl.sites.totalled_models import TotalledModel, add_models, read_models
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS
 from metisfl.wire.masked_metrics import Measured, MetricsQuestion
+from metisfl.wire.votes import VoteQuestion
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.privacy.masking import Masks
+from metisfl_learner.privacy.own_scores import OwnScores
 from metisfl_learner.privacy.protection import Protection
+from metisfl_learner.privacy.record import fatal_if_unusable
 from metisfl_learner.terms import Terms
 
 FILE = "metric-totals.json"
@@ -45,25 +54,35 @@ class _Sum:
     """The total that is being added up. `words` is this site's part, and `statement` what all sites must agree on."""
 
     task_id: str
-    question: MetricsQuestion
+    question: MetricsQuestion | VoteQuestion
     words: NDArray[np.uint32]
     statement: str
     examples: int
+    model_digest: str
     sites_digest: str = ""
 
     def subjects(self, sites_digest: str) -> dict[str, str]:
         """Return what this total opens, each with the one scope for which it may be opened."""
+        if isinstance(vote := self.question, VoteQuestion):
+            return {f"votes on version {vote.version}": f"{vote.rival} {vote.metric} {sites_digest}"}
         return {"metrics": sites_digest, f"version {self.question.version}": str(self.examples)}
 
 
 class MetricTotals:
     """Keeps the metrics of the latest evaluation, and answers the steps of their total.
 
-    Without a `state_dir`, earlier totals are remembered only until the process ends.
+    Without a `state_dir`, earlier totals are remembered only until the process ends. Without the record of a `dataset`,
+    those of other federations are not known.
     """
 
-    def __init__(self, ledger: Ledger, state_dir: Path | None) -> None:
+    def __init__(
+        self, ledger: Ledger, state_dir: Path | None, dataset: Record | None = None, *, may_vote: bool = True
+    ) -> None:
         self._ledger = ledger
+        self._state_dir = state_dir
+        self._dataset = dataset
+        self._may_vote = may_vote
+        self._scores = OwnScores(None)
         self._file = None if state_dir is None else state_dir / FILE
         self._records: dict[str, _Record] = {}
         self._record = _Record()
@@ -84,13 +103,16 @@ class MetricTotals:
         except (OSError, ValueError, TypeError, AttributeError) as error:
             problem = f"{self._file} records which totals of metrics were opened, and cannot be read: {error}"
             raise FatalError(ExitCode.SETTINGS, f"{problem}. Restore it from a backup, or delete it") from error
-        known_uids = (uid for uid in (terms.federation_uid, *terms.earlier_uids) if uid in self._records)
+        uids = (terms.federation_uid, *terms.earlier_uids)
+        self._scores = OwnScores(self._state_dir, uids)
+        known_uids = (uid for uid in uids if uid in self._records)
         self._record = self._records.setdefault(next(known_uids, terms.federation_uid), _Record())
         self._terms = terms
         self._held = self._sum = None
 
     def hold(self, evaluation: pb.Evaluation, min_count: int, model_digest: str) -> pb.Evaluation:
-        """Keep an evaluation's metrics, and return the message that names them without any value."""
+        """Keep an evaluation's metrics, and return the message that names them without any value. This writes to disk,
+        and raises FatalError."""
         examples = evaluation.examples
         metrics = dict.fromkeys(evaluation.undefined_metrics, Measured(math.nan, examples))
         for metric in evaluation.metrics:
@@ -99,14 +121,40 @@ class MetricTotals:
             metrics[sums.name] = Measured(sums_of(sums.name, sums.values), min(sums.examples or examples, examples))
 
         sizes = {name: metrics[name].size for name in sorted(metrics)}
-        message = pb.Evaluation(
-            task_id=evaluation.task_id,
-            model_version=evaluation.model_version,
-            examples=examples,
-            held=pb.HeldMetrics(sizes=sizes, first_sites=self._record.first_sites, min_count=min_count),
-        )
+        version = evaluation.model_version
+        with fatal_if_unusable():
+            earlier_sites = self._remember_model(model_digest, version)
+        held = pb.HeldMetrics(sizes=sizes, first_sites=self._record.first_sites, min_count=min_count)
+        if earlier_sites != self._record.first_sites:
+            held.earlier_sites.extend(earlier_sites)
+        if self._may_vote and sizes:
+            self._scores.add(evaluation)
+            held.scored_versions.extend(self._scores.comparable(version))
+
+        message = pb.Evaluation(task_id=evaluation.task_id, model_version=version, examples=examples, held=held)
         self._held = message, metrics, model_digest
         return message
+
+    def _remember_model(self, digest: str, version: int) -> list[str]:
+        """Return the only sites with which a model's metrics may be added up, or nothing if it has none yet.
+
+        A version without a total is recorded too, because it is similar to those that have one. Raises RecordError.
+        """
+        if self._dataset is None:
+            return []
+        file = self._dataset.totals_file
+        with self._dataset.budget.locked():
+            if (known := read_models(file).get(digest)) is None:
+                if self._record.first_sites:
+                    add_models(file, {digest: TotalledModel(self._record.first_sites, is_trained=version > 0)})
+                return self._record.first_sites
+        if known.is_trained and not self._record.first_sites:
+            self._record.first_sites = known.sites
+            try:
+                self._save()
+            except ValueError as error:
+                raise RecordError(str(error)) from error
+        return known.sites
 
     def reply(self, task: pb.SumTask, masks: Protection) -> pb.SumMessage:
         """Return the reply to a step of a total, which is a failure if the site refuses. This writes to disk."""
@@ -132,7 +180,7 @@ class MetricTotals:
 
     def _begin(self, task: pb.SumTask) -> _Sum:
         """Check a question, record it in the ledger, and compute the answer. Raises ValueError."""
-        question = MetricsQuestion.from_json(task.question)
+        question = VoteQuestion.from_json(task.question) or MetricsQuestion.from_json(task.question)
         if self._sum is not None and self._sum.task_id == task.task_id:
             raise ValueError("each query needs new keys")
         if self._held is None or self._terms is None:
@@ -140,11 +188,16 @@ class MetricTotals:
         evaluation, metrics, model_digest = self._held
         if evaluation.model_version != question.version or alias_of(self._terms.learner_id) not in question.sites:
             raise ValueError("the query is about another version, or about other learners")
-        words = question.answer(metrics).words()
-        self._ledger.total(question)
-        return _Sum(
-            task.task_id, question, words, statement=f"{model_digest} {task.question}", examples=evaluation.examples
-        )
+        if isinstance(question, VoteQuestion):
+            if question.rival not in evaluation.held.scored_versions or question.metric not in metrics:
+                raise ValueError("this learner has not offered this vote")
+            words = question.answer(self._scores.of(question.version), self._scores.of(question.rival)).words()
+            self._ledger.vote(question)
+        else:
+            words = question.answer(metrics).words()
+            self._ledger.total(question)
+        statement = f"{model_digest} {task.question}"
+        return _Sum(task.task_id, question, words, statement, evaluation.examples, model_digest)
 
     def _check_step(self, task: pb.SumTask) -> _Sum:
         """Check that a step leads to a total over exactly the question's sites, and return it. Raises ValueError."""
@@ -163,6 +216,8 @@ class MetricTotals:
             for subject, scope in current.subjects(digest).items():
                 if self._record.opened.get(subject, scope) != scope:
                     raise ValueError(f"a total of {subject} was already opened for other sites or examples")
+            if isinstance(current.question, MetricsQuestion):
+                self._check_earlier_federations(current)
             current.sites_digest = digest
         elif step.HasField("contributors"):
             if not current.sites_digest or len(set(step.contributors.positions)) != len(sites):
@@ -170,9 +225,24 @@ class MetricTotals:
             self._record_opening(current)
         return current
 
+    def _check_earlier_federations(self, current: _Sum) -> None:
+        """Raise ValueError if another federation's total of this model, or of one that it descends from, has other
+        sites. That federation may be running at the same time."""
+        try:
+            model_sites = self._remember_model(current.model_digest, current.question.version)
+        except RecordError as error:
+            raise ValueError("the record of the data set cannot be used") from error
+        if any(sites and sites != current.question.sites for sites in (model_sites, self._record.first_sites)):
+            raise ValueError("an earlier study has opened a total of this model for other sites")
+
     def _record_opening(self, current: _Sum) -> None:
-        self._record.first_sites = list(current.question.sites)
+        if isinstance(current.question, MetricsQuestion):
+            self._record.first_sites = self._record.first_sites or list(current.question.sites)
+            self._check_earlier_federations(current)
         self._record.opened |= current.subjects(current.sites_digest)
+        self._save()
+
+    def _save(self) -> None:
         if self._file is None:
             return
         try:

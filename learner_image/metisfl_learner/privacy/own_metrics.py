@@ -7,7 +7,7 @@ from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 
-from metisfl.host.files import PRIVATE, write_private
+from metisfl.host.files import append_line, write_private
 from metisfl.local_baseline import Criterion
 from metisfl.logs import logger
 from metisfl.metrics.pooled import AUC, CONFUSION_MATRIX, sums_of
@@ -61,10 +61,7 @@ class OwnMetrics:
             "alone": {metric.name: metric.value for metric in evaluation.local_baseline},
         }
         try:
-            self._file.touch(PRIVATE)
-            with self._file.open("a", encoding="utf-8") as file:
-                # The line break comes first, because a crash may have left half a line.
-                file.write(f"\n{json.dumps([federation_uid, entry])}")
+            append_line(self._file, json.dumps([federation_uid, entry]))
         except OSError as error:
             _log.warning("the site's own metrics of version %d were not kept: %s", evaluation.model_version, error)
 
@@ -83,6 +80,7 @@ class OwnMetrics:
                     if uid in federation_uids:
                         evaluations.append(OwnEvaluation.model_validate(entry))
             comparison = Comparison.of(evaluations, result.version, Criterion(result.metric, result.maximise))
+            comparison = comparison.with_remark(result.remark)
             for text in comparison.lines():
                 _log.info("%s", text)
             if folder is not None:

@@ -16,7 +16,7 @@ from typing import Any
 
 from metisfl.differential_privacy.accountant import ORDERS
 from metisfl.host.durability import make_directory
-from metisfl.sites import record_files
+from metisfl.sites import record_files, totalled_models
 from metisfl.sites.budget_file import RecordError, accounts_of, checked, read_checked
 from metisfl.sites.record import LIMITS, Record
 from metisfl.sites.record_files import FileOperation
@@ -33,6 +33,7 @@ class RecordServer:
             budget.with_suffix(".shared"): ("accounts", _accounts_grow),
             budget.with_suffix(".counts"): ("counts", _counts_grow),
             self._sets / INDEX: ("rowSets", self._history_grows),
+            record.totals_file: (totalled_models.KEY, _models_grow),
         }
         self._changing = threading.Lock()
         self._is_locked = False
@@ -128,6 +129,12 @@ def _budget_grows(old: Any, new: Any) -> bool:
     """Return whether the accounts grow, and the first one keeps the Rényi order at which the budget is enforced."""
     allowed_orders = [old[0]["order"]] if old else ORDERS.tolist()
     return _accounts_grow(old, new) and (not new or new[0]["order"] in allowed_orders)
+
+
+def _models_grow(old: Any, new: Any) -> bool:
+    """Return whether each earlier model still has its sites."""
+    after = totalled_models.models_of(new)
+    return all(after.get(digest) == model for digest, model in totalled_models.models_of(old or {}).items())
 
 
 def _counts_grow(old: Any, new: Any) -> bool:

@@ -38,6 +38,7 @@ _SENT: dict[str, str] = {
     Message.FROZEN: "fixed part of a model",
     Message.EVALUATION: "report on a model's quality",
     Message.MASKED_METRICS: "masked part of a total of several sites' measures of quality",
+    Message.MASKED_VOTE: "masked vote on which of two models is better",
     _WITHHELD: "report on a test, without any measure of quality",
     Message.STATISTICS: "answer with statistics of columns",
     Message.SUMS: "answer to a query of an analysis",

@@ -88,7 +88,7 @@ RULES: Mapping[str, _IsWeaker] = {
     **{f"policy.min{name}": _lower for name in ("Examples", "BatchSize", "TimeStep")},
     **{f"policy.max{name}": _higher for name in ("Trainings", "Evaluations", "Statistics", "Sums")},
     "policy.parameters": _allows_more_values,
-    "policy.expressions": lambda _, new: bool(new),
+    **dict.fromkeys(("policy.expressions", "policy.maskedVotes"), lambda _, new: bool(new)),
     "policy.regressionDetails": lambda old, new: not old or new == "Always",
     "policy.rowSets": _was("Distinct"),
     "policy.table.person": _was_set,

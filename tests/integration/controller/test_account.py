@@ -133,6 +133,38 @@ async def test_after_a_restart_only_a_new_site_has_not_yet_joined(tmp_path):
     assert site_states(FederationDocument.model_validate(status)) == ["new: not yet joined", "site-0: lost"]
 
 
+async def test_an_invited_site_counts_for_the_quorum_from_the_time_when_it_joins(tmp_path):
+    async def until(addresses, condition):
+        async with asyncio.timeout(HANG_SECONDS):
+            while not condition(status := (await get(addresses, "/v1/federation")).json()):
+                assert not any(learner.done() for learner in learners)
+        return status
+
+    def start(addresses, group):
+        return asyncio.create_task(learn(addresses["grpc"], 0, site(0), tmp_path / group, group=group))
+
+    async def stop(*tasks):
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)
+
+    groups = [{"name": name, "external": True, "maxLearners": 1} for name in ("old", "new")]
+    async with controller(tmp_path, federation(1, 100_000, learnerGroups=groups[:1])) as addresses:
+        learners = [start(addresses, "old")]
+        await until(addresses, lambda status: status["committedRounds"] > 0)
+        await stop(*learners)
+
+    async with controller(tmp_path, federation(2, 100_000, learnerGroups=groups)) as addresses:
+        before = (await get(addresses, "/v1/federation")).json()["committedRounds"]
+        learners = [start(addresses, "old")]
+        await until(addresses, lambda status: status["committedRounds"] > before + 2)
+        learners.append(start(addresses, "new"))
+        await until(addresses, lambda status: len(status["learners"]) == 2 and all(column(status, "contributions")))
+        await stop(learners.pop())
+        await until(addresses, lambda status: status["awaited"] == ["new-0"])
+        await stop(*learners)
+
+
 async def test_the_account_describes_the_best_version(tmp_path):
     # Each round adds 1 to the entry of its only participant.
     class FirstIsBest(Learner):

@@ -15,6 +15,7 @@ from metisfl.sites import record_files
 from metisfl.sites.budget_file import Account, RecordError, write_checked
 from metisfl.sites.record import Record
 from metisfl.sites.row_history import Notice, RowHistory
+from metisfl.sites.totalled_models import TotalledModel, add_models
 from metisfl_site.confinement.listening import serve
 from metisfl_site.confinement.record_server import RecordServer
 
@@ -36,6 +37,7 @@ def record(tmp_path, monkeypatch):
         assert named.count("trainings", 2, "a")
         with named.budget.locked():
             named.budget.save(SPENT)
+            add_models(named.totals_file, {"model": TotalledModel(["a", "b", "c"], is_trained=True)})
         with RowHistory.locked(named) as history:
             history.notices.append(Notice("2027-01-01", "one", "answered", "similar"))
             history.save()
@@ -71,6 +73,9 @@ def first(**changes):
         ("rows.counts", "counts", lambda stored: stored | {"b": {"trainings": -1}}),
         ("rows.counts", "counts", lambda stored: stored | {"b": {"trainings": float("nan")}}),
         ("rows.counts", "counts", lambda _: [1]),
+        ("rows.totals", "models", lambda _: {}),
+        ("rows.totals", "models", lambda _: {"model": [["a", "b"], True]}),
+        ("rows.totals", "models", lambda stored: stored | {"other": 1}),
         ("rows.json", "accounts", lambda _: []),
         ("rows.json", "accounts", first(divergences=[*SPENT.divergences[:-1], 0])),
         ("rows.json", "accounts", first(divergences=[])),

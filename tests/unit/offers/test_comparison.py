@@ -41,6 +41,12 @@ def test_a_last_version_that_is_better_at_the_site_is_shown_too():
     assert Comparison.of(EVALUATIONS, 5, Criterion()).better_later is None
 
 
+def test_the_site_is_told_among_which_versions_the_result_is_the_best():
+    remark = "best of the 6 versions that have metrics, and the last one may be better"
+    first, *_ = Comparison.of(EVALUATIONS, 5, Criterion()).with_remark(f"{remark}\x1b[2J").lines()
+    assert (first.startswith(f"the result is version 5: {remark}"), "\x1b" in first) == (True, False)
+
+
 def test_a_result_that_the_site_has_missed_is_not_replaced_by_another_version():
     (line,) = Comparison.of(EVALUATIONS, 13, Criterion()).lines()
     assert "has not evaluated the result, version 13" in line

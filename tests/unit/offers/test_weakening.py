@@ -24,6 +24,7 @@ PAIRS = [
     ({"maxSums": 9}, {"maxSums": 10}),
     ({}, {"analyses": ["Cox"]}),
     ({}, {"expressions": True}),
+    ({}, {"maskedVotes": True}),
     ({}, {"regressionDetails": "Masked"}),
     ({"regressionDetails": "Masked"}, {"regressionDetails": "Always"}),
     ({"rowSets": "Distinct"}, {"rowSets": "Warn"}),

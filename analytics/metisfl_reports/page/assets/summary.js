@@ -114,7 +114,8 @@ function showFigures(state) {
     const isShown = result && figures.some(({ label }) => label === title);
     const measured = source === "Learners" && federation.result?.metrics?.find((each) => each.name === name);
     const remark = `version ${version}${measured ? coverage.remark(measured) : ""}`;
-    if (!isShown) figures.push({ label: `best ${title}`, value: number(value), remark });
+    if (!isShown && federation.best.voters == null) figures.push({ label: `best ${title}`, value: number(value), remark });
+    if (federation.best.remark) figures.push({ label: "result", value: `version ${version}`, remark: federation.best.remark });
   }
   if (federation.privacy) {
     const { epsilon, budget, delta, unit, unknown, covers = [], notCovered = [] } = federation.privacy;

@@ -14,7 +14,13 @@ def evaluation_report(evaluation: pb.Evaluation) -> EvaluationReport:
     held = None
     if evaluation.HasField("held"):
         message = evaluation.held
-        held = HeldMetrics(dict(message.sizes), frozenset(message.first_sites), message.min_count)
+        held = HeldMetrics(
+            sizes=dict(message.sizes),
+            first_sites=frozenset(message.first_sites),
+            min_count=message.min_count,
+            scored_versions=frozenset(message.scored_versions),
+            earlier_sites=frozenset(message.earlier_sites),
+        )
     return EvaluationReport(
         examples=evaluation.examples,
         metrics={metric.name: metric.value for metric in evaluation.metrics},

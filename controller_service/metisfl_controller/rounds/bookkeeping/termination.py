@@ -18,6 +18,7 @@ from metisfl_controller.rounds.policies.termination.too_few_learners import TooF
 from metisfl_controller.rounds.policies.termination.work import Work, one_round_each
 from metisfl_controller.rounds.values.evaluation import EvaluationReport
 from metisfl_controller.rounds.values.panels import Comparison, Panel
+from metisfl_controller.rounds.values.votes import Lead
 
 
 @dataclass(frozen=True)
@@ -47,6 +48,8 @@ class Termination:
         self._work = work
         self.learners_take_turns = False
         """Whether the connected learners are only a sample, as in a simulation of a large population."""
+        self.lead: Lead | None = None
+        """The outcome of the latest evaluation's vote, if it had one."""
         self._seen: dict[MetricSource, dict[int, Observed]] = {source: {} for source in MetricSource}
         self._comparisons = {source: Comparison() for source in MetricSource}
         self._metric_names: dict[MetricSource, set[str]] = {}
@@ -80,6 +83,11 @@ class Termination:
     def by_ready_learners(self, ready: Collection[str], now: float, awaited: Collection[str] = ()) -> Conclusion | None:
         """Return a conclusion if there have been too few learners for too long. Call this at every step."""
         return self._too_few.judge(ready, now, awaited)
+
+    def by_votes(self) -> Conclusion | None:
+        """Return a conclusion if the latest evaluation's vote completes a plateau."""
+        plan = self._plan
+        return plan.plateau.by_votes(self.lead, plan.voted_on, self._work) if plan.plateau and self.lead else None
 
     def panel_of(self, reports: Mapping[str, EvaluationReport]) -> Panel:
         """Return the panel of a version for which learners have sent these reports."""
@@ -122,7 +130,8 @@ class Termination:
     def without_metrics(self, reports: Collection[EvaluationReport]) -> str:
         """Return a warning about reports without any metric, unless none is expected or earlier versions had some."""
         plan = self._plan
-        if not reports or self._seen[MetricSource.LEARNERS] or any(report.undefined for report in reports):
+        has_figures = self._seen[MetricSource.LEARNERS] or self.lead
+        if not reports or has_figures or any(report.undefined for report in reports):
             return ""
         # An aggregator whose group has no held-out examples reports one example.
         has_examples = any(report.examples > 1 for report in reports)

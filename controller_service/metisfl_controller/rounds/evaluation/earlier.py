@@ -2,6 +2,8 @@
 
 That version then stays the result until another one beats it. Otherwise, a run that is continued with more rows could
 only choose among versions that descend from its last one, which has often overfitted.
+
+With masked metrics, it gives a version that votes have chosen its total, once all sites are back.
 """
 
 from __future__ import annotations
@@ -11,6 +13,7 @@ from collections.abc import Callable, Sequence
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.learners import Learners
 from metisfl_controller.rounds.bookkeeping.termination import Termination
+from metisfl_controller.rounds.evaluation.masked import TotalWait
 from metisfl_controller.rounds.evaluation.request import EvaluationRequest
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.values.deadline import Deadline
@@ -25,9 +28,10 @@ class EarlierEvaluation:
     It does not wait for absent learners. Metrics that lack one are dropped, and the end of the run tries once more.
     """
 
-    def __init__(self, learners: Learners, termination: Termination) -> None:
+    def __init__(self, learners: Learners, termination: Termination, total: TotalWait) -> None:
         self._learners = learners
         self._termination = termination
+        self._total = total
         self._compared: Sequence[int] | None = None
         """The versions that were being compared at the last `begin`."""
         self._then: Callable[[], None] | None = None
@@ -40,20 +44,31 @@ class EarlierEvaluation:
     def is_running(self) -> bool:
         return self._then is not None
 
+    @property
+    def _without_total(self) -> int | None:
+        """The version that votes have chosen, if it can get a total now."""
+        lead = self._termination.lead
+        return lead.best if lead is not None and lead.can_get_total else None
+
     def may_be_needed(self, plan: Plan) -> bool:
+        if self._without_total is not None:
+            return True
         is_sampled = plan.selects_a_subset or self._termination.learners_take_turns
         return plan.evaluates_earlier_results and not is_sampled and self._termination.comparison.leaves_out_versions
 
     def is_due_between_rounds(self, plan: Plan) -> bool:
         has_begun_again = self._termination.comparison.versions() is not self._compared
-        return has_begun_again and not plan.works_between_rounds and self.may_be_needed(plan)
+        is_due = has_begun_again or self._without_total is not None
+        return is_due and not plan.works_between_rounds and self.may_be_needed(plan)
 
     def begin(self, then: Callable[[], None]) -> None:
         """Ask for the earlier results. `step` calls `then` when it has finished with them."""
         self._compared = self._termination.comparison.versions()
         self._then = then
-        self._remaining = None
-        self._learners.emit(m.FindEarlierResults())
+        self._remaining = None if self._without_total is None else [self._without_total]
+        self._termination.lead = None
+        if self._remaining is None:
+            self._learners.emit(m.FindEarlierResults())
 
     def handle(self, event: m.Event) -> None:
         """Process an event of the state machine. Events that do not concern this evaluation are ignored."""
@@ -77,7 +92,10 @@ class EarlierEvaluation:
         if (request := self._request) is not None:
             if request.outstanding and not request.is_overdue(now, request.outstanding):
                 return
-            request.cancel("its deadline has passed")
+            if not request.evaluation.settled:
+                request.cancel("its deadline has passed")
+            if self._total.waits_for(request.evaluation):
+                return
             self._record(request.evaluation)
             self._request = None
         if self._remaining:

@@ -40,7 +40,7 @@ class EvaluationJudge:
         if not means and not any(NOISY_COUNTS in report.sums for report in evaluation.reports.values()):
             if message := self._termination.without_metrics(evaluation.reports.values()):
                 self._emit(m.Warn(WarningReason.NO_METRICS, message))
-            return None
+            return self._termination.by_votes()
         reports = dict(evaluation.reports)
         panel = self._termination.panel_of(reports)
         self._emit(m.RecordMetrics(evaluation.version, means, MetricSource.LEARNERS, conclusive, reports, panel))
@@ -49,7 +49,7 @@ class EvaluationJudge:
         observed = Observed(MetricSource.LEARNERS, evaluation.version, values, panel)
         conclusion = self._termination.observe(observed) if conclusive else None
         self.warn_of_missing_metric()
-        return conclusion
+        return conclusion or self._termination.by_votes()
 
     def warn_of_missing_metric(self) -> None:
         """Add or withdraw the warning that a criterion for the end depends on a metric that nobody has reported."""

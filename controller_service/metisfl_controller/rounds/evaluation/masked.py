@@ -16,14 +16,17 @@ from metisfl.wire.masked_metrics import MetricsQuestion
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport, HeldMetrics
 
+REMOVED_SITE = "a removed site"
+"""Stands for a site of the first total that the federation does not have."""
+
 _LATE = (
-    "its held-out examples are not in the masked metrics, which keep to the sites of the first evaluation; without "
-    "selection.minLearners, a new federation starts only when a site of each external group has joined"
+    "its held-out examples are not in the masked metrics, which keep to the sites of the first evaluation, or of the "
+    "study whose model this one starts from; without selection.minLearners, the first evaluation waits for all groups"
 )
 _WITHHELD = "its held-out examples are not in the masked metrics; see maskedMetrics and minExamples in its policy"
-_ABSENT = (
-    "versions that it did not evaluate have no metrics, because the others' total would show its own; they cannot "
-    "become the best version, or end the run by a metric"
+_TOTALLED_BEFORE = (
+    "version {} has no metrics, because an earlier study has a total of this model over other sites, and the "
+    "difference would show a site's own"
 )
 
 
@@ -59,7 +62,7 @@ class TotalChoice:
     """The sites of the first total that are missing now."""
 
     gaps: dict[str, str] = field(default_factory=dict)
-    """What the metrics lack, by the learner that is the cause. The key is empty if no single one is."""
+    """What else the metrics lack, by the learner that is the cause. The key is empty if no single one is."""
 
 
 def choose_total(
@@ -69,11 +72,12 @@ def choose_total(
     *,
     least: int,
     needed: Collection[str],
+    is_untrained: bool = False,
 ) -> TotalChoice:
     """Choose the sites and the metrics of a version's total, from what the present learners hold.
 
     `least` is minContributors, and `needed` are the metrics of the run's criteria. `names` has the learners' names
-    by their aliases.
+    by their aliases. `is_untrained` says that nobody will miss the metrics of this version.
     """
     willing = {site for site in held if held[site].sizes}
     with_needed = {site for site in willing if held[site].sizes.keys() >= set(needed)}
@@ -84,16 +88,19 @@ def choose_total(
     remembered = Counter(metrics.first_sites for metrics in held.values() if metrics.first_sites)
     aliases = {site: alias_of(site) for site in willing}
     first_sites = remembered.most_common(1)[0][0] if remembered else frozenset(aliases.values())
-    absent = {names.get(alias, "a removed site") for alias in first_sites.difference(aliases.values())}
+    absent = {names.get(alias, REMOVED_SITE) for alias in first_sites.difference(aliases.values())}
     sites = {site for site in willing if aliases[site] in first_sites}
 
     choice = TotalChoice(sites, absent=absent)
     choice.gaps = {site: _LATE if site in willing else _WITHHELD for site in held.keys() - sites}
     if absent:
-        choice.gaps |= dict.fromkeys(absent, _ABSENT)
         return choice
     if len(sites) < least:
         choice.gaps[""] = f"{plural(len(sites), 'site')} could add to the masked metrics, and {least} are needed"
+        return choice
+    if any(held[site].earlier_sites not in (frozenset(), first_sites) for site in sites):
+        if not is_untrained:
+            choice.gaps[""] = _TOTALLED_BEFORE.format(version)
         return choice
 
     holders = Counter(metric for site in sites for metric in held[site].sizes.items())
@@ -104,3 +111,12 @@ def choose_total(
     if sizes:
         choice.question = MetricsQuestion(version, sorted(first_sites), sizes)
     return choice
+
+
+def choose_voters(
+    version: int, rival: int | None, metric: str, held: Mapping[str, HeldMetrics], *, least: int
+) -> Set[str]:
+    """Return the sites that can compare two versions by a metric, or none if they are fewer than `least`."""
+    versions = {version} if rival is None else {version, rival}
+    voters = {site for site in held if metric in held[site].sizes and versions <= held[site].scored_versions}
+    return voters if len(voters) >= least else frozenset()

@@ -55,5 +55,7 @@ class EvaluationRequest:
         return self.deadline.has_passed(now, lambda: self.learners.progress.any_working(awaited, now))
 
     def cancel(self, reason: str) -> None:
+        """Let the learners discard the tasks that have not been released, and wait for nobody."""
         for task in self.tasks.values():
             self.learners.discard(task, reason)
+        self.outstanding.clear()

@@ -20,6 +20,8 @@ class HeldMetrics:
     sizes: Mapping[str, int]
     first_sites: frozenset[str] = frozenset()
     min_count: int = 1
+    scored_versions: frozenset[int] = frozenset()
+    earlier_sites: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True)

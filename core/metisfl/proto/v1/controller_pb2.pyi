@@ -1645,6 +1645,8 @@ class HeldMetrics(_message.Message):
     SIZES_FIELD_NUMBER: _builtins.int
     FIRST_SITES_FIELD_NUMBER: _builtins.int
     MIN_COUNT_FIELD_NUMBER: _builtins.int
+    SCORED_VERSIONS_FIELD_NUMBER: _builtins.int
+    EARLIER_SITES_FIELD_NUMBER: _builtins.int
     min_count: _builtins.int
     """The smallest count that the results of a total may show."""
     @_builtins.property
@@ -1655,16 +1657,26 @@ class HeldMetrics(_message.Message):
     def first_sites(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The aliases of the learners in the federation's first total, if this learner has been told."""
 
+    @_builtins.property
+    def scored_versions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The versions that this learner can compare in a vote (metisfl.wire.votes); empty if it does not vote."""
+
+    @_builtins.property
+    def earlier_sites(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The aliases of the learners with which an earlier federation has added up this model's metrics, if one has."""
+
     def __init__(
         self,
         *,
         sizes: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         first_sites: _abc.Iterable[_builtins.str] | None = ...,
         min_count: _builtins.int = ...,
+        scored_versions: _abc.Iterable[_builtins.int] | None = ...,
+        earlier_sites: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_sites", b"first_sites", "min_count", b"min_count", "sizes", b"sizes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["earlier_sites", b"earlier_sites", "first_sites", b"first_sites", "min_count", b"min_count", "scored_versions", b"scored_versions", "sizes", b"sizes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1890,20 +1902,24 @@ class RunResult(_message.Message):
     VERSION_FIELD_NUMBER: _builtins.int
     METRIC_FIELD_NUMBER: _builtins.int
     MAXIMISE_FIELD_NUMBER: _builtins.int
+    REMARK_FIELD_NUMBER: _builtins.int
     version: _builtins.int
     metric: _builtins.str
     """What the baseline's best round is chosen by (metisfl.local_baseline)."""
     maximise: _builtins.bool
+    remark: _builtins.str
+    """How the version was chosen, if not by the metrics of all versions."""
     def __init__(
         self,
         *,
         version: _builtins.int = ...,
         metric: _builtins.str = ...,
         maximise: _builtins.bool = ...,
+        remark: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["maximise", b"maximise", "metric", b"metric", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["maximise", b"maximise", "metric", b"metric", "remark", b"remark", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -95,7 +95,8 @@ def _by_column(rows: Sequence[Mapping[str, Any]]) -> dict[str, list[Any]]:
 
 @dataclass(frozen=True)
 class BestModel:
-    """The version with the best value of the metric of `spec.evaluation.best`."""
+    """The version with the best value of the metric of `spec.evaluation.best`. If the sites have voted for a version
+    without a masked total, `metric` is "votes"."""
 
     version: int
     metric: str

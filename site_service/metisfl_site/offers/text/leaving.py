@@ -75,6 +75,10 @@ def _rows(kind: Message, terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
         case Message.MASKED_METRICS:
             if terms.kind.facts.has_model and terms.masked_metrics:
                 yield from _masked_metrics(terms, dataset)
+        case Message.MASKED_VOTE:
+            if terms.trains and terms.masked_metrics and dataset.policy.masked_votes:
+                yield row("votes", "while a site is absent: whether a version is better here than the best one so far")
+                yield row("", "masked, but the coordinator may be able to tell this site's vote; never its metrics")
         case Message.CODE:
             yield row("software", "the checksum of the code, the release of MetisFL and the name of the framework")
         case Message.WARNING:

@@ -347,6 +347,12 @@ def _in_plain_words(kind: Message, terms: StudyTerms, dataset: Dataset) -> Itera
                 yield from _metrics(terms)
         case Message.MASKED_METRICS:
             yield from _masked_metrics(terms, dataset)
+        case Message.MASKED_VOTE:
+            if terms.trains and terms.masked_metrics and dataset.policy.masked_votes:
+                yield (
+                    "While a site is absent, masked votes on which of two models is better. The coordinator may be "
+                    "able to tell this site's vote, but not its measures."
+                )
         case Message.CODE | Message.WARNING | Message.LEAVE | Message.FAILURE:
             yield _TECHNICAL
             if dataset.share_errors:

@@ -11,9 +11,11 @@ from dataclasses import dataclass
 
 from metisfl.api.reasons import RunReason
 from metisfl.display.formatting import number
+from metisfl.local_baseline import Criterion
 from metisfl.spec.termination import Goal, MetricSource
 from metisfl_controller.rounds.policies.termination.conclusion import Conclusion, metric_name
 from metisfl_controller.rounds.policies.termination.work import Work, one_round_each
+from metisfl_controller.rounds.values.votes import Lead
 
 
 @dataclass(frozen=True)
@@ -25,6 +27,21 @@ class Plateau:
     goal: Goal
     min_delta: float = 0.0
     source: MetricSource = MetricSource.LEARNERS
+
+    def by_votes(self, lead: Lead, criterion: Criterion | None, work: Work) -> Conclusion | None:
+        """Return a conclusion if the best version by `criterion` has won too many comparisons in a row.
+
+        `min_delta` does not apply, because a vote with a margin would tell by how much a site's metric has changed.
+        """
+        if self.source is not MetricSource.LEARNERS or criterion != (self.metric, self.goal is Goal.MAXIMISE):
+            return None
+        if min(lead.later_versions, work(lead.version) - work(lead.best)) < self.rounds:
+            return None
+        return Conclusion(
+            RunReason.PLATEAU,
+            f"by the sites' votes, {self.metric} has not improved on version {lead.best} in {lead.later_versions} "
+            "evaluated versions",
+        )
 
 
 class PlateauWatch:
