@@ -99,6 +99,7 @@ async def learn(
     def make(terms: Any) -> Any:
         tables = TableAccess(terms.table, terms.statistics, terms.evaluator, preparation=terms.preparation)
         tables.leaves_out_subgroups = gate.allows_regression_details(masked=False)
+        tables.reports_units = gate.reports_units(shares_errors=share_errors)
         context = context_of(
             terms, log, tables, state_dir=folder / str(ordinal), fixed_seeds=True, parameters={}, fingerprint_key="key"
         )

@@ -194,16 +194,33 @@ spec:
                           pattern: ^-?[0-9]{1,9}(\.[0-9]{1,12})?([eE]([-+]?0?[0-9]|-1[0-2]))?$
                           type: string
                           description: 'Number: a table with a larger value is refused.'
+                        names:
+                          items:
+                            maxLength: 100
+                            minLength: 1
+                            type: string
+                          maxItems: 22000
+                          minItems: 1
+                          type: array
+                          description: 'Number: the headings of many columns, such as genes, which this entry declares together.
+                            Its other fields apply to each of them, and its name is then no heading. Their statistics show
+                            no histograms or quantiles.'
                         values:
                           items:
                             maxLength: 100
                             minLength: 1
                             type: string
-                          maxItems: 200
+                          maxItems: 5000
                           minItems: 1
                           type: array
-                          description: 'Category: all possible values. A table with another value is refused. You must declare
-                            them, because values collected from the tables could identify people.'
+                          description: 'Category: all possible values. A table with another value is refused, unless the field
+                            other is set. You must declare them, because values collected from the tables could identify people.'
+                        other:
+                          maxLength: 100
+                          minLength: 1
+                          type: string
+                          description: 'Category: the one of its values that also stands for all values that are not declared,
+                            such as rare ones. A site with a policy must allow this with table.otherValues.'
                         label:
                           maxLength: 100
                           minLength: 1

@@ -15,6 +15,7 @@ from metisfl.user_code.entrypoints import KERAS_BACKEND
 from metisfl_cli.parameters import parameters_option
 from metisfl_cli.projects.names import plain_name
 from metisfl_cli.projects.pretrained import DEFAULT_NETWORK
+from metisfl_cli.projects.tables import category_option
 from metisfl_cli.projects.template import (
     DEFAULT_NAME,
     FRAMEWORKS,
@@ -49,6 +50,7 @@ from metisfl_cli.projects.template import (
     type=click.Choice(list(TASKS)),
     help="Whether the target holds classes or amounts.  [default: classes if it has words, or up to 20 whole numbers]",
 )
+@category_option
 @click.option(
     "--pretrained",
     metavar="[NAME]",
@@ -82,6 +84,7 @@ def new(
     data: Sequence[Path],
     target: str | None,
     task: str | None,
+    categories: Sequence[str],
     pretrained: str | None,
     person: str | None,
     app_folder: Path | None,
@@ -109,7 +112,7 @@ def new(
     if app_folder or sites:
         _move_app(folder, app_folder, sites)
         return
-    template = _chosen_template(framework, data, target, task, parameters, person, pretrained)
+    template = _chosen_template(framework, data, target, task, parameters, person, pretrained, categories)
     contents = {file: text.encode() for file, text in template.files(federation_name(folder)).items()}
     contents |= template.binary_files
     for file in contents:
@@ -157,6 +160,7 @@ def _chosen_template(
     parameters: dict[str, str],
     person: str | None,
     pretrained: str | None,
+    categories: Sequence[str],
 ) -> Template:
     """Return the template for the kind of `data`: tables, folders of images, or none.
 
@@ -174,7 +178,9 @@ def _chosen_template(
     if (person or pretrained) and (tables or not data):
         raise click.UsageError("--pretrained and --person need a folder of images in --data. A table has table.person")
     if tables:
-        return for_table(tables, target, task, parameters)
+        return for_table(tables, target, task, parameters, categories)
+    if categories:
+        raise click.UsageError("--category describes a table; name its file with --data")
     if target or task or parameters:
         raise click.UsageError("--target, --task and -p describe a table; name its file with --data")
     return for_images(data, person, pretrained) if data else for_framework(framework)

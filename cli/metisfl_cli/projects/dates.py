@@ -29,7 +29,11 @@ def with_date_parts(
             continue
 
         name = column["name"]
-        dates = {file: drafted.dates[comparable(name)] for file, drafted in drafts.items()}
+        dates = {
+            file: drafted.dates[comparable(name)]
+            for file, drafted in drafts.items()
+            if comparable(name) in drafted.dates
+        }
         parts, formats = _parts_and_formats(name, dates, taken_names, note)
         if parts:
             columns.append({**column, "parts": parts})

@@ -23,15 +23,24 @@ class Notes:
         """Add a note on one file, or by default on all."""
         self._noted += [(note, each) for each in ([file] if file else self._files)]
 
-    def discard(self, column: str) -> None:
-        """Forget the notes on a column."""
-        self._noted = [(note, file) for note, file in self._noted if comparable(note.column) != comparable(column)]
+    def discard(self, columns: Sequence[str], text: str = "") -> None:
+        """Forget the notes on these columns that begin with `text`."""
+        names = set(map(comparable, columns))
+        self._noted = [
+            (note, file)
+            for note, file in self._noted
+            if not (comparable(note.column) in names and note.text.startswith(text))
+        ]
 
     def summary(self) -> Iterator[str]:
         """Yield one text for each kind of note. It names all columns, and has the details of the first."""
-        by_text: dict[str, list[tuple[Note, Path]]] = {}
+        files_of: dict[tuple[str, str], set[Path]] = {}
         for note, file in self._noted:
-            by_text.setdefault(note.text, []).append((note, file))
+            files_of.setdefault((note.text, comparable(note.column)), set()).add(file)
+        by_text: dict[tuple[str, frozenset[Path]], list[tuple[Note, Path]]] = {}
+        for note, file in self._noted:
+            own_files = files_of[note.text, comparable(note.column)] if note.names_files else ()
+            by_text.setdefault((note.text, frozenset(own_files)), []).append((note, file))
 
         for noted in by_text.values():
             first, _ = noted[0]

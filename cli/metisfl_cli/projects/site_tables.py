@@ -19,11 +19,13 @@ from metisfl.tables.preparation import is_missing
 from metisfl.text import listed
 from metisfl_cli.projects.dates import with_date_parts
 from metisfl_cli.projects.division import Division, choose_division
+from metisfl_cli.projects.large_tables import with_common_values, with_listed_numbers
 from metisfl_cli.projects.notes import Notes
-from metisfl_cli.projects.tables import check_draft, show_note, unchecked_draft
+from metisfl_cli.projects.tables import check_categories, check_draft, show_note, unchecked_draft
+from metisfl_cli.projects.units import note_other_units
 from metisfl_learner.tables.categories import finder
 from metisfl_learner.tables.digests import row_digests
-from metisfl_learner.tables.draft import FOR_TEXTS, Draft, Note
+from metisfl_learner.tables.draft import FOR_TEXTS, OTHER, RARE_VALUES, Draft, Note
 from metisfl_learner.tables.errors import TableError
 from metisfl_learner.tables.options import FileOptions
 from metisfl_learner.tables.reading import TableRows, read_rows
@@ -31,6 +33,7 @@ from metisfl_learner.tables.reading import TableRows, read_rows
 Json: TypeAlias = dict[str, Any]
 
 _WHOLE_NUMBER = re.compile(r"-?[0-9]+")
+_LEADING_ZERO = re.compile(r"0[0-9]")
 _RARE_SHARE = 0.25
 _NEGATIVE = ("0", "no", "n", "false", "negative")
 """Values that nobody would expect to be the positive class, however rare they are."""
@@ -48,6 +51,9 @@ class SiteTables(NamedTuple):
 
     division: Division
 
+    is_never_negative: bool
+    """Whether the target is a number that varies, and is 0 or more in all rows."""
+
 
 def draft_for_sites(
     files: Sequence[Path],
@@ -55,30 +61,37 @@ def draft_for_sites(
     target_type: ColumnType | None,
     parameters: Mapping[str, str],
     learners: int,
+    categories: Sequence[str] = (),
 ) -> SiteTables:
-    """Declare the usable columns that all files have, with the categories that any file has.
+    """Declare the usable columns of the files, with the categories that any file has.
 
     This prints notes on what the user should check. `target_type` is None if the target's values decide it.
-    `learners` is the preferred number of learners for each file.
+    `learners` is the preferred number of learners for each file. `categories` are columns whose numbers are codes.
     """
-    types = {comparable(target): target_type} if target and target_type else {}
+    types = dict.fromkeys(map(comparable, categories), ColumnType.CATEGORY)
+    if target and target_type:
+        types[comparable(target)] = target_type
     drafts, notes = _draft_each_file(files, target, types, parameters)
+    check_categories(categories, drafts.values())
     if disputed := _disputed_types([drafted.table for drafted in drafts.values()]):
         drafts, notes = _draft_each_file(files, target, types | disputed, parameters)
 
     try:
-        table = _merge_drafts([drafted.table for drafted in drafts.values()], notes)
+        table = _merge_drafts(drafts, notes)
         if target is None:
             names = listed((column["name"] for column in table["columns"]), 30)
             raise click.UsageError(f"name the column to predict with --target; {files[0].name} has {names}")
         table, found_parameters = with_date_parts(table, drafts, notes.add)
-        check_draft(table, listed(map(str, files)))
+        table = with_common_values(table, list(drafts.values()), notes.add)
+        notes.discard([column["name"] for column in table["columns"] if "other" in column], RARE_VALUES)
+        check_draft(with_listed_numbers(table), listed(map(str, files)))
         table, rows = _read_files(table, {file: {**parameters, **found_parameters[file]} for file in files}, notes)
         for of_file in rows:
             if is_missing(of_file.columns[table["target"]]).all():
                 raise click.ClickException(f"{of_file.name}: the target '{table['target']}' has no values")
         table, division = _with_division(table, rows, learners, notes)
         table = _with_rare_class_last(_without_constant_inputs(table, rows, notes), rows)
+        note_other_units(table, dict(zip(files, rows, strict=True)), notes)
     finally:
         for text in notes.summary():
             show_note(text)
@@ -88,12 +101,15 @@ def draft_for_sites(
             f"no column of {listed(map(str, files))} can be an input of a model that predicts '{table['target']}'. "
             f"Inputs are numbers, categories and dates. {FOR_TEXTS}"
         )
-    return SiteTables(table, found_parameters, [len(each.numbers) for each in rows], division)
+    targets = np.concatenate([each.columns[table["target"]] for each in rows])
+    is_never_negative = targets.dtype.kind == "f" and bool(0 <= np.nanmin(targets) < np.nanmax(targets))
+    counts = [len(each.numbers) for each in rows]
+    return SiteTables(with_listed_numbers(table), found_parameters, counts, division, is_never_negative)
 
 
 def _with_division(table: Json, files: Sequence[TableRows], learners: int, notes: Notes) -> tuple[Json, Division]:
     """Return the table and the division of its rows. The table loses `person` if whole persons cannot be held out."""
-    spec = TableSpec.model_validate(table)
+    spec = TableSpec.model_validate(with_listed_numbers(table))
     division = choose_division(spec, files, learners)
     if division is None:
         return _with_division(
@@ -135,7 +151,7 @@ def _read_files(
     This keeps `metisfl new` from writing a project whose table the learners refuse. If a file cannot provide the column
     `person`, the declaration is returned without that field.
     """
-    table = TableSpec.model_validate(drafted)
+    table = TableSpec.model_validate(with_listed_numbers(drafted))
     identify = partial(row_digests, person=table.person) if table.person else None
     try:
         return drafted, [
@@ -154,12 +170,16 @@ def _without_constant_inputs(table: Json, files: Sequence[TableRows], notes: Not
     They tell no two rows of a site apart, and each learner would warn that their value may stand for a missing one.
     """
     columns = []
+    constant = []
     for column in table["columns"]:
         name = column["name"]
         if name == table["target"] or any(len(np.unique(rows.columns[name])) > 1 for rows in files):
             columns.append(column)
-            continue
-        notes.discard(name)
+        else:
+            constant.append(name)
+
+    notes.discard(constant)
+    for name in constant:
         reason = "is left out, because it has no value, or the same in all rows of a site"
         notes.add(Note(f"{reason}. Declare it if the model should learn how sites differ", name))
     return {**table, "columns": columns}
@@ -188,22 +208,36 @@ def _disputed_types(drafts: Sequence[Json]) -> dict[str, ColumnType]:
         if len(drafted_types) > 1 and ColumnType.DATE in drafted_types:
             types[name] = ColumnType.DATE
         elif len(drafted_types) > 1:
-            are_numbers = all(map(_WHOLE_NUMBER.fullmatch, _all_values(columns)))
+            values = _all_values(columns)
+            are_numbers = all(map(_WHOLE_NUMBER.fullmatch, values)) and not any(map(_LEADING_ZERO.match, values))
             types[name] = ColumnType.NUMBER if are_numbers else ColumnType.CATEGORY
     return types
 
 
-def _merge_drafts(drafts: Sequence[Json], notes: Notes) -> Json:
-    """Return one declaration with the columns that all drafts have. Adds a note for each other column."""
+def _merge_drafts(drafts: Mapping[Path, Draft], notes: Notes) -> Json:
+    """Return one declaration for all files. A column that some lack is optional, and one that some cannot use is left
+    out. The notes name these files."""
+    tables = [drafted.table for drafted in drafts.values()]
+    usable = {file: _columns_by_name([drafted.table]) for file, drafted in drafts.items()}
     columns = []
-    for site_columns in _columns_by_name(drafts).values():
-        if len(site_columns) == len(drafts):
-            columns.append(_merged_column(site_columns, notes))
-        else:
-            notes.add(Note("is left out, because not all files have it in a usable form", site_columns[0]["name"]))
+    for key, site_columns in _columns_by_name(tables).items():
+        name = site_columns[0]["name"]
+        lacking = [file for file, drafted in drafts.items() if key not in drafted.names]
+        unusable = [file for file in drafts if key not in usable[file] and file not in lacking]
+        for file in unusable:
+            notes.add(Note("cannot be used here, so it is left out at all sites", name, names_files=True), file)
+        if unusable:
+            continue
+        for file in lacking:
+            text = (
+                "is not there, so it counts as empty at this site. If it has another heading, set the site's parameter "
+                "table.heading.COLUMN, and remove that heading from spec.table"
+            )
+            notes.add(Note(text, name, names_files=True), file)
+        columns.append(_merged_column(site_columns, notes) | ({"optional": True} if lacking else {}))
 
     merged: Json = {"columns": columns}
-    for drafted in drafts:
+    for drafted in tables:
         for role in ("target", "person"):
             if role in drafted:
                 merged.setdefault(role, drafted[role])
@@ -219,7 +253,14 @@ def _merged_column(of_sites: Sequence[Json], notes: Notes) -> Json:
     values = list(first["values"])
     for column in others:
         find_known = finder(values)
-        new_values = [value for value in column["values"] if find_known(value) is None]
+        own_values = set(column["values"])
+        # 0389 and 389 are one code in two files, but two codes in a file that has both.
+        matches = {value: values[index] for value in own_values if (index := find_known(value)) is not None}
+        new_values = [
+            value
+            for value in column["values"]
+            if value not in matches or (matches[value] != value and matches[value] in own_values)
+        ]
         has_only_new_values = new_values == column["values"]
         if values and new_values and has_only_new_values:
             text = (
@@ -230,7 +271,8 @@ def _merged_column(of_sites: Sequence[Json], notes: Notes) -> Json:
         values += new_values
 
     are_numbers = all(map(_WHOLE_NUMBER.fullmatch, values))
-    return {**first, "values": sorted(values, key=int) if are_numbers else sorted(values)}
+    pooled = {"other": OTHER} if any("other" in column for column in of_sites) else {}
+    return {**first, "values": sorted(values, key=int) if are_numbers else sorted(values), **pooled}
 
 
 def _columns_by_name(drafts: Sequence[Json]) -> dict[str, list[Json]]:

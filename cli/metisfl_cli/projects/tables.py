@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -17,12 +17,29 @@ if TYPE_CHECKING:
     from metisfl_learner.tables.draft import Draft, Note
 
 
-def draft_table(file: Path, target: str | None, parameters: Mapping[str, str]) -> dict[str, Any]:
-    """Draft `spec.table` for a file, and print notes on what the user should check. Raises click.ClickException."""
-    of_file = unchecked_draft(file, target, parameters, show_note)
-    from metisfl_cli.projects.dates import with_date_parts  # The line above has checked that the extra is installed.
+category_option = click.option(
+    "--category",
+    "categories",
+    metavar="COLUMN",
+    multiple=True,
+    help="A column whose numbers are codes, such as those of occupations. Can be repeated.",
+)
 
+
+def draft_table(
+    file: Path, target: str | None, parameters: Mapping[str, str], categories: Sequence[str] = ()
+) -> dict[str, Any]:
+    """Draft `spec.table` for a file, and print notes on what the user should check. Raises click.ClickException."""
+    require("tables", *TABLES)
+    from metisfl.spec.table import ColumnType, comparable
+    from metisfl_cli.projects.dates import with_date_parts
+    from metisfl_cli.projects.large_tables import with_common_values, with_listed_numbers
+
+    types = dict.fromkeys(map(comparable, categories), ColumnType.CATEGORY)
+    of_file = unchecked_draft(file, target, parameters, show_note, types=types)
+    check_categories(categories, [of_file])
     drafted, _ = with_date_parts(of_file.table, {file: of_file}, lambda note, _: show_note(note))
+    drafted = with_listed_numbers(with_common_values(drafted, [of_file], show_note))
     check_draft(drafted, str(file))
     return drafted
 
@@ -44,9 +61,18 @@ def unchecked_draft(
 
     try:
         options = FileOptions().overridden_by(parameters)
-        return draft(file, target, options, note, with_person=with_person, types=types)
+        return draft(file, target, options, note, with_person=with_person, with_codes=True, types=types)
     except TableError as error:
         raise click.ClickException(str(error)) from error
+
+
+def check_categories(categories: Sequence[str], drafts: Iterable[Draft]) -> None:
+    """Raise click.UsageError if --category names a column that no file has."""
+    from metisfl.spec.table import comparable
+
+    names = {name for drafted in drafts for name in drafted.names}
+    if unknown := [name for name in categories if comparable(name) not in names]:
+        raise click.UsageError(f"--category: there is no column '{unknown[0]}'")
 
 
 def check_draft(drafted: Mapping[str, Any], source: str) -> None:
@@ -80,6 +106,9 @@ def table_yaml(drafted: Mapping[str, Any]) -> str:
 def _field_yaml(key: str, value: Any) -> str:
     if key == "parts":
         return f"{key}: [{', '.join(value)}]"
+    if key == "names":
+        lines = (", ".join(map(quoted, value[start : start + 8])) for start in range(0, len(value), 8))
+        return "names: [\n          " + ",\n          ".join(lines) + "]"
     return f"{key}: {value}" if key == "type" else f"{key}: {quoted(value)}"
 
 

@@ -105,11 +105,17 @@ def _network_code(replacements: Mapping[str, str]) -> str:
     return Template("pretrained", "images", (), replacements).files(DEFAULT_NAME)["network.py"]
 
 
-def for_table(files: Sequence[Path], target: str | None, task: str | None, parameters: Mapping[str, str]) -> Template:
+def for_table(
+    files: Sequence[Path],
+    target: str | None,
+    task: str | None,
+    parameters: Mapping[str, str],
+    categories: Sequence[str] = (),
+) -> Template:
     """Return the template for tables. `files` has one for each site, or a single one that is divided.
 
     `task` is a key of TASKS, or None if the target's values decide. `parameters` say how the files are written, such as
-    `table.decimal`.
+    `table.decimal`. `categories` are columns whose numbers are codes.
     """
     require("tables", *TABLES)
     from metisfl.spec.table import ColumnType
@@ -117,7 +123,9 @@ def for_table(files: Sequence[Path], target: str | None, task: str | None, param
 
     target_type = ColumnType(TASKS[task]) if task else None
     learners = _DIVIDING_LEARNERS if len(files) == 1 else 1
-    drafted, own_parameters, rows, division = draft_for_sites(files, target, target_type, parameters, learners)
+    drafted, own_parameters, rows, division, is_never_negative = draft_for_sites(
+        files, target, target_type, parameters, learners, categories
+    )
     columns = {column["name"]: column for column in drafted["columns"]}
     _show_task(columns[drafted["target"]], is_chosen=task is not None)
 
@@ -126,6 +134,7 @@ def for_table(files: Sequence[Path], target: str | None, task: str | None, param
         "  table: TABLE": table_yaml(drafted),
         "EPOCHS": "1" if rows_per_learner >= _MANY_ROWS else "2",
         "BATCH_SIZE": str(_batch_size(rows_per_learner)),
+        "NEVER_NEGATIVE = False": f"NEVER_NEGATIVE = {is_never_negative}",
         "held_out=0.2": f"held_out={division.held_out}",
         **_group_replacements(site_names(files), files, parameters, own_parameters, division.learners),
     }

@@ -207,7 +207,11 @@ class WarningReason(StrEnum):
     """Rows of a table without a value in the target column, or between stray quotation marks, are not used. The
     same holds for images that cannot be read."""
     VALUES_MISSING = "ValuesMissing"
-    """More than half of the values in a column of a site's table are missing."""
+    """More than half of the values in a column of a site's table are missing. A column that is empty at a site causes
+    `ValuesWithheld` instead, if statistics are collected."""
+    UNITS_DIFFER = "UnitsDiffer"
+    """A site's values in a numeric column lie so far from those of the other sites that it may use another unit. A site
+    with a policy sends this only with `table.reportUnits`."""
     COLUMN_CONSTANT = "ColumnConstant"
     """A column has the same value in all rows of a site. That value may be a placeholder for something that the site
     does not measure. The warning never includes the value. A column with a heading such as site or hospital is

@@ -14,6 +14,7 @@ from metisfl.spec.noise import noise_of
 from metisfl.spec.privacy import DifferentialPrivacySpec, PrivacyUnit
 from metisfl.spec.server_optimizer import ServerOptimizerType
 from metisfl.spec.studies import analyses_json
+from metisfl.spec.table import MAX_VALUES, ListedColumn, TableSpec
 from metisfl.spec.training import TrainingSpec
 from metisfl.wire.capabilities import (
     ANALYSED_ROWS,
@@ -23,6 +24,7 @@ from metisfl.wire.capabilities import (
     EXPRESSIONS,
     FURTHER_MODELS,
     KNOWN,
+    LARGE_TABLES,
     MASKED_METRICS,
     MODEL_REPORTS,
     OVERLAP,
@@ -250,6 +252,8 @@ def _table_needs(spec: FederationSpec) -> Iterator[Need]:
     for column in table.columns:
         if column.parts:
             yield Need(DATE_PARTS, f"column '{column.name}' has parts", "create the federation without them")
+    if reason := _why_large(table):
+        yield Need(LARGE_TABLES, reason, _LEAVE_OUT)
     yield from _expression_and_model_needs(spec)
     if table.event is not None:
         yield Need(VALIDATION, "table.event is set", _CREATE_WITHOUT_IT)
@@ -257,6 +261,18 @@ def _table_needs(spec: FederationSpec) -> Iterator[Need]:
         yield Need(VALIDATION, "evaluators alone evaluate a model on spec.table", "leave this site out")
     if table.is_private:
         yield Need(PRIVATE_STATISTICS, "table.statistics is Private", "create the federation with Disabled")
+
+
+def _why_large(table: TableSpec) -> str | None:
+    """Name the first column that needs the capability LARGE_TABLES."""
+    for column in table.columns:
+        if isinstance(column, ListedColumn):
+            return f"column '{column.entry}' has names"
+        if column.other is not None:
+            return f"column '{column.name}' has the field other"
+        if len(column.values or ()) > MAX_VALUES:
+            return f"column '{column.name}' has more than {MAX_VALUES} values"
+    return None
 
 
 def _expression_and_model_needs(spec: FederationSpec) -> Iterator[Need]:

@@ -116,10 +116,18 @@ class TablePolicy(SpecModel):
     """The lowest `table.minCount` that a federation may set. Results hide counts below that value, and so do the
     metrics `calibration` and `c_index`."""
 
+    other_values: bool | None = None
+    """Whether a category may have the field `other`. A federation can then ask about a few values of any column, such
+    as one name, without declaring the rest. Without this field, it may not."""
+
+    report_units: bool | None = None
+    """Whether the learner may send the warning `UnitsDiffer`, which tells the controller that the site's values in a
+    column lie far from those of the other sites, even with masks. Without this field, only the site's log says so."""
+
 
 class PolicySpec(SpecModel):
     """A field that is not set restricts nothing, except `analyses`, `regressionDetails`, `expressions`,
-    `maskedMetrics` and `maskedVotes`."""
+    `maskedMetrics`, `maskedVotes`, `table.otherValues` and `table.reportUnits`."""
 
     dataset: ObjectName | None = None
     """Name of the site's data. Learners with the same name share one record of what has been spent."""

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import unicodedata
 from collections import Counter
+from collections.abc import Callable, Iterator
 from decimal import Decimal
 from enum import StrEnum
 from functools import lru_cache
-from typing import Annotated, Self
+from itertools import groupby
+from typing import Annotated, Any, Self
 
-from pydantic import Field, StringConstraints, model_validator
+from pydantic import Field, StringConstraints, field_serializer, field_validator, model_validator
 
 from metisfl.spec.conditions import Json, equals, has, one_of, twins
 from metisfl.spec.constraint import Constraint, require
@@ -18,8 +20,11 @@ from metisfl.spec.fields import SignedDecimalString, SpecModel
 MAX_COLUMNS = 500
 MAX_VALUES = 200
 MAX_VALUES_IN_ALL = 5000
+MAX_LISTED = 22_000
+MAX_LISTED_BYTES = 400_000
 MAX_TEXT = 100
-"""With these limits, the declaration and a learner's counts each fit into one message."""
+"""With these limits, the declaration and a learner's counts each fit into one message. MAX_COLUMNS limits the entries
+of `columns`, and MAX_LISTED their `names`. Up to release 0.8.0, a category could have only MAX_VALUES values."""
 
 Text = Annotated[str, StringConstraints(min_length=1, max_length=MAX_TEXT)]
 
@@ -104,9 +109,17 @@ class ColumnSpec(SpecModel):
     max: SignedDecimalString | None = None
     """Number: a table with a larger value is refused."""
 
-    values: Annotated[list[Text], Field(min_length=1, max_length=MAX_VALUES)] | None = None
-    """Category: all possible values. A table with another value is refused. You must declare them, because values
-    collected from the tables could identify people."""
+    names: Annotated[list[Text], Field(min_length=1, max_length=MAX_LISTED)] | None = None
+    """Number: the headings of many columns, such as genes, which this entry declares together. Its other fields apply
+    to each of them, and its name is then no heading. Their statistics show no histograms or quantiles."""
+
+    values: Annotated[list[Text], Field(min_length=1, max_length=MAX_VALUES_IN_ALL)] | None = None
+    """Category: all possible values. A table with another value is refused, unless the field other is set. You must
+    declare them, because values collected from the tables could identify people."""
+
+    other: Text | None = None
+    """Category: the one of its values that also stands for all values that are not declared, such as rare ones. A site
+    with a policy must allow this with table.otherValues."""
 
     label: Text | None = None
     """What the tables and figures of analyses call the column. Default: its name."""
@@ -146,6 +159,10 @@ class ColumnSpec(SpecModel):
 
     @model_validator(mode="after")
     def _is_consistent(self) -> Self:
+        if self.names and (not self.is_number or self.label):
+            raise ValueError(f"column '{self.name}' has names, so it must have the type Number, and no label")
+        if self.other is not None and self.other not in (self.values or ()):
+            raise ValueError(f"column '{self.name}': other is '{self.other}', which is not one of its values")
         if self.parts and (duplicates := _repeated(list(self.parts))):
             raise ValueError(f"column '{self.name}' has the part {duplicates[0]} twice")
         if self.parts and DatePart.YEAR not in self.parts and (self.min or self.max):
@@ -159,6 +176,34 @@ class ColumnSpec(SpecModel):
         if unknown:
             raise ValueError(f"column '{self.name}': valueLabels has '{unknown[0]}', which is not one of its values")
         return self
+
+
+class ListedColumn(ColumnSpec):
+    """One of the `names` of the entry `entry`.
+
+    `TableSpec.columns` has these instead of the entry, so that policies, readers and statistics see every column. They
+    become one entry again when the table is serialised.
+    """
+
+    entry: str
+
+
+def _listed_columns(entry: ColumnSpec) -> Iterator[ListedColumn]:
+    first = ListedColumn(**dict(entry, names=None), entry=entry.name)
+    return (first.model_copy(update={"name": name}) for name in entry.names or ())
+
+
+def _as_entries(columns: list[Any]) -> list[Any]:
+    """Return the columns with each run of `ListedColumn` as the entry that declares them."""
+    entries = []
+    for entry, grouped in groupby(columns, lambda column: column.entry if isinstance(column, ListedColumn) else None):
+        run = list(grouped)
+        if entry is None:
+            entries += run
+        else:
+            shared = {field: value for field, value in run[0] if field != "entry"}
+            entries.append(ColumnSpec(**shared | {"name": entry, "names": [column.name for column in run]}))
+    return entries
 
 
 class TableSpec(SpecModel):
@@ -221,7 +266,8 @@ class TableSpec(SpecModel):
     @property
     def inputs(self) -> list[ColumnSpec]:
         """All columns except the target and the event."""
-        return [column for column in self.columns if column.name not in self.outcomes]
+        outcomes = self.outcomes
+        return [column for column in self.columns if column.name not in outcomes]
 
     @property
     def outcomes(self) -> list[str]:
@@ -234,8 +280,30 @@ class TableSpec(SpecModel):
 
     def for_sites(self) -> Self:
         """Return the table without `valueLabels`. Only results need them, and sites before 0.6.0 would refuse them."""
-        columns = [column.model_copy(update={"value_labels": None}) for column in self.columns]
+        columns = [
+            column if column.value_labels is None else column.model_copy(update={"value_labels": None})
+            for column in self.columns
+        ]
         return self.model_copy(update={"columns": columns})
+
+    @field_validator("columns", mode="wrap")
+    @classmethod
+    def _with_listed_columns(cls, given: Any, validate: Callable[[Any], list[ColumnSpec]]) -> list[ColumnSpec]:
+        entries = validate(_as_entries(given) if isinstance(given, list) else given)
+        if duplicates := _repeated([entry.name for entry in entries if entry.names]):
+            raise ValueError(f"two entries are named '{duplicates[0]}'")
+        names = [name for entry in entries for name in entry.names or ()]
+        size = len("".join(names).encode())
+        if len(names) > MAX_LISTED or size > MAX_LISTED_BYTES:
+            raise ValueError(
+                f"the entries have {len(names)} names of {size} bytes in all, and at most {MAX_LISTED} names of "
+                f"{MAX_LISTED_BYTES} bytes are allowed; declare fewer columns, or shorten their headings"
+            )
+        return [column for entry in entries for column in (_listed_columns(entry) if entry.names else [entry])]
+
+    @field_serializer("columns", mode="wrap")
+    def _with_entries(self, columns: list[ColumnSpec], serialise: Callable[[Any], Any]) -> Any:
+        return serialise(_as_entries(columns))
 
     @model_validator(mode="after")
     def _is_consistent(self) -> Self:
@@ -245,6 +313,9 @@ class TableSpec(SpecModel):
             raise ValueError(f"two columns are named '{duplicates[0]}'; case and surrounding spaces do not matter")
         if self.person is not None and comparable(self.person) in names:
             raise ValueError(f"person '{self.person}' is one of the columns, whose values leave the site")
+        entries = {column.entry for column in self.columns if isinstance(column, ListedColumn)}
+        if taken := entries & {*self.outcomes, *(column.name for column in self.columns)}:
+            raise ValueError(f"'{min(taken)}' has names, so no column, target or event may have its name")
         value_count = sum(len(column.values or ()) for column in self.columns)
         if value_count > MAX_VALUES_IN_ALL:
             raise ValueError(

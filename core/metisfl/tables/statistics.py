@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 
 from metisfl.api.statistics import Bin, CategoryCount, ColumnStatistics, StatisticsDocument
 from metisfl.disclosure.values import exceptions, has_rare_value
-from metisfl.spec.table import ColumnSpec, TableSpec
+from metisfl.spec.table import ColumnSpec, ListedColumn, TableSpec
 from metisfl.tables.counted import Counted
 from metisfl.tables.quantiles import PERCENTS, QuantileRange, Shared, places_of
 from metisfl.tables.questions import ColumnTotals, Histograms, Moments, Totals
@@ -73,6 +73,9 @@ def statistics_of(
             fields |= _distribution_fields(column, column_totals, wide, narrow, shared.get(name, {}), table)
         elif column_totals.deviation == 0:
             fields["quantiles"] = dict.fromkeys(map(str, PERCENTS), column_totals.mean)
+        if isinstance(column, ListedColumn):
+            # Its histogram has decided what the moments may show. Thousands of them would not fit into a message.
+            fields |= {"quantiles": {}, "histogram": []}
         columns.append(ColumnStatistics(**fields))
     return StatisticsDocument(learners=totals.learners, rows=totals.rows, min_count=table.min_count, columns=columns)
 

@@ -183,6 +183,12 @@ DATE_PARTS = ProtocolCapability(
     since="0.7.0",
     meaning="compute the parts of a date",
 )
+LARGE_TABLES = ProtocolCapability(
+    pb.CAPABILITY_LARGE_TABLES,
+    name="LargeTables",
+    since="0.9.0",
+    meaning="read lists of columns, or categories with many values",
+)
 PRIVATE_TRAINING = ProtocolCapability(
     pb.CAPABILITY_PRIVATE_TRAINING,
     name="PrivateTraining",
@@ -271,6 +277,7 @@ KNOWN = (
     ANALYSED_ROWS,
     EXPRESSIONS,
     DATE_PARTS,
+    LARGE_TABLES,
     PRIVATE_TRAINING,
     OVERLAP,
     PERSONS,

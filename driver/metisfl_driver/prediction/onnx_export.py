@@ -121,8 +121,9 @@ def _add_columns(graph: Graph, model: TableModel, preparation: Preparation) -> _
             continue
         scaling = preparation.numbers[column.name]
         is_derived = column.name in model.reader.recipe.formulas
-        codes = _numbers_among([*options.missing, *options.of(column.name).missing])
-        graph.add_number(column, scaling, [] if is_derived else codes)
+        own = options.of(column.name)
+        codes = _numbers_among([*options.missing, *own.missing])
+        graph.add_number(column, scaling, [] if is_derived else codes, (own.factor, own.offset))
         special = [] if scaling.fill is None else [np.nan, *([] if is_derived else codes)]
         special += [float(bound) + step for bound, step in ((column.min, -0.1), (column.max, 0.1)) if bound]
         mean, deviation = model.reader.moments.get(column.name, (scaling.offset, scaling.scale))

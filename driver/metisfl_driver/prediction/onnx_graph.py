@@ -34,11 +34,20 @@ class Graph:
         """Add the only input of a network that takes arrays like `batch` as they are."""
         self._features.append(self._input(name, helper.np_dtype_to_tensor_dtype(batch.dtype), batch.shape[1:]))
 
-    def add_number(self, column: ColumnSpec, preparation: NumberPreparation, missing_codes: Collection[float]) -> None:
+    def add_number(
+        self,
+        column: ColumnSpec,
+        preparation: NumberPreparation,
+        missing_codes: Collection[float],
+        unit: tuple[float, float],
+    ) -> None:
+        """`unit` has the factor and the offset that convert the input to the declared unit."""
         x = self._input(column.name, TensorProto.DOUBLE)
         is_missing = self._node("IsNaN", x)
         for code in missing_codes:
             is_missing = self._node("Or", is_missing, self._node("Equal", x, code))
+        if unit != (1, 0):
+            x = self._node("Add", self._node("Mul", x, unit[0]), unit[1])
         if column.min is not None:
             x = self._node("Max", x, float(column.min))
         if column.max is not None:
@@ -55,7 +64,7 @@ class Graph:
             domain=_ML_DOMAIN,
             keys_strings=list(spellings),
             values_int64s=list(spellings.values()),
-            default_int64=_UNKNOWN,
+            default_int64=_UNKNOWN if column.other is None else (column.values or []).index(column.other),
         )
         indices = self._node("Unsqueeze", indices, [1])
         one_hot = self._node("Equal", indices, list(range(len(column.values or ()))))

@@ -221,6 +221,15 @@ class Gate:
     def allows_regression_details(self, *, masked: bool) -> bool:
         return self._policy is None or self._policy.allows_regression_details(masked=masked)
 
+    def reports_units(self, *, shares_errors: bool) -> bool:
+        """Return whether the controller may hear that the site's values lie far from those of the other sites.
+
+        A learner without a policy tells it only if it also shares the texts of its errors, as the study's own do.
+        """
+        if self._policy is None:
+            return shares_errors
+        return bool(self._policy.table and self._policy.table.report_units)
+
     @property
     def allows_baseline(self) -> bool:
         """Whether a local baseline may be trained. It has no noise, so its metrics would undo differential privacy."""

@@ -12,6 +12,7 @@ from metisfl.logs import ContextLogger
 from metisfl.sites.policy import PolicySpec
 from metisfl.spec.derived import recipe_of
 from metisfl.spec.table import TableSpec, comparable
+from metisfl.tables.batches import batches_of
 from metisfl.tables.private_statistics import PrivateQuestion
 from metisfl.tables.quantiles import MAX_STEPS
 from metisfl.tables.questions import Moments, Presence, Ranges, ValuePresence, read_question
@@ -44,8 +45,8 @@ class Questions:
     _collection: tuple[Terms, int] | None = None
     """The terms and the number of rows of the current collection."""
 
-    _asked: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
-    """The questions of the current collection, by their kind."""
+    _asked: defaultdict[tuple[str, int], set[str]] = field(default_factory=lambda: defaultdict(set))
+    """The questions of the current collection, by their kind and their batch of columns."""
 
     def admit(self, terms: Terms, text: str, rows: int) -> None:
         """Check and count a question. Raises PolicyError, FatalError if the record cannot be used, and ValueError if
@@ -55,13 +56,14 @@ class Questions:
             self._check_contributors(question.contributors)
 
         max_of_kind = MAX_STEPS if isinstance(question, Ranges) else 1
-        questions_of_kind = self._asked[question.kind] | {text}
-        begins_collection = self._collection != (terms, rows) or len(questions_of_kind) > max_of_kind
-        if begins_collection:
+        keys = [(question.kind, batch) for batch in batches_of(question, terms.table_spec)]
+        is_beyond_collection = any(len(self._asked[key] | {text}) > max_of_kind for key in keys)
+        if self._collection != (terms, rows) or is_beyond_collection:
             self.record.count("statistics", self.policy.max_statistics)
             self._collection = (terms, rows)
             self._asked.clear()
-        self._asked[question.kind].add(text)
+        for key in keys:
+            self._asked[key].add(text)
 
     def _check_contributors(self, contributors: dict[str, int] | None) -> None:
         """Raise PolicyError if too few learners have a column. Masks do not hide a column to which the other learners

@@ -20,7 +20,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.shared_noise import SharedStep
 from metisfl_learner.exits import ExitCode, FatalError
-from metisfl_learner.tables.options import could_filter, could_rename
+from metisfl_learner.tables.options import could_convert, could_filter, could_rename
 from metisfl_learner.terms import Terms, has_expressions
 from metisfl_learner.warnings.pending_warnings import Warn
 
@@ -137,7 +137,13 @@ class PolicyRules:
         whether the learner would contribute to its statistics."""
         if has_expressions(declaration):
             check_expressions(self.spec)
-        if (table_policy := self.spec.table) is None or not declaration:
+        if not declaration:
+            return
+        table_policy = self.spec.table
+        pooled = [column["name"] for column in json.loads(declaration)["columns"] if column.get("other") is not None]
+        if pooled and not (table_policy and table_policy.other_values):
+            raise PolicyError("table.otherValues", f"column {pooled[0]!r} has other, which the policy must allow")
+        if table_policy is None:
             return
         # Imported only here, because learners without a policy start faster without pydantic.
         from metisfl.spec.derived import read_table, recipe_of
@@ -306,6 +312,8 @@ class PolicyRules:
         """Check that the federation sets no options for reading the table that could evade the policy's rules."""
         table = self.spec.table
         own = self.own_parameters
+        # With another unit, a federation could evade a limit such as minTimeStep.
+        self._reserve_for_site("parameters", could_convert(parameters, own), parameters)
         if table is not None and table.columns is not None:
             self._reserve_for_site("table.columns", could_filter(parameters, own), parameters)
         if self.spec.refuses_similar_rows:  # Options such as table.names also change how rows are recognised.

@@ -295,6 +295,7 @@ def _prepare(
             group=group,
             splitting=splitting,
             leaves_out_subgroups=gate.allows_regression_details(masked=False),
+            reports_units=gate.reports_units(shares_errors=settings.share_errors),
         ),
         state_dir=settings.state_dir,
         fixed_seeds=settings.fixed_seeds,

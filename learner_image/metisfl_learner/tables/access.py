@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, TypeAlias
 from metisfl.disclosure import persons
 from metisfl.host.extras import TABLES, lacking
 from metisfl.logs import ContextLogger
+from metisfl.text import listed
 from metisfl.wire.input_names import CLASSES, COLUMNS, NO_NAMES, InputNames
 from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_learner.tables.group_rows import GroupRows
@@ -87,6 +88,9 @@ class TableAccess:
     leaves_out_subgroups: bool = True
     """Whether the site's policy lets it answer a model without its rows of a small subgroup."""
 
+    reports_units: bool = field(default=False, kw_only=True)
+    """Whether the controller may hear of columns that seem to have another unit here."""
+
     splitting: Splitting = field(default_factory=Splitting)
     input_names: InputNames = NO_NAMES
     is_used: bool = False
@@ -161,7 +165,8 @@ class TableAccess:
         if spec.has_statistics and not can_prepare_now:
             self._wait_for_statistics(site, rows, cache_key)
         # An expression could make the warning depend on one row, and it has no noise.
-        report_missing(split, spec, log.info, warn, recipe.formulas if self.clips else ())
+        unreported = {*(recipe.formulas if self.clips else ()), *self._withheld_columns(site)}
+        report_missing(split, spec, log.info, warn, unreported)
         if share.divides:
             # Of a few persons, one partition may hold out none, which does no harm if others do.
             is_part = not len(split.test) and part is not None and part.total > 1 and spec.person is not None
@@ -174,6 +179,14 @@ class TableAccess:
         may_report = dropped >= spec.min_count and not (recipe.has_expressions or self.masked)
         self.taken = self.taken.plus(own_count, usable, dropped if may_report else 0)
         return self._prepare(spec, site, warn)
+
+    def _withheld_columns(self, site: SiteRows) -> list[str]:
+        """Return the columns that the statistics lack from this site, of which the controller has already warned."""
+        from metisfl.api.statistics import StatisticsDocument
+
+        if not self.statistics or self.alone or self.evaluator:
+            return []
+        return site.withheld(StatisticsDocument.model_validate_json(self.statistics))
 
     def _check_can_read(self) -> None:
         if not self.declaration:
@@ -371,6 +384,10 @@ class TableAccess:
             warn("TableNotCounted", message, private=rows.name)
 
         statistics = StatisticsDocument.model_validate_json(self.statistics)
-        if not self.alone:
-            site.compare(statistics)
+        if not self.alone and (names := site.compare(statistics)) and self.reports_units:
+            warn(
+                "UnitsDiffer",
+                f"this site's values of {listed(map(repr, names))} lie far from those of the other sites. If it has "
+                "another unit, set its parameters table.factor.COLUMN and table.offset.COLUMN, and start a new run",
+            )
         return statistics

@@ -14,10 +14,11 @@ import numpy as np
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from metisfl.spec.table import MAX_COLUMNS, MAX_TEXT, MAX_VALUES, ColumnSpec, ColumnType, comparable
+from metisfl.spec.table import MAX_LISTED, MAX_TEXT, MAX_VALUES, ColumnSpec, ColumnType, comparable
 from metisfl.text import listed
 from metisfl_learner.tables.categories import finder, without_midnight
 from metisfl_learner.tables.cells import Cells, ReaderArguments, Sheet, as_text
+from metisfl_learner.tables.codes import has_leading_zeros, may_be_codes, names_codes
 from metisfl_learner.tables.date_drafts import DateColumn, are_dates, are_unusable_dates
 from metisfl_learner.tables.errors import CellError, TableError, shown
 from metisfl_learner.tables.headings import positions_of
@@ -35,8 +36,16 @@ _MAX_CLASSES = 20
 _MAX_CODES = 10
 """A column with words and at most this number of different whole numbers, such as 1, 2 and 3a, is a category."""
 
-_RARE = 11
+RARE = 11
 """The number of rows below which a value counts as rare, and could identify somebody."""
+
+RARE_VALUES = f"has rare values, each in fewer than {RARE} rows: check them before you share the declaration"
+
+OTHER = "(other)"
+"""The value that stands for the rare ones in a category with many values."""
+
+_COMMON_SHARE = 0.05
+"""A category with many values is kept if at least this share of the rows have one that is not rare."""
 
 _MANY_PERSONS = 50
 """With so many values, any identifier that repeats becomes `table.person`. With fewer, it may be that of a ward."""
@@ -64,6 +73,8 @@ class Note:
     text: str
     column: str = ""
     detail: str = ""
+    names_files: bool = False
+    """Whether the user must learn which file has the problem in which column."""
 
     def __str__(self) -> str:
         subject = f"column '{self.column}' " if self.column else ""
@@ -78,6 +89,14 @@ class Draft(NamedTuple):
     dates: dict[str, DateColumn]
     """The columns of type Date, by their `comparable` names."""
 
+    counts: dict[str, Mapping[str, int]]
+    """For each category, by its `comparable` name: the rows with each value, or the persons if these are fewer."""
+
+    names: set[str]
+    """The `comparable` names of all columns, also of those that are left out."""
+
+    rows: int
+
 
 def draft(
     file: Path,
@@ -86,12 +105,15 @@ def draft(
     note: Callable[[Note], None],
     *,
     with_person: bool = False,
+    with_codes: bool = False,
     types: Mapping[str, ColumnType] | None = None,
 ) -> Draft:
     """Return a declaration of the file's columns.
 
     `note` receives what the user should check. With `with_person`, an identifier that repeats becomes `person`. `types`
-    are those that are already decided, by the `comparable` names of their columns. Raises TableError.
+    are those that are already decided, by the `comparable` names of their columns. With `with_codes`, numbers that are
+    codes become categories, and a category can have more values than a declaration allows, of which the caller keeps
+    the common ones. Raises TableError.
     """
     types = types or {}
 
@@ -112,7 +134,7 @@ def draft(
         cells = [sheet.columns[index] for index in positions]
         notations = notations_of(sheet, column_options, cells, options)
         columns = [
-            _Column(column_cells, notation, sheet.rows, is_target=notation.own.name == target, note=note)
+            _Column(column_cells, notation, sheet.rows, notation.own.name == target, with_codes, note)
             for column_cells, notation in zip(cells, notations, strict=True)
         ]
 
@@ -140,7 +162,13 @@ def draft(
         for column, entry in zip(columns, declarations, strict=True)
         if entry and entry["type"] == ColumnType.DATE
     }
-    return Draft(drafted, dates)
+    persons = next((column.cells.all_texts() for column in columns if column.name == person), None)
+    counts: dict[str, Mapping[str, int]] = {
+        comparable(column.name): column.counts_of(entry["values"], persons)
+        for column, entry in zip(columns, declarations, strict=True)
+        if entry and "values" in entry
+    }
+    return Draft(drafted, dates, counts, set(map(comparable, names)), len(sheet.rows))
 
 
 def _refuse_other_rows(sheet: Sheet, columns: Mapping[int, _Column], options: FileOptions) -> None:
@@ -182,10 +210,10 @@ def _person_column(columns: Sequence[_Column], note: Callable[[str], None]) -> s
 
 def _check_width(headings: Sequence[str]) -> None:
     """Raise TableError if there are too many columns, not counting identifiers and those without a heading."""
-    if len(headings) > MAX_COLUMNS:
+    if len(headings) > MAX_LISTED:
         count = sum(bool(heading.strip()) and not names_identifier(heading) for heading in headings)
-        if count > MAX_COLUMNS:
-            raise TableError(f"it has {count} columns, and at most {MAX_COLUMNS} can be declared; draft from fewer")
+        if count > MAX_LISTED:
+            raise TableError(f"it has {count} columns, and at most {MAX_LISTED} can be declared; draft from fewer")
 
 
 def _column_options(headings: Sequence[str], options: FileOptions) -> list[ColumnOptions]:
@@ -209,6 +237,7 @@ class _Column:
     notation: Notation
     rows: NDArray[np.intp]
     is_target: bool
+    with_codes: bool
     note: Callable[[Note], None]
 
     def __post_init__(self) -> None:
@@ -250,7 +279,7 @@ class _Column:
         if self.error or not self._differs_in_each_row:
             return False
         is_counter = self.filled[0] in (0, 1) and bool((np.diff(self.filled) == 1).all())
-        return is_counter or bool(pc.any(pc.match_substring_regex(self.cells.texts, r"^0\d")).as_py())
+        return is_counter or has_leading_zeros(self.cells)
 
     @property
     def _differs_in_each_row(self) -> bool:
@@ -298,6 +327,22 @@ class _Column:
                 counts[value] += count
         return counts
 
+    def counts_of(self, values: Sequence[str], persons: Sequence[str] | None) -> Counter[str]:
+        """Return the number of rows with each of `values`. Given each row's person, a person counts once."""
+        find = finder(values)
+
+        def by_value(counts: Mapping[str, int]) -> Counter[str]:
+            merged: Counter[str] = Counter()
+            for text, count in counts.items():
+                if (index := find(text)) is not None:
+                    merged[values[index]] += count
+            return merged
+
+        if persons is None or self.cells.labels:
+            return by_value(self.counts)
+        once_per_person = set(zip(self.cells.all_texts(), persons, strict=True))
+        return by_value(self.counts) & by_value(Counter(text for text, _ in once_per_person))
+
     def declaration(self, decided: ColumnType | None) -> dict[str, Any] | None:
         """Return the column's entry in `spec.table`; None if the column is left out."""
         if self.is_identifier:
@@ -310,18 +355,37 @@ class _Column:
         if not self.is_numeric or (self.error and self.has_many_words):
             return self._category_of_texts()
 
+        if self.with_codes and (reason := self._why_codes()):
+            self._note(f"is a category, because {reason}. If it has amounts, declare it as a Number without values")
+            return self._as_category()
+
         max_codes = _MAX_CLASSES if self.is_target else _MAX_CODES
         has_codes = self.are_whole and 0 < len(self.distinct) <= max_codes
         if self.error:
             is_category = has_codes and len(self.counts) <= min(2 * _MAX_CODES, len(self.rows) // 2)
-            outcome = "is categorical, and not numeric" if is_category else "has a cell that learners will refuse"
-            self._note(outcome, f"in row {self.rows[self.error.index]}, {self.error}")
-            return self._category_of_texts() if is_category else self._number()
+            row = self.rows[self.error.index]
+            if not is_category:
+                self._note("has a cell that learners will refuse", f"in row {row}, {self.error}")
+                return self._number()
+            cell = shown(self.cells.text(self.error.index))
+            self._note("is a category, because it has few values and not all are numbers", f"row {row} has {cell}")
+            return self._category_of_texts()
 
         # Numbers that all have a value label are the codes of a category.
         if self.cells.labels and len(self.distinct) and set(self.distinct.tolist()) <= self.cells.labels.keys():
             return self._category_of_texts()
         return self._number_or_codes(has_codes=has_codes)
+
+    def _why_codes(self) -> str | None:
+        """Say what shows that the column's numbers are codes; None if nothing does."""
+        if self.is_target or len(self.counts if self.error else self.distinct) <= 2 or self.notation.own.converts:
+            return None
+        if names_codes(self.name):
+            return "its heading names a code"
+        # Dates such as 01022020 have leading zeros, too.
+        if self.are_whole and has_leading_zeros(self.cells) and not _NAMES_DATE.search(comparable(self.name)):
+            return "its numbers have leading zeros"
+        return None
 
     def _number_or_codes(self, *, has_codes: bool) -> dict[str, Any]:
         """Declare a column that has only numbers. Codes are a category if they are the target, or only 0 and 1."""
@@ -344,26 +408,43 @@ class _Column:
             )
         elif self.are_whole and self._differs_in_each_row:
             self._note("has another whole number in each row: remove it if it is an identifier")
+        elif self.with_codes and not self.is_target and self._may_be_codes:
+            self._note("is read as an amount. If its numbers are codes, run the command again with --category COLUMN")
         return self._number()
+
+    @property
+    def _may_be_codes(self) -> bool:
+        return has_leading_zeros(self.cells) or (
+            self.are_whole and may_be_codes(self.name, self.distinct, len(self.filled))
+        )
 
     def _as_category(self) -> dict[str, Any] | None:
         """Declare the column as a category, even if it has only numbers. It can be empty if other sites have its
         values."""
         if not self.counts:
             return {"name": self.name, "type": "Category", "values": []}
-        if self.error or self.cells.labels or not self.are_whole or len(self.distinct) > MAX_VALUES:
+        is_spelled = self.error or self.cells.labels or not self.are_whole or has_leading_zeros(self.cells)
+        if is_spelled or len(self.distinct) > MAX_VALUES:
             return self._category_of_texts()
         return self._category(list(map(as_text, self.distinct)), min(self.counts.values()))
 
     def _category_of_texts(self) -> dict[str, Any] | None:
         """Declare the column as a category of its texts. Returns None, with a note, if they do not fit a category."""
-        counts = self.counts if len(self.counts) > 10 * MAX_VALUES else self._counts_ignoring_case()
+        # Most values of a column with so many are unique, and it takes long to compare them.
+        is_too_varied = len(self.counts) > max(10 * MAX_VALUES, len(self.rows) // 2 if self.with_codes else 0)
+        counts = self.counts if is_too_varied else self._counts_ignoring_case()
         max_values = MAX_VALUES if self.is_target else min(MAX_VALUES, max(2, len(self.rows) // 2))
         if not self.is_target and are_unusable_dates(counts):
             example = shown(next(iter(counts)))
             advice = f"it has {example}; write the date and any time in one column, as YYYY-MM-DD HH:MM"
             self._note("is left out, because its dates or times cannot be read", advice)
             return None
+
+        is_free_text = bool(counts) and sum(len(text.split()) for text in counts) >= _TEXT_WORDS * len(counts)
+        repeated_rows = sum(count for count in counts.values() if count >= RARE)
+        repeats_enough = repeated_rows >= (0.5 if is_free_text else _COMMON_SHARE) * len(self.rows)
+        if self.with_codes and not self.is_target and len(counts) > max_values and repeats_enough:
+            return {"name": self.name, "type": "Category", "values": sorted(counts), "other": OTHER}
 
         if not 0 < len(counts) <= max_values:
             reason = "it has too many different values" if counts else "it has no values"
@@ -382,7 +463,7 @@ class _Column:
             )
         if self.is_target:
             raise TableError(f"column '{self.name}' cannot be the target: {problem}", self.name)
-        if counts and sum(len(text.split()) for text in counts) >= _TEXT_WORDS * len(counts):
+        if is_free_text:
             self._note(f"is left out, because it has free text. {FOR_TEXTS}")
         else:
             self._note(f"is left out, because {reason}", problem)
@@ -415,8 +496,8 @@ class _Column:
 
     def _category(self, values: list[str], rarest: int) -> dict[str, Any]:
         """Return the entry of a category, with a note if `rarest`, the count of its rarest value, is small."""
-        if rarest < _RARE:
-            self._note(f"has values in fewer than {_RARE} rows: check them before you share the declaration")
+        if rarest < RARE:
+            self._note(RARE_VALUES)
         return {"name": self.name, "type": "Category", "values": values}
 
     def _note(self, text: str, detail: str = "") -> None:

@@ -73,7 +73,8 @@ def decimal_mark(columns: Sequence[Cells]) -> str | None:
 
 
 def to_numbers(cells: Cells, column: ColumnSpec, notation: Notation) -> NDArray[np.float64]:
-    """Convert cells to numbers, with NaN for missing values. Raises CellError."""
+    """Convert cells to numbers, with NaN for missing values, in the declared unit. Raises CellError."""
+    own = notation.own
     if cells.numbers is not None and not np.isnan(cells.numbers).any():
         numbers = cells.numbers.astype(np.float64)
     else:
@@ -86,9 +87,8 @@ def to_numbers(cells: Cells, column: ColumnSpec, notation: Notation) -> NDArray[
 
     def beyond(bound: str) -> Callable[[str], str]:
         """Return a function that words the problem of a number that is beyond this bound."""
-        return lambda text: (
-            f"is {bound}; check the value and the unit{notation.own.missing_advice(as_text(float(text)))}"
-        )
+        when = " after its conversion" if own.converts else ""
+        return lambda text: f"is {bound}{when}; check the value and the unit{own.missing_advice(as_text(float(text)))}"
 
     for marker in notation.missing:
         with suppress(ValueError):
@@ -96,6 +96,8 @@ def to_numbers(cells: Cells, column: ColumnSpec, notation: Notation) -> NDArray[
 
     # Messages show a number in the precision in which the file stores it.
     written = numbers if cells.numbers is None else numbers.astype(cells.numbers.dtype, copy=False)
+    if own.converts:
+        numbers = _in_declared_unit(numbers, column, own)
     _refuse((numbers > LARGEST) | (numbers < -LARGEST), written, beyond(f"infinite or beyond ±{LARGEST:g}"))
     if column.min is not None:
         _refuse(numbers < stored(column.min), written, beyond(f"below the declared min of {column.min}"))
@@ -106,6 +108,14 @@ def to_numbers(cells: Cells, column: ColumnSpec, notation: Notation) -> NDArray[
     if written.dtype == np.float32:
         numbers = numbers.clip(float(column.min or "-inf"), float(column.max or "inf"))
     return numbers
+
+
+def _in_declared_unit(numbers: NDArray[np.float64], column: ColumnSpec, own: ColumnOptions) -> NDArray[np.float64]:
+    """Apply the site's factor and offset. A rounding error does not move a number beyond the column's bounds."""
+    with np.errstate(over="ignore"):
+        converted = numbers * own.factor + own.offset
+    clipped = converted.clip(float(column.min or "-inf"), float(column.max or "inf"))
+    return np.where(np.isclose(converted, clipped, rtol=1e-9, atol=1e-9 * abs(own.offset)), clipped, converted)
 
 
 def legible_numbers(cells: Cells, decimal: str | None) -> NDArray[np.float64]:

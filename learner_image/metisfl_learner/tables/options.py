@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import codecs
+import math
 import re
 import shlex
 import zlib
@@ -19,7 +20,8 @@ PREFIX = "table."
 ARROW = "->"
 """The sign between a site's spelling and the declared value. Values such as <=50K rule out an equals sign."""
 
-_COLUMN_OPTIONS = ("missing", "heading", "values", "decimal", "labels", "dates", "timezone")
+_CONVERSIONS = ("factor", "offset")
+_COLUMN_OPTIONS = ("missing", "heading", "values", "decimal", "labels", "dates", "timezone", *_CONVERSIONS)
 _HARMLESS = ("limit", "summaries", "evaluateOn")
 """Options that cannot drop or change a row or a value because of its content. The first two only decide whether a file
 is refused, and the last chooses between all rows and the held-out ones."""
@@ -49,7 +51,15 @@ class ColumnOptions:
     dates: str | None = None
     timezone: str | None = None
 
+    factor: float = 1.0
+    offset: float = 0.0
+    """A number x in the file is read as x · factor + offset. Both may be given as texts such as "5/9"."""
+
     def __post_init__(self) -> None:
+        for option in _CONVERSIONS:
+            object.__setattr__(self, option, _number(getattr(self, option), f"{PREFIX}{option}.{self.name}"))
+        if not self.factor:
+            raise TableError(f"{PREFIX}factor.{self.name} must not be 0")
         if self.dates is not None:
             date_pattern(self.dates)
         if self.timezone is not None:
@@ -66,6 +76,10 @@ class ColumnOptions:
         object.__setattr__(
             self, "values", {str(spelling).strip(): str(declared).strip() for spelling, declared in pairs}
         )
+
+    @property
+    def converts(self) -> bool:
+        return (self.factor, self.offset) != (1, 0)
 
     def parameter(self, option: str, value: str) -> str:
         """Return the parameter that sets an option of this column, quoted for a shell, for advice in a message."""
@@ -198,6 +212,11 @@ def could_filter(parameters: Iterable[str], own: Collection[str]) -> list[str]:
     return [key for key, option in _options(parameters, own) if option not in _HARMLESS]
 
 
+def could_convert(parameters: Iterable[str], own: Collection[str]) -> list[str]:
+    """Return those of a federation's `parameters` that change the unit of a column."""
+    return [key for key, option in _options(parameters, own) if option.partition(".")[0] in _CONVERSIONS]
+
+
 def could_rename(parameters: Iterable[str], own: Collection[str]) -> list[str]:
     """Return those of a federation's `parameters` that could change which cells a column's name stands for.
 
@@ -249,6 +268,15 @@ def time_zone(name: str) -> ZoneInfo:
 def _check_decimal(decimal: str | None, parameter: str) -> None:
     if decimal not in (None, ".", ","):
         raise TableError(f"{parameter} is '{decimal}'; it must be a point or a comma")
+
+
+def _number(given: object, parameter: str) -> float:
+    """Return the value of a number or of a quotient of two. Raises TableError."""
+    dividend, slash, divisor = str(given).partition("/")
+    with suppress(ValueError, ZeroDivisionError):
+        if math.isfinite(number := float(dividend) / float(divisor if slash else 1)):
+            return number
+    raise TableError(f"{parameter} is '{given}'; it must be a number with a decimal point, or a quotient such as 5/9")
 
 
 def _pairs(given: Any) -> list[Any]:

@@ -84,7 +84,8 @@ def _prepare_new_rows(
     training_recipe = recipe_of(table)
     recipe = Recipe(table=training_recipe.table, derived=training_recipe.derived)  # It lacks `spec.where`.
     inputs = [column.name for column in table.inputs]
-    sources = [column for column in recipe.table.columns if column.name in recipe.behind(inputs)]
+    needed = recipe.behind(inputs)
+    sources = [column for column in recipe.table.columns if column.name in needed]
     clips = table.is_private or not strict
 
     try:

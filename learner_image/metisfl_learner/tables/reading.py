@@ -16,6 +16,7 @@ from numpy.typing import NDArray
 from metisfl.spec.table import ColumnSpec, ColumnType, comparable
 from metisfl.tables.preparation import Columns, Preparation
 from metisfl.tables.threads import in_threads
+from metisfl.text import listed
 from metisfl_learner.tables.categories import ABSENT, UNKNOWN, declares_labels, to_indices
 from metisfl_learner.tables.cells import BOOLEANS, Cells, ReaderArguments, Sheet
 from metisfl_learner.tables.dates import to_days
@@ -201,9 +202,13 @@ class _RowReader:
             sheet = self._with_one_decimal_mark(sheet, numeric)
         converted = _declared_columns(sheet, present, self.request, self.lenient)
 
-        # A digest does not depend on whether a column is declared as a date.
-        undated = {column.name: converted[column.name] for column in present if column.type is not ColumnType.DATE}
-        digests = identify(sheet, undated, partial(_position, sheet.headings, self.options)) if identify else None
+        # A digest does not depend on whether a column is declared as a date, or converted to another unit.
+        as_written = {
+            column.name: converted[column.name]
+            for column in present
+            if column.type is not ColumnType.DATE and not self.options.of(column.name).converts
+        }
+        digests = identify(sheet, as_written, partial(_position, sheet.headings, self.options)) if identify else None
 
         absent = {
             column.name: _all_missing(column, len(sheet.rows))
@@ -211,7 +216,7 @@ class _RowReader:
             if column.name not in converted
         }
         if absent:
-            self.note(f"it lacks these optional columns: {', '.join(map(repr, absent))}")
+            self.note(f"it lacks these optional columns: {listed(map(repr, absent), 30)}")
         unknown = {}
         for column in present:
             if (
@@ -221,14 +226,14 @@ class _RowReader:
             ):
                 unknown[column.name] = sheet.columns[positions[column.name]].all_texts()[is_unknown.argmax()]
         # A time stamp often identifies a row, so it is kept beside a prediction although its parts are used.
-        used = [positions[column.name] for column in present if not column.parts]
+        used = {positions[column.name] for column in present if not column.parts}
         return TableRows(
             self.name,
             {**converted, **absent},
             numbers=sheet.rows,
             digests=digests,
             warnings=self._warnings,
-            float32=[name for name, cells in numeric.items() if _is_float32(cells)],
+            float32=[name for name, cells in numeric.items() if name in as_written and _is_float32(cells)],
             unused=_unused_columns(sheet, used) if self.keep_unused else (),
             unknown=unknown,
         )
@@ -400,7 +405,13 @@ def _declared_columns(
 
     # A column that is not declared may hold the label of a summary row.
     undeclared = {position: () for position in range(len(sheet.columns)) if position not in declared}
-    refuse_summaries(sheet, undeclared, [converted[declared[position].name] for position in numeric], options)
+    written_numbers = [
+        legible_numbers(cells, notations[position].decimal)
+        if notations[position].own.converts
+        else converted[declared[position].name]
+        for position, cells in numeric.items()
+    ]
+    refuse_summaries(sheet, undeclared, written_numbers, options)
 
     losing_values = [
         position
@@ -420,6 +431,8 @@ def _declared_columns(
 def _converted(cells: Cells, column: ColumnSpec, notation: Notation, strict: bool) -> NDArray[Any]:
     """Convert one column's cells, from their value labels or else from the cells themselves. Raises CellError."""
     own = notation.own
+    if own.converts and not column.is_number:
+        raise TableError(f"{PREFIX}factor and {PREFIX}offset are for numbers, and '{column.name}' is none", column.name)
     if column.type is ColumnType.DATE:
         return to_days(cells, notation, column.parts or ())
     if not _is_read_by_labels(cells, column, notation):
@@ -451,7 +464,10 @@ def _is_read_by_labels(cells: Cells, column: ColumnSpec, notation: Notation) -> 
 def _parsed(cells: Cells, column: ColumnSpec, notation: Notation, strict: bool) -> NDArray[Any]:
     """Convert cells to the indices of a category's values, or to numbers. Raises CellError and TableError."""
     if column.values is not None:
-        return to_indices(cells, column.values, notation, strict=strict)
+        indices = to_indices(cells, column.values, notation, strict=strict and column.other is None)
+        if column.other is not None:
+            indices[indices == UNKNOWN] = column.values.index(column.other)
+        return indices
     if notation.own.values:
         raise TableError(f"{PREFIX}values.{column.name} is for categories, and the column is numeric", column.name)
     return to_numbers(cells, column, notation)

@@ -6,6 +6,7 @@ import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import cached_property, partial
+from typing import NamedTuple
 
 import numpy as np
 
@@ -17,14 +18,17 @@ from metisfl.tables.counted import Counted
 from metisfl.tables.private_statistics import PrivateQuestion, Units
 from metisfl.tables.questions import read_question
 from metisfl.tables.threads import in_threads
+from metisfl.tables.units import Spread, differs, has_other_unit
 from metisfl.wire.sums import Summands
 from metisfl_learner.tables.split import TableSplit
 
-_FAR = 2.0
-"""The distance from the other sites' mean, in their standard deviations, above which a site's mean causes a warning."""
+_MOST_LOGGED = 30
 
-_WIDER = 5.0
-"""The ratio between a site's standard deviation and that of the other sites above which it causes a warning."""
+
+class _Difference(NamedTuple):
+    own: Spread
+    others: Spread
+    has_other_unit: bool
 
 
 @dataclass(frozen=True)
@@ -70,42 +74,47 @@ class SiteRows:
         if statistics:
             self.compare(StatisticsDocument.model_validate_json(statistics))
 
-    def compare(self, statistics: StatisticsDocument) -> None:
-        """Warn of numbers that lie far from those of the other sites. This stays in the log: it is about one site."""
+    def withheld(self, statistics: StatisticsDocument) -> list[str]:
+        """Return the columns whose statistics lack some sites, and in which this site has too few values to count."""
+        incomplete = [column.name for column in statistics.columns if column.learners < statistics.learners]
+        return [name for name in incomplete if not len(self._counted.values(name))]
+
+    def compare(self, statistics: StatisticsDocument) -> list[str]:
+        """Log the numbers that lie far from those of the other sites. Returns those that seem to have another unit."""
         parts = recipe_of(self.table).parts  # Years have neither another unit nor codes for missing values.
         numeric_columns = [each for each in statistics.columns if each.mean is not None and each.name not in parts]
         differences = in_threads(partial(self._difference, statistics), numeric_columns, len(self.split.names))
-        for column, difference in zip(numeric_columns, differences, strict=True):
-            if difference:
-                self.log.warning(
-                    "%s: column '%s' is %.4g ± %.3g here, and %.4g ± %.3g at the other sites; check its unit, and "
-                    "whether it has codes for missing values",
-                    self.split.rows.name,
-                    column.name,
-                    *difference,
-                )
+        found = {column.name: each for column, each in zip(numeric_columns, differences, strict=True) if each}
+        for name in sorted(found, key=lambda name: not found[name].has_other_unit)[:_MOST_LOGGED]:
+            self.log.warning(
+                "%s: column '%s' is %s here, and %s at the other sites; check its unit, and whether it has codes for "
+                "missing values",
+                self.split.rows.name,
+                name,
+                found[name].own,
+                found[name].others,
+            )
+        return [name for name, difference in found.items() if difference.has_other_unit]
 
-    def _difference(self, statistics: StatisticsDocument, column: ColumnStatistics) -> tuple[float, ...] | None:
-        """Return the mean and the deviation here, and those at the other sites, if they differ enough for a warning."""
+    def _difference(self, statistics: StatisticsDocument, column: ColumnStatistics) -> _Difference | None:
+        """Return how a column differs from that of the other sites; None if it does not differ much."""
         values = self.split.rows.columns[column.name]
         values = values.take(self.split.counted) if self.rows else values
         values = values[~np.isnan(values)]
         if len(values) < 2:
             return None
 
-        own_mean = float(values.mean())
-        own_deviation = float(values.std())
+        own = Spread.of(values)
         is_counted = self.rows and len(values) >= self.table.min_count
         # Noisy statistics stay as they are: without this site's values, little but noise might remain.
         counted = len(values) if is_counted and statistics.count_error is None else 0
-        mean, deviation = _moments_of_other_sites(column, statistics.rows, counted, own_mean, own_deviation)
+        mean, deviation = _moments_of_other_sites(column, statistics.rows, counted, own.mean, own.deviation)
+        others = Spread(mean, deviation, column.quantiles.get("50"))
 
-        is_far = abs(own_mean - mean) > _FAR * deviation or own_deviation > _WIDER * deviation
-        # A site is also narrower than the others if one of them has a larger unit, but then it is near the median.
-        is_narrow = 0 < _WIDER * own_deviation < min(deviation, abs(column.quantiles.get("50", mean) - own_mean))
         is_constant = len(values) >= self.table.min_count and values[0] == values[-1] and not np.ptp(values)
-        differs = deviation and (is_far or is_narrow or (is_constant and not self.varies(column.name)))
-        return (own_mean, own_deviation, mean, deviation) if differs else None
+        if differs(own, others) or (deviation and is_constant and not self.varies(column.name)):
+            return _Difference(own, others, has_other_unit(values, others))
+        return None
 
 
 def _moments_of_other_sites(

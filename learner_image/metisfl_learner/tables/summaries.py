@@ -85,8 +85,8 @@ def _statistics_named(label: str) -> list[Callable[[Any], Any]]:
 
 
 def unlabelled_total(numbers: Numbers) -> int | None:
-    """Return a row that is the sum of all others in two columns or more. With one column, only the last row is
-    considered."""
+    """Return a row that is the sum of all others in two columns or more, and in more than a twentieth of them. With
+    one column, only the last row is considered."""
     # For each row, count the columns in which it is the total. A total is half of its column's sum.
     columns_by_row: dict[int, int] = {}
     for values in numbers:
@@ -102,7 +102,7 @@ def unlabelled_total(numbers: Numbers) -> int | None:
 
     for row, column_count in columns_by_row.items():
         filled_count = sum(not np.isnan(values[row]) for values in numbers)
-        if column_count > 1 or (filled_count == 1 and row == len(numbers[0]) - 1):
+        if column_count > max(1, filled_count // 20) or (filled_count == 1 and row == len(numbers[0]) - 1):
             return row
     return None
 

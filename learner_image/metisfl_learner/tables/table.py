@@ -12,6 +12,7 @@ from numpy.typing import NDArray
 
 from metisfl.spec.table import TableSpec
 from metisfl.tables.preparation import Preparation, is_missing
+from metisfl.text import listed
 from metisfl_learner.tables.errors import TableError
 from metisfl_learner.tables.split import TableSplit
 from metisfl_learner.warnings.pending_warnings import Warn
@@ -43,10 +44,10 @@ def report_missing(
     counts = {column.name: np.count_nonzero(is_missing(split.rows.columns[column.name])) for column in table.inputs}
     missing = [f"{count} in '{name}'" for name, count in counts.items() if count]
     if missing:
-        log(f"{file}: missing values in {rows} rows: {', '.join(missing)}")
+        log(f"{file}: missing values in {rows} rows: {listed(missing, 500)}")
     sparse = [f"'{name}'" for name, count in counts.items() if 2 * count > rows and name not in unreported]
     if sparse:
-        warn("ValuesMissing", f"more than half of the values are missing in these columns: {', '.join(sparse)}")
+        warn("ValuesMissing", f"more than half of the values are missing in these columns: {listed(sparse, 30)}")
 
 
 class Table:

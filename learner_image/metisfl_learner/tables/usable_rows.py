@@ -43,6 +43,10 @@ def varies(rows: TableRows, spec: TableSpec, column: str) -> bool:
     from metisfl.tables.preparation import is_missing
     from metisfl_learner.tables.derivation import Derivation
 
-    derivation = Derivation(rows, recipe_of(spec), clips=True)
-    values = derivation.evaluation.column(column)[derivation.selection.kept]
+    recipe = recipe_of(spec)
+    if column in rows.columns and not recipe.where:  # A derivation takes long if the table is wide.
+        values = rows.columns[column]
+    else:
+        derivation = Derivation(rows, recipe, clips=True)
+        values = derivation.evaluation.column(column)[derivation.selection.kept]
     return len(np.unique(values[~is_missing(values)])) > 1

@@ -99,6 +99,7 @@ ABOUT_VALUES = frozenset(
         "ScalerDoesNotFit",
         "SiteDifferencesIgnored",
         "TaskRepeated",
+        "UnitsDiffer",
         "UnlabelledTestSplit",
         "ValuesBeyondBounds",
         "ValuesMissing",

@@ -69,6 +69,10 @@ def _was_set(old: Any, _: Any) -> bool:
     return bool(old)
 
 
+def _is_set(_: Any, new: Any) -> bool:
+    return bool(new)
+
+
 def _never(*_: Any) -> bool:
     return False
 
@@ -88,7 +92,7 @@ RULES: Mapping[str, _IsWeaker] = {
     **{f"policy.min{name}": _lower for name in ("Examples", "BatchSize", "TimeStep")},
     **{f"policy.max{name}": _higher for name in ("Trainings", "Evaluations", "Statistics", "Sums")},
     "policy.parameters": _allows_more_values,
-    **dict.fromkeys(("policy.expressions", "policy.maskedVotes"), lambda _, new: bool(new)),
+    **{f"policy.{name}": _is_set for name in ("expressions", "maskedVotes", "table.otherValues", "table.reportUnits")},
     "policy.regressionDetails": lambda old, new: not old or new == "Always",
     "policy.rowSets": _was("Distinct"),
     "policy.table.person": _was_set,

@@ -35,6 +35,8 @@ PAIRS = [
     ({"table": {"columns": []}}, {}),
     ({"table": {"person": "id"}}, {"table": {}}),
     ({"table": {"minCount": 11}}, {}),
+    ({"table": {}}, {"table": {"otherValues": True}}),
+    ({"table": {}}, {"table": {"reportUnits": True}}),
     ({"secureAggregation": {}}, {}),
     ({"secureAggregation": {"requireAttestations": True}}, {"secureAggregation": {}}),
     ({"differentialPrivacy": {"maxEpsilon": "9"}}, {"differentialPrivacy": {"maxEpsilon": "10"}}),

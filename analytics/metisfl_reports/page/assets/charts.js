@@ -195,10 +195,12 @@ function bandOf({ points, deviations }) {
   return [...edge(1), ...edge(-1).reverse()];
 }
 
-/** From the least to the largest value, and a tenth more on both sides. */
+/** From the least to the largest value, and a tenth more on both sides. The padding crosses neither 0 nor 1, which
+ * limit most metrics. */
 function paddedRange(values) {
   const low = values.reduce((a, b) => Math.min(a, b)), high = values.reduce((a, b) => Math.max(a, b));
   // Halves, because the distance between the largest floats is beyond them.
   const padding = (high / 2 - low / 2) * 0.2 || Math.abs(high) * 0.1 || 1;
-  return [low - padding, high + padding];
+  const floor = low >= 0 ? 0 : -Infinity, ceiling = high <= 1 ? 1 : Infinity;
+  return [Math.max(floor, low - padding), Math.min(ceiling, high + padding)];
 }

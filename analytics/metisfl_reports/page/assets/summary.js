@@ -67,7 +67,7 @@ function showComparedNames({ comparedNames }) {
   if (!comparedNames) return;
   const lists = comparedNames.map(({ kind, count, unchecked = [], uncheckedCount = 0 }) => {
     const others = uncheckedCount > unchecked.length ? ` and ${uncheckedCount - unchecked.length} more` : "";
-    return `${kind} (${count}${uncheckedCount ? `, not at ${unchecked.join(", ")}${others}` : ""})`;
+    return `${kind === "columns" ? "inputs of the model" : kind} (${count}${uncheckedCount ? `, not at ${unchecked.join(", ")}${others}` : ""})`;
   });
   const none = "No names were compared, so nothing shows whether sites order classes, columns and tokens alike.";
   setText(find("#names"), lists.length ? `Names compared between the learners: ${lists.join("; ")}.` : none);

@@ -3,12 +3,15 @@
 A categorical target gives a classifier, and a numeric one a regression.
 """
 
+import math
 from functools import partial
 
 import torch
 from torch import nn
 
 from metisfl_learner.adapters.torch import TorchLearner
+
+NEVER_NEGATIVE = False  # Whether a numeric target is always 0 or more. No prediction is then negative.
 
 
 class Network(nn.Module):
@@ -22,6 +25,10 @@ class Network(nn.Module):
         self.factors = nn.Parameter(torch.ones(len(features)))
         # Each number gets four piecewise linear curves (arXiv 2203.05556). Categories have names such as "stage=II".
         self.numbers = [index for index, name in enumerate(features) if "=" not in name] or [0]
+        # Hundreds of numbers, such as genes, would overfit. They get smaller steps and dropout instead of curves.
+        self.gain, self.dropout = 1.0, nn.Dropout(0.0)
+        if len(self.numbers) > 200:
+            self.gain, self.dropout.p, self.numbers = math.sqrt(30 / len(features)), 0.3, self.numbers[:1]
         self.slopes = nn.Parameter(torch.zeros(len(self.numbers), bins, 4))
         self.from_curves = nn.Linear(4 * len(self.numbers), width, bias=False)
         # A second hidden layer is added to the first.
@@ -35,12 +42,14 @@ class Network(nn.Module):
         lower, upper = self.edges[:-1], self.edges[1:]
         filled = ((x.T[self.numbers][:, :, None] - lower) / (upper - lower)).clamp(0, 1) - 0.5
         curves = (filled @ self.slopes).transpose(0, 1).flatten(1)
-        hidden = torch.relu(self.first(x * self.factors) + self.from_curves(curves))
+        hidden = torch.relu(
+            self.first(self.gain * self.dropout(x) * self.factors) + self.from_curves(self.gain * curves)
+        )
         return self.last(hidden + nn.functional.gelu(self.second(hidden)))
 
     def keep_plain(self):
         """Train neither the additions nor with dropout. The model keeps all of its tensors."""
-        self.last[0].p = 0
+        self.last[0].p = self.dropout.p = 0
         for part in (self.factors, self.slopes, self.from_curves, self.second):
             part.requires_grad_(False)
 
@@ -52,13 +61,25 @@ class Regression(Network):
         super().__init__(features, 1)
         self.mean = mean
         self.deviation = deviation
+        self.is_positive = NEVER_NEGATIVE and mean > 0
+        self.is_skewed = self.is_positive and deviation > 0.8 * mean  # as costs and counts are
 
     def forward(self, x):
-        return self.mean + self.deviation * super().forward(x).squeeze(1)
+        y = self.mean + self.deviation * super().forward(x).squeeze(1)
+        if not self.is_positive:
+            return y
+        # Softplus bends the line near 0, and widely for a skewed target. The shift makes training start at the mean.
+        bend = self.deviation if self.is_skewed else self.deviation / 10
+        return bend * nn.functional.softplus(y / bend + math.log(-math.expm1(-self.mean / bend)))
 
     def loss(self, predictions, targets):
-        """Return a loss that is about 1 for a model that always answers the mean, whatever the target's unit is."""
-        return nn.functional.mse_loss(predictions, targets) / self.deviation**2
+        """Return a loss of up to about 1 for a model that always answers the mean, whatever the target's unit is."""
+        if not self.is_skewed:
+            return nn.functional.mse_loss(predictions, targets) / self.deviation**2
+        # Poisson's deviance is also least for the mean, and gives less weight to the noise of large targets.
+        expected, seen = predictions / self.mean + 0.5, targets / self.mean + 0.5
+        deviance = 2 * (seen * (seen.clamp(min=1e-6) / expected).log() - seen + expected)
+        return deviance.mean() * 1.5 * (self.mean / self.deviation) ** 2
 
 
 def build_model(table):
@@ -91,6 +112,8 @@ class MyLearner(TorchLearner):
         # Learners that are given the same file divide its rows. A site with its own file uses all of them.
         table = context.table(context.parameters["data"], held_out=0.2, divide=True)
         model = build_model(table)
+        if NEVER_NEGATIVE and (table.train.y < 0).any():
+            context.warn("NegativeTargets", "the model cannot predict negative targets; set NEVER_NEGATIVE to False")
         # The fewer rows all sites have, the simpler the model has to stay.
         rows = max(1, len(table.train.y)) * max(1, context.partition.count)
         weight_decay = (4 if table.classes else 0.6) / rows

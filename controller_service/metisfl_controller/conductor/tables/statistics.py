@@ -13,12 +13,22 @@ from metisfl.api.warnings import WarningReason
 from metisfl.disclosure.persons import least_rows
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec.derived import recipe_of
-from metisfl.spec.table import StatisticsMode, TableSpec
+from metisfl.spec.table import MAX_COLUMNS, StatisticsMode, TableSpec
+from metisfl.tables.batches import by_batch, columns_of, in_batches, joined
 from metisfl.tables.kept_scaling import with_scaling_of
 from metisfl.tables.preparation import Preparation
 from metisfl.tables.private_statistics import PrivateQuestion
 from metisfl.tables.quantiles import QuantileSearch
-from metisfl.tables.questions import Excluded, Histograms, Moments, Presence, Question, RowsOfPersons, ValuePresence
+from metisfl.tables.questions import (
+    Excluded,
+    Histograms,
+    Moments,
+    Presence,
+    Question,
+    Ranges,
+    RowsOfPersons,
+    ValuePresence,
+)
 from metisfl.tables.statistics import cells_of, statistics_of
 from metisfl.text import listed, plural
 from metisfl.wire.sums import MAX_COUNT, SumError, Summands
@@ -131,20 +141,24 @@ class Statistics(SumsHost[Question]):
             rare_values = await self._values_of_few_sites()
             table = table.model_copy(update={"min_count": await self._least_rows(totals.rows)})
 
-            histograms = Histograms.after(totals)
-            cells = histograms.totals(await self._total(histograms)) if histograms.grids else {}
+            columns_by_batch = {name: totals.columns[name] for name in by_batch(table)}
+            histograms = Histograms.after(replace(totals, columns=columns_by_batch))
+            cells = histograms.totals(await self._batched_total(histograms)) if histograms.grids else {}
 
             search = QuantileSearch.after(histograms, cells, table.min_count)
             while (ranges := search.question) is not None:
-                search.add(ranges, await self._total(ranges))
+                search.add(ranges, await self._batched_total(ranges))
 
             narrower = search.narrower(histograms)
-            narrow_cells = cells_of(narrower, await self._total(narrower)) if narrower.grids else {}
+            narrow_cells = cells_of(narrower, await self._batched_total(narrower)) if narrower.grids else {}
             excluded = Excluded().totals(self.table, await self._total(Excluded())) if recipe_of(table).where else []
         except SumError as error:
             self._fail(error)
         else:
-            document = statistics_of(table, totals, histograms, cells, search.shared, rare_values, narrow_cells)
+            # This takes seconds for a wide table, during which the learners' calls must still be answered.
+            document = await asyncio.to_thread(
+                statistics_of, table, totals, histograms, cells, search.shared, rare_values, narrow_cells
+            )
             await self.commit(document.model_copy(update={"excluded": excluded}))
 
     async def _least_rows(self, rows: int) -> int:
@@ -203,6 +217,10 @@ class Statistics(SumsHost[Question]):
         counted_learners = total.wide[0]
         return bool(counted_learners == len(stored.contributors))
 
+    async def _batched_total(self, question: Histograms | Ranges) -> Summands:
+        """Return the sum of the learners' answers, asking for one batch of columns at a time. Raises SumError."""
+        return joined([await self._total(batch) for batch in in_batches(question, self.table)])
+
     async def _total(self, question: Question) -> Summands:
         """Return the sum of the learners' answers. With masks, columns that too few learners have are left out. Raises
         SumError."""
@@ -236,6 +254,9 @@ class Statistics(SumsHost[Question]):
         learners_per_column, counted_learners = presence
         common_columns = {name: count for name, count in learners_per_column.items() if count >= minimum}
         restricted = question.among(common_columns)
+        if len(common_columns) > MAX_COLUMNS and (batch := columns_of(question)):
+            # Sites record each question, which must not repeat all columns of a wide table.
+            restricted = restricted.among({name: common_columns[name] for name in batch if name in common_columns})
         # Each learner that is lost may be one of the few that have a column.
         may_be_lost = min(common_columns.values(), default=MAX_COUNT) - minimum
         return restricted, Quorum(counted_learners, len(counted_learners) - may_be_lost)

@@ -63,6 +63,9 @@ def _columns(terms: StudyTerms) -> Iterator[str]:
         yield row("columns", "not declared: the code decides what it reads")
         return
     yield row("columns", ", ".join(repr(column.name) for column in table.columns))
+    for column in table.columns:
+        if column.other is not None:
+            yield row("pooled", f"values of {column.name!r} that the study does not declare count as {column.other!r}")
     for date in table.columns:
         for name, part in date.named_parts.items():
             yield row("derived", f"{name!r} = the {part.lower()} of {date.name!r}")

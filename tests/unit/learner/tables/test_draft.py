@@ -62,7 +62,7 @@ def test_the_draft_uses_the_options_of_the_site(tmp_path):
         ("genotype", ["AA", "Aa", "aa"] * 10, ["AA", "Aa", "aa"], "as different values"),
         ("genotype", ["AABB", "aabb"] * 15, ["AABB", "aabb"], "as different values"),
         ("smoker", ["No", "no", "YES"] * 10, ["No", "YES"], "read as one value"),
-        ("stage", ["1", "2", "3a"] * 10, ["1", "2", "3a"], "in row 4, '3a' is not a number"),
+        ("stage", ["1", "2", "3a"] * 10, ["1", "2", "3a"], "not all are numbers: row 4 has '3a'"),
         ("dose", ["1.5", "2.5"] * 14 + ["<0.1", "1.5"], None, "in row 30, '<0.1' is not a number"),
         ("age", [*range(40, 69), "unknown"], None, "table.missing.age=unknown"),
         ("age", range(41, 71), None, "remove it if it is an identifier"),
@@ -95,5 +95,5 @@ def test_the_type_of_a_column(name, cells, expected, note, tmp_path):
 
 
 def test_too_many_columns_are_refused_before_the_rows_are_read(tmp_path):
-    path = text_file(tmp_path, ",".join(f"c{n}" for n in range(501)) + "\n" + "1," * 500 + '1\n"not closed')
-    assert "it has 501 columns, and at most 500" in drafted(path)[1]
+    path = text_file(tmp_path, ",".join(f"c{n}" for n in range(22_001)) + "\n" + "1," * 22_000 + '1\n"not closed')
+    assert "it has 22001 columns, and at most 22000" in drafted(path)[1]

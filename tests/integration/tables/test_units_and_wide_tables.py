@@ -1,0 +1,76 @@
+"""Sites with another unit, an empty column or a wide table, with real controllers and sessions."""
+
+import asyncio
+
+import numpy as np
+import pandas as pd
+import pytest
+
+from tests.integration.tables.statistics_sites import (
+    MASKS,
+    TABLE,
+    federation_of,
+    frame,
+    short_grace,  # noqa: F401 - fixture
+    site,
+)
+from tests.support.kernels import compile_once
+from tests.support.site_policies import policy
+
+compile_once()
+
+
+def training_on(rows):
+    class Site(site(0)):
+        def __init__(self, context):
+            super(Site.__base__, self).__init__(context)
+            self.x, self.y = context.table(rows, held_out=0).train
+            self.train_examples = self.test_examples = len(self.y)
+
+    return Site
+
+
+def alike(number):
+    return frame(number).assign(age=lambda rows: rows.age - 20 * number)
+
+
+async def warnings_of(folder, frames, gate=None, **spec):
+    """Train on these rows, and return the messages of the warnings by their reasons. The first site has the gate."""
+    async with federation_of(folder, len(frames), TABLE, **spec) as (start, get):
+        gates = [gate] + [None] * (len(frames) - 1)
+        sites = [start(n, training_on(rows), gate=gates[n], share_errors=True) for n, rows in enumerate(frames)]
+        await asyncio.gather(*sites)
+        return {warning["reason"]: warning["message"] for warning in (await get("federation"))["warnings"]}
+
+
+@pytest.mark.parametrize(("rules", "is_told"), [(None, True), ({}, False), ({"table": {"reportUnits": True}}, True)])
+async def test_the_policy_decides_who_hears_of_another_unit_under_masks(rules, is_told, tmp_path, caplog):
+    in_months = alike(0).assign(age=lambda rows: rows.age * 12)
+    gate = None if rules is None else policy(tmp_path / "site", **rules)
+    warnings = await warnings_of(tmp_path, [in_months, alike(1), alike(2), alike(3)], gate, **MASKS)
+    assert caplog.text.count("check its unit") == 1
+    assert ("UnitsDiffer" in warnings) == is_told
+    if is_told:
+        assert "UnitsDiffer (site-0)" in caplog.text
+        assert "values of 'age' lie" in warnings["UnitsDiffer"]
+
+
+async def test_an_empty_column_causes_one_warning(tmp_path):
+    warnings = await warnings_of(tmp_path, [alike(0).assign(dose=np.nan), alike(1)])
+    assert [reason for reason in warnings if reason.startswith("Values")] == ["ValuesWithheld"]
+
+
+@pytest.mark.parametrize("spec", [pytest.param({}, marks=pytest.mark.slow), MASKS], ids=["clear", "masks"])
+async def test_a_wide_table_has_exact_moments_hides_small_counts_and_counts_once(spec, tmp_path):
+    names = [f"g{number}" for number in range(1100)]
+    frames = [pd.DataFrame(np.random.default_rng(n).normal(size=(40, 1100)), columns=names) for n in range(3)]
+    frames = [rows.assign(age=rows.g0, g1099=[1] + [0] * 39, dose=rows.g1) for rows in frames]
+    columns = [{"name": "age"}, {"name": "genes", "names": names}, {"name": "dose"}]
+    async with federation_of(tmp_path, 3, {"columns": columns, "statistics": "Only"}, **spec) as (start, get):
+        gates = [policy(tmp_path / f"site{n}", maxStatistics=1) for n in range(3)]
+        await asyncio.gather(*(start(n, training_on(rows), gate=gates[n]) for n, rows in enumerate(frames)))
+        age, *genes, mutation, dose = (await get("statistics"))["columns"]
+    pooled = pd.concat(frames)
+    assert [gene["mean"] for gene in genes] == pytest.approx(pooled[names[:-1]].mean().tolist())
+    assert (mutation["mean"], mutation["rounded"]) == (0, True)
+    assert [bool(column["histogram"]) for column in (age, genes[0], dose)] == [True, False, True]

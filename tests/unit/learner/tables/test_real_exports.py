@@ -1,0 +1,256 @@
+"""Tables with other units, codes, many values, many columns, or a column that one site lacks."""
+
+import json
+from pathlib import Path
+
+import numpy as np
+import pandas as pd
+import pytest
+import yaml
+from click.testing import CliRunner
+
+from metisfl.federation.terms import required_capabilities
+from metisfl.sites.policy import PolicySpec
+from metisfl.spec import FederationSpec
+from metisfl.spec.derived import Recipe, read_table
+from metisfl.spec.table import TableSpec
+from metisfl.tables.units import Spread, has_other_unit
+from metisfl.wire.capabilities import LARGE_TABLES, announced, refusal
+from metisfl_cli.commands.new import new
+from metisfl_learner.privacy.rules import PolicyError, PolicyRules
+from metisfl_learner.tables.errors import TableError
+from tests.unit.learner.tables.sites import category, context_for, drafted, read, text_file
+
+GENES = {"name": "genes", "names": [f"g{number}" for number in range(600)], "min": "-9", "max": "9"}
+POOLED = {**category("airline", "AA", "UA", "rest"), "other": "rest"}
+
+
+def created(folder: Path, *options: str, **sites: pd.DataFrame) -> tuple[dict, list[str]]:
+    """Run `metisfl new` for the target y. Returns the entries of the table by their names, and the notes."""
+    arguments = [str(folder / "project"), "--target", "y", *options]
+    for name, rows in sites.items():
+        rows.to_csv(folder / f"{name}.csv", index=False)
+        arguments += ["--data", str(folder / f"{name}.csv")]
+    result = CliRunner().invoke(new, arguments, catch_exceptions=False)
+    assert result.exit_code == 0, result.output
+    table = yaml.safe_load((folder / "project/federation.yaml").read_text())["spec"]["table"]
+    return {column["name"]: column for column in table["columns"]}, result.stderr.replace(f"{folder}/", "").splitlines()
+
+
+def site(seed: int, rows: int = 200, **columns) -> pd.DataFrame:
+    chance = np.random.default_rng(seed)
+    return pd.DataFrame({"heat": chance.normal(60, 8, rows), "y": chance.exponential(4, rows), **columns}).round(2)
+
+
+def test_new_names_the_site_and_the_column_with_another_unit(tmp_path):
+    celsius = site(2).assign(heat=lambda rows: (rows.heat - 32) / 1.8)
+    hours = site(3).assign(y=lambda rows: rows.y * 24)
+    _, notes = created(tmp_path, a=site(0), b=site(1), c=celsius, d=hours, e=site(4))
+    assert [note.split(" may have another unit")[0] for note in notes] == [
+        "Note: c.csv: column 'heat'",
+        "Note: d.csv: column 'y'",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("values", "others"),
+    [
+        ([*np.linspace(1, 9, 99), 90_000], Spread(5, 3, 4)),
+        (np.linspace(2015, 2020, 50), Spread(2003, 2, 2003)),
+        ([70, 80, 90], Spread(5, 3, 4)),
+        ([0] * 50, Spread(240, 50, 235)),
+        (range(300_000, 302_000, 10), Spread(100_900, 500, 100_900)),
+    ],
+    ids=["an outlier", "later years", "few values", "a constant", "serial numbers"],
+)
+def test_other_differences_are_no_other_unit(values, others):
+    assert not has_other_unit(np.array(values, float), others)
+
+
+def test_a_site_converts_a_column_after_its_markers_and_before_the_bounds(tmp_path):
+    path = text_file(tmp_path, "heat\n0\n37\n-999\n100\n")
+    parameters = {"table.factor.heat": "9/5", "table.offset.heat": "32", "table.missing.heat": "-999"}
+    converted = read(path, [{"name": "heat", "min": "32", "max": "212"}], parameters)
+    assert converted["heat"] == [32, pytest.approx(98.6), None, 212]
+    with pytest.raises(TableError, match=r"'100\.0' is above the declared max of 200 after its conversion"):
+        read(path, [{"name": "heat", "min": "0", "max": "200"}], parameters)
+
+
+def test_a_conversion_does_not_change_which_rows_are_held_out(tmp_path):
+    path = text_file(tmp_path, site(0).to_csv(index=False))
+    plain, doubled = (context_for(["heat"], own).table(path, held_out=0.3) for own in ({}, {"table.factor.heat": "2"}))
+    np.testing.assert_array_equal(2 * plain.test.x, doubled.test.x)
+
+
+@pytest.mark.parametrize(
+    ("column", "factor", "problem"),
+    [("n", "0,5", "must be a number"), ("n", "1/0", "must be a number"), ("n", "0", "not be 0"), ("c", "2", "numbers")],
+)
+def test_a_wrong_conversion_is_refused(column, factor, problem, tmp_path):
+    with pytest.raises(TableError, match=problem):
+        read(text_file(tmp_path, "n,c\n1,a\n"), ["n", category("c", "a")], {f"table.factor.{column}": factor})
+
+
+def test_under_a_policy_only_the_site_converts_a_column():
+    parameters = {"table.factor.time": "1000"}
+    PolicyRules(PolicySpec(), own_parameters=parameters)._check_table_options(parameters)
+    with pytest.raises(PolicyError, match="only the site may set"):
+        PolicyRules(PolicySpec())._check_table_options(parameters)
+
+
+@pytest.mark.parametrize(
+    ("name", "cells", "values", "note"),
+    [
+        ("home", ["02134", "10001", "00501"], ["00501", "02134", "10001"], "leading zeros"),
+        ("ICD9", ["250.01", "401.9", "V57"], ["250.01", "401.9", "V57"], "names a code"),
+        ("DiagnosisCode", [250, 401, 428], ["250", "401", "428"], "names a code"),
+        ("occ10", [20, 4700, 310], None, "--category COLUMN"),
+        ("home", [98101, 98052, 98004], None, "--category COLUMN"),
+        ("lines of code", [20, 4700, 310], None, ""),
+        ("year", [1999, 2004, 2011], None, ""),
+        ("salary", [30000, 45000, 52500], None, ""),
+    ],
+)
+def test_codes_are_not_amounts(name, cells, values, note, tmp_path):
+    found, notes = drafted(text_file(tmp_path, site(0, 60, **{name: cells * 20}).to_csv(index=False)))
+    assert found[name] == values
+    assert note in notes
+    assert bool(note) == bool(notes)
+
+
+def test_the_option_makes_a_category_of_codes(tmp_path):
+    path = text_file(tmp_path, site(0, 60, occ=[20, 4700, 310] * 20).to_csv(index=False))
+    assert drafted(path, "--category", "OCC") == ({"heat": None, "y": None, "occ": ["20", "310", "4700"]}, "")
+    assert "there is no column 'job'" in drafted(path, "--category", "job")[1]
+
+
+def test_codes_stay_one_category_if_a_site_has_lost_their_zeros(tmp_path):
+    sites = {"a": site(0, 60, home=["02134", "10001", "00501"] * 20), "b": site(1, 60, home=[2134, 10001, 501] * 20)}
+    assert created(tmp_path, **sites)[0]["home"]["values"] == ["00501", "02134", "10001"]
+
+
+def test_the_values_that_are_common_in_all_files_together_are_declared(tmp_path):
+    sites = {
+        name: site(seed, 400, airline=["AA"] * 94 + ["UA"] * 6 + [f"{name}{number}" for number in range(300)])
+        for seed, name in enumerate("ab")
+    }
+    columns, (note,) = created(tmp_path, **sites)
+    assert columns["airline"] == {**category("airline", "AA", "UA", "(other)"), "other": "(other)"}
+    assert "2 of 602 values are declared" in note
+
+
+def test_a_value_of_one_person_is_not_common(tmp_path):
+    streets = ["Main"] * 100 + ["Elm"] * 20 + [f"s{number}" for number in range(280)]
+    patients = [*range(100), *[100] * 20, *range(101, 381)]
+    columns, _ = created(tmp_path, a=site(0, 400, street=streets, patient_id=patients))
+    assert columns["street"]["values"] == ["Main", "(other)"]
+
+
+@pytest.mark.extended
+def test_thousands_of_values_are_declared(tmp_path):
+    items = [f"item{number}" for number in range(3000)] * 11
+    columns, _ = created(tmp_path, a=site(0, len(items), item=items))
+    assert set(columns["item"]["values"]) == {*items, "(other)"}
+
+
+def test_undeclared_values_are_pooled_and_missing_ones_stay_missing(tmp_path):
+    path = text_file(tmp_path, "airline,n\nua,1\nLH,1\n,1\nNA,1\n")
+    assert read(path, [POOLED]) == {"airline": ["UA", "rest", None, None]}
+
+
+@pytest.mark.parametrize("policy", [{}, {"table": {"minCount": 5}}, {"expressions": True}])
+def test_a_policy_must_allow_pooled_values(policy):
+    declaration = Recipe.model_validate({"table": {"columns": [POOLED]}}).declaration()
+    PolicyRules(PolicySpec.model_validate({"table": {"otherValues": True}})).check_table(declaration, collects=True)
+    with pytest.raises(PolicyError, match=r"table\.otherValues: column 'airline'"):
+        PolicyRules(PolicySpec.model_validate(policy)).check_table(declaration, collects=True)
+
+
+def test_one_entry_declares_the_numbers_of_a_wide_table(tmp_path):
+    genes = pd.DataFrame(np.random.default_rng(0).normal(size=(40, 600)).round(2), columns=GENES["names"])
+    columns, _ = created(tmp_path, a=genes.assign(y=["kidney", "liver"] * 20))
+    assert [entry.get("names") for entry in columns.values()] == [None, GENES["names"]]
+    assert read(tmp_path / "a.csv", [GENES]) == genes.to_dict("list")
+
+
+def test_a_row_that_equals_a_sum_in_two_of_many_columns_is_no_total(tmp_path):
+    genes = pd.DataFrame(np.random.default_rng(0).normal(size=(9, 600)).round(2), columns=GENES["names"])
+    genes["g0"] = genes["g1"] = [1] * 8 + [8]
+    assert len(read(text_file(tmp_path, genes.to_csv(index=False)), [GENES])["g0"]) == 9
+
+
+@pytest.mark.parametrize("derived", [None, [{"name": "both", "value": "g1 + g599"}]])
+def test_listed_columns_travel_as_one_entry(derived):
+    recipe = Recipe.model_validate({"table": {"columns": [{"name": "age"}, GENES]}, "derived": derived})
+    assert json.loads(recipe.declaration())["columns"][1] == {**GENES, "type": "Number"}
+    names = [column.name for column in read_table(recipe.declaration()).columns]
+    assert names[:601] == ["age", *GENES["names"]]
+
+
+def test_a_policy_sees_each_listed_column():
+    declaration = Recipe.model_validate({"table": {"columns": [GENES]}}).declaration()
+    policy = PolicySpec.model_validate({"table": {"columns": ["genes", *GENES["names"][:-1]]}})
+    with pytest.raises(PolicyError, match="may not read the column 'g599'"):
+        PolicyRules(policy).check_table(declaration, collects=True)
+
+
+@pytest.mark.parametrize(
+    ("table", "problem"),
+    [
+        ({"columns": [GENES, {"name": "G1"}]}, "two columns are named"),
+        ({"columns": [GENES], "target": "genes"}, "no column, target or event may have its name"),
+        ({"columns": [{"name": "n", "names": [f"{n:099}" for n in range(4100)]}]}, "400000 bytes"),
+        ({"columns": [{**POOLED, "names": ["a"]}]}, "must have the type Number"),
+        ({"columns": [{**POOLED, "other": "else"}]}, "not one of its values"),
+    ],
+)
+def test_a_wrong_declaration_is_refused(table, problem):
+    with pytest.raises(ValueError, match=problem):
+        TableSpec.model_validate(table)
+
+
+@pytest.mark.parametrize(
+    ("column", "reason"),
+    [
+        (GENES, "column 'genes' has names"),
+        (POOLED, "column 'airline' has the field other"),
+        (category("c", *map(str, range(201))), "column 'c' has more than 200 values"),
+        (category("c", *map(str, range(200))), None),
+    ],
+)
+def test_an_earlier_site_is_refused_only_for_what_is_new(column, reason):
+    spec = FederationSpec.model_validate(
+        {
+            "learner": {"entrypoint": "a:B"},
+            "learnerGroups": [{"name": "a"}],
+            "termination": {"maxRounds": 1},
+            "table": {"columns": [column]},
+        }
+    )
+    message = refusal(required_capabilities(spec), set(announced()) - {LARGE_TABLES.number}, "learner")
+    assert (message and message.split(",")[0]) == reason
+
+
+def test_a_column_that_one_file_lacks_is_optional(tmp_path):
+    columns, (note,) = created(tmp_path, a=site(0, crp=np.arange(200) / 7), island=site(1))
+    assert columns["crp"] == {"name": "crp", "type": "Number", "optional": True}
+    assert note.startswith("Note: island.csv: column 'crp' is not there")
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("lowest", [0, -0.5])
+def test_a_target_that_is_never_negative_gets_no_negative_prediction(lowest, tmp_path):
+    torch = pytest.importorskip("torch")
+    rows = site(0)
+    rows.loc[0, "y"] = lowest
+    created(tmp_path, a=rows)
+    code: dict = {}
+    exec((tmp_path / "project/learner.py").read_text(), code)
+    model = code["build_model"](type("Table", (), {"features": ["heat"], "classes": [], "target_scale": (4.0, 4.0)}))
+    torch.nn.init.constant_(model.last[1].bias, -50)
+    assert (model(torch.zeros(1, 1)).item() >= 0) == (lowest == 0)
+
+    # The loss is lowest for the mean, and not for the median or the geometric mean.
+    targets = torch.tensor([0.0, 0, 1, 2, 17])
+    losses = {guess: model.loss(torch.full((5,), guess), targets).item() for guess in (1.0, 3.9, 4.0, 4.1)}
+    assert min(losses, key=losses.get) == 4
