@@ -18,7 +18,7 @@ import pandas as pd
 from click.testing import CliRunner
 
 import metisfl
-from benchmarks.experiments.public_tables import SOURCES, Problem
+from benchmarks.experiments.public_tables import CLEAN, EXPORTS, Problem, Source
 from metisfl_cli.commands.new import new
 
 _PROBABILITY = "probability of "
@@ -31,6 +31,8 @@ def federate(problem: Problem, seed: int, folder: Path) -> tuple[float, float]:
     for number, rows in enumerate(problem.files):
         rows.to_csv(folder / f"site{number}.csv", index=False)
         arguments += ["--data", str(folder / f"site{number}.csv")]
+    for name in problem.codes:
+        arguments += ["--category", name]
     created = CliRunner().invoke(new, arguments, catch_exceptions=False)
     if created.exit_code:
         raise RuntimeError(created.output)
@@ -55,27 +57,57 @@ def print_row(cells: list[str]) -> None:
     print(f"| {' | '.join(cells)} |", flush=True)
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("tables", nargs="*", help="the names of some tables; by default all")
-    parser.add_argument("--seed", type=int, default=1)
-    options = parser.parse_args()
+def federated_error(problem: Problem, seed: int) -> tuple[float, float]:
+    with TemporaryDirectory(prefix="metisfl-experiment-") as folder:
+        return federate(problem, seed, Path(folder))
 
+
+def compare_clean(sources: list[Source], seed: int) -> None:
     print_row(["table", "rows", "pooled boosting", "alone", "federated", "seconds"])
     print_row(["---"] * 6)
     ratios = []
-    for source in SOURCES:
-        if options.tables and source.name not in options.tables:
-            continue
-        problem = source.load(options.seed)
-        with TemporaryDirectory(prefix="metisfl-experiment-") as folder:
-            error, seconds = federate(problem, options.seed, Path(folder))
-        pooled = problem.pooled_error(options.seed)
-        ratios.append((problem.error_alone(options.seed) / pooled, error / pooled))
+    for source in sources:
+        problem = source.load(seed)
+        error, seconds = federated_error(problem, seed)
+        pooled = problem.pooled_error(seed)
+        ratios.append((problem.error_alone(seed) / pooled, error / pooled))
         rows = sum(map(len, problem.files))
         print_row([source.name, f"{rows:,}", f"{pooled:.4g}", *(f"{r:.2f}" for r in ratios[-1]), f"{seconds:.0f}"])
     means = [f"{geometric_mean(column):.2f}" for column in zip(*ratios, strict=True)]
     print_row(["geometric mean", "", "", *means, ""])
+
+
+def compare_exports(sources: list[Source], seeds: range) -> None:
+    """Print each table's errors relative to the better baseline, which is chosen for each seed."""
+    print_row(["table", "rows", "pooled boosting", "pooled linear", "federated, by seed", "mean"])
+    print_row(["---"] * 6)
+    means = []
+    for source in sources:
+        problems = {seed: source.load(seed) for seed in seeds}
+        boosting = [problem.pooled_error(seed) for seed, problem in problems.items()]
+        linear = [problem.linear_error(seed) for seed, problem in problems.items()]
+        federated = [federated_error(problem, seed)[0] for seed, problem in problems.items()]
+        ratios = [error / min(baselines) for error, *baselines in zip(federated, boosting, linear, strict=True)]
+        means.append(geometric_mean(ratios))
+        rows = sum(map(len, problems[seeds[0]].files))
+        baselines = [f"{geometric_mean(errors):.4g}" for errors in (boosting, linear)]
+        print_row([source.name, f"{rows:,}", *baselines, ", ".join(f"{r:.2f}" for r in ratios), f"{means[-1]:.2f}"])
+    print_row(["geometric mean", "", "", "", "", f"{geometric_mean(means):.2f}"])
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("tables", nargs="*", help="the names of some tables; by default all")
+    parser.add_argument("--seed", type=int, default=1, help="real exports also get the next two seeds")
+    options = parser.parse_args()
+
+    def chosen(sources: tuple[Source, ...]) -> list[Source]:
+        return [source for source in sources if not options.tables or source.name in options.tables]
+
+    if chosen(CLEAN):
+        compare_clean(chosen(CLEAN), options.seed)
+    if chosen(EXPORTS):
+        compare_exports(chosen(EXPORTS), range(options.seed, options.seed + 3))
 
 
 if __name__ == "__main__":
