@@ -1,7 +1,7 @@
 """What a Flower client gets as its settings and as its node, and what the learner says about them."""
 
 import pickle
-from dataclasses import replace
+from dataclasses import asdict, replace
 
 import numpy as np
 import pytest
@@ -60,6 +60,10 @@ def trained(read, context=None, learner_class=FlowerLearner, server=None, **task
         lambda config, node: node.run_config["lr"],
         lambda config, node: dict(config).get("lr", 4),
         lambda config, node: {**node.run_config}["lr"],
+        lambda config, node: node.run_config.copy()["lr"],
+        lambda config, node: asdict(node)["run_config"]["lr"],
+        lambda config, node: RecordDict({"copy": config.copy()})["copy"]["lr"],
+        lambda config, node: RecordDict({"copy": pickle.loads(pickle.dumps(config))})["copy"]["lr"],
         lambda config, node: pickle.loads(pickle.dumps(node.run_config))["lr"],
         lambda config, node: yaml.safe_load(yaml.safe_dump(node.run_config))["lr"],
     ],

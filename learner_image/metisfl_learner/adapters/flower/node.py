@@ -145,7 +145,7 @@ class Node:
             # These clients are often written in Python's style: config["local_epochs"].
             sent = {name.replace("-", "_"): setting for name, setting in sent.items()} | sent
         self._flower_context.run_config = observed_dict(run_config, settings)
-        return ObservedRecord(sent, settings.note_read)
+        return ObservedRecord.of(sent, settings.note_read)
 
     def _send(self, kind: str, content: RecordDict, server_round: int) -> RecordDict:
         """Call the ClientApp with one message, and return the content of its reply.

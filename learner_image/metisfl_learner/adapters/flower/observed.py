@@ -5,7 +5,8 @@ from __future__ import annotations
 import sys
 from collections import OrderedDict
 from collections.abc import Callable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any
+from types import MappingProxyType
+from typing import TYPE_CHECKING, Any, Self
 
 from flwr.app import ConfigRecord
 
@@ -23,10 +24,16 @@ class _Observed(_Base):
     A default that nobody has chosen does not count as present, so the fallback in `config.get(key, 4)` wins over it.
     """
 
-    def __init__(self, settings: Mapping[str, Setting], on_read: Callable[[str, Setting], None]) -> None:
-        super().__init__({name: setting.value for name, setting in settings.items()})
-        self._settings = settings
-        self._on_read = on_read
+    _settings: Mapping[str, Setting] = MappingProxyType({})
+    _on_read: Callable[[str, Setting], None]
+
+    @classmethod
+    def of(cls, settings: Mapping[str, Setting], on_read: Callable[[str, Setting], None]) -> Self:
+        """Create the mapping. The constructor stays that of the base class, because `dataclasses.asdict` calls it."""
+        observed = cls({name: setting.value for name, setting in settings.items()})
+        observed._settings = settings
+        observed._on_read = on_read
+        return observed
 
     def __getitem__(self, name: str) -> Any:
         if not super().__contains__(name):
@@ -44,7 +51,7 @@ class _Observed(_Base):
     def __setitem__(self, name: str, value: Any) -> None:
         super().__setitem__(name, value)
         # What the client has stored itself is no longer one of the settings.
-        self._settings = {key: each for key, each in getattr(self, "_settings", {}).items() if key != name}
+        self._settings = {key: each for key, each in self._settings.items() if key != name}
 
     def __contains__(self, name: Any) -> bool:
         is_default = name in self._settings and self._settings[name].source == "default"
@@ -54,30 +61,33 @@ class _Observed(_Base):
         # Unless this method is overridden, dict() copies a dictionary without calling __getitem__.
         return super().__iter__()
 
-    def __reduce__(self) -> Any:
-        return OrderedDict(self).__reduce__()
-
     def get(self, name: str, default: Any = None) -> Any:
         return self[name] if name in self else default  # noqa: SIM401 - this is that method
 
     def items(self) -> Any:
         return dict(self).items()
 
-    def copy(self) -> Any:
-        return dict(self)
-
 
 class ObservedRecord(_Observed, ConfigRecord):
     """The `config` of a message."""
+
+    def __reduce__(self) -> Any:
+        return ConfigRecord, (dict(self),)
+
+    def copy(self) -> Any:
+        return ConfigRecord(dict(self))
 
 
 class ObservedDict(_Observed, dict[str, Any]):
     """A `run_config` or a `node_config`."""
 
+    def __reduce__(self) -> Any:
+        return OrderedDict(self).__reduce__()
+
 
 def observed_dict(values: Mapping[str, Setting], settings: Settings) -> dict[str, Any]:
     """Return a dictionary with the values, which reports to `settings`."""
-    observed = ObservedDict(values, settings.note_read)
+    observed = ObservedDict.of(values, settings.note_read)
     if yaml := sys.modules.get("yaml"):
         yaml.SafeDumper.add_representer(ObservedDict, yaml.SafeDumper.represent_dict)
     if "omegaconf" in sys.modules:
