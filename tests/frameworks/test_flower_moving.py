@@ -188,7 +188,7 @@ def slow(api, strategy):
         slow("new", "MultiKrum(num_malicious_nodes=1, num_nodes_to_select=3)"),
         slow("old", "FedProx(proximal_mu=0.5, **common)"),
         slow("old", "Krum(num_malicious_clients=1, num_clients_to_keep=3, **common)"),
-        slow("old", "Bulyan(num_malicious_clients=1, to_keep=0, **common)"),
+        slow("new", "Bulyan(num_malicious_nodes=1)"),
     ],
 )
 def test_a_moved_app_trains_as_it_did(move, tmp_path, api, strategy):
@@ -210,7 +210,7 @@ def test_a_moved_app_runs_with_its_central_evaluation(move, tmp_path):
     assert not result.warnings
 
 
-@pytest.mark.parametrize("name", ["FedAdagrad", "FedAdam", "FedYogi", "MultiKrum"])
+@pytest.mark.parametrize("name", ["FedAdagrad", "FedAdam", "FedYogi", "MultiKrum", "Bulyan"])
 def test_the_rules_have_flowers_defaults(name):
     defaults = getattr(import_module("metisfl.extensions.flower"), name).defaults
     strategy = getattr(import_module("flwr.serverapp.strategy"), name)()
@@ -243,7 +243,7 @@ class Own(FedAvg):
         ("Own()", {"code": OWN_MEAN}, "Own has its own aggregate_train()"),
         ("FedAvg()", {"then": "FedMedian().start(grid, initial)"}, "may start a strategy again"),
         ("Halves(fraction_train=0.5)", {"code": HALVES}, "sites are selected at random"),
-        ("Bulyan(num_malicious_nodes=1)", {}, "may choose other updates"),
+        ("Bulyan(num_malicious_clients=1, to_keep=0, **common)", {"api": "old"}, "may choose other updates"),
     ],
 )
 def test_what_may_change_the_training_is_named_now_and_in_every_run(

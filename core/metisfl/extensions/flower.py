@@ -80,14 +80,38 @@ class MultiKrum(_Rule):
     defaults: ClassVar = {"num_malicious_nodes": 0, "num_nodes_to_select": 1}
 
     def aggregate(self, model: Weights, updates: Sequence[Update]) -> Weights:
-        distances = np.zeros((len(updates), len(updates)))
-        for name in model:
-            changes = np.array([update.change[name].ravel() for update in updates], np.float64)
-            distances += [np.square(changes - change).sum(axis=1) for change in changes]
-        neighbours = max(1, len(updates) - int(self.constant("num_malicious_nodes")) - 2)
-        scores = np.sort(distances, axis=1)[:, 1 : neighbours + 1].sum(axis=1)
-        chosen = [updates[index] for index in np.argsort(scores)[: int(self.constant("num_nodes_to_select"))]]
+        ranked = _by_krum_score(updates, int(self.constant("num_malicious_nodes")))
+        chosen = ranked[: int(self.constant("num_nodes_to_select"))]
         return {name: weights + _mean_change(chosen, name) for name, weights in model.items()}
+
+
+class Bulyan(_Rule):
+    """Unlike the built-in rule, this one chooses all updates at once, as in Flower's Message API."""
+
+    defaults: ClassVar = {"num_malicious_nodes": 0}
+
+    def aggregate(self, model: Weights, updates: Sequence[Update]) -> Weights:
+        attackers = int(self.constant("num_malicious_nodes"))
+        if len(updates) < 4 * attackers + 3:
+            raise ValueError(f"Bulyan needs {4 * attackers + 3} updates; set custom.minUpdates to that")
+        chosen = _by_krum_score(updates, attackers)[: len(updates) - 2 * attackers]
+        stepped = {}
+        for name, weights in model.items():
+            changes = np.array([update.change[name] for update in chosen])
+            nearest = np.argsort(abs(changes - np.median(changes, axis=0)), axis=0)[: len(chosen) - 2 * attackers]
+            stepped[name] = weights + np.take_along_axis(changes, nearest, axis=0).mean(axis=0)
+        return stepped
+
+
+def _by_krum_score(updates: Sequence[Update], attackers: int) -> list[Update]:
+    """Sort the updates by the sum of their squared distances to their nearest neighbours."""
+    distances = np.zeros((len(updates), len(updates)))
+    for name in updates[0].change:
+        changes = np.array([update.change[name].ravel() for update in updates], np.float64)
+        distances += [np.square(changes - change).sum(axis=1) for change in changes]
+    neighbours = max(1, len(updates) - attackers - 2)
+    scores = np.sort(distances, axis=1)[:, 1 : neighbours + 1].sum(axis=1)
+    return [updates[index] for index in np.argsort(scores)]
 
 
 def _mean_change(updates: Sequence[Update], name: str) -> Array:

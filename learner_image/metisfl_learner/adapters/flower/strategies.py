@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import numpy as np
+from flwr.serverapp.strategy.multikrum import select_multikrum
 
 from metisfl.extensions import flower as flower_rules
 from metisfl_learner.adapters.flower.mods import CLIPPING
@@ -57,6 +58,8 @@ def aggregation_of(strategy: Any, participants: int) -> tuple[dict[str, Any], st
             return _rule("MultiKrum", {"num_malicious_nodes": attackers, "num_nodes_to_select": selected}), ""
         case "Krum" | "MultiKrum":
             return {"rule": "Krum", "krum": {"byzantine": attackers}}, ""
+        case "Bulyan" if getattr(strategy, "selection_rule", None) is select_multikrum:
+            return _rule(name, {"num_malicious_nodes": attackers}), ""
         case "Bulyan":
             difference = "Bulyan here follows its paper, and may choose other updates than Flower's class"
             return {"rule": "Bulyan", "bulyan": {"byzantine": attackers}}, difference
