@@ -8,7 +8,7 @@ from pathlib import Path
 
 from _cluster import binaries, housekeeping, images, lifecycle, machine, node
 from _cluster.errors import ClusterError
-from _cluster.home import DEFAULT_HOME, Home
+from _cluster.home import DEFAULT_HOME, Home, Worker
 
 _EPILOG = f"""\
 State is kept in $METISFL_CLUSTER_HOME (default {DEFAULT_HOME}).
@@ -49,6 +49,10 @@ def _execute(options: argparse.Namespace, home: Home) -> int:
             with lifecycle.exclusively(home):
                 images.build(home, options.name, options.dockerfile, options.context, options.argument, os.environ)
                 node.load(home, options.name)
+        case "node" if options.action == "up":
+            lifecycle.nodes_up(home, options.nodes)
+        case "node":
+            lifecycle.change_nodes(home, options.action, options.nodes)
         case "kubeconfig":
             if not home.kubeconfig().exists():
                 raise ClusterError("there is no kubeconfig yet; run `hack/cluster up`")
@@ -65,7 +69,7 @@ def _execute(options: argparse.Namespace, home: Home) -> int:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="hack/cluster",
-        description="A real single-node Kubernetes, for machines without a container engine.",
+        description="A real Kubernetes, for machines without a container engine.",
         epilog=_EPILOG,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
@@ -74,6 +78,9 @@ def _parser() -> argparse.ArgumentParser:
     server = commands.add_parser("api-server", help="install only an API server in FOLDER/kubernetes, without root")
     server.add_argument("folder", type=Path, metavar="FOLDER")
     commands.add_parser("up", help="start the cluster, wait for the node, and print the path of the kubeconfig")
+    nodes = commands.add_parser("node", help="add further nodes, cut their link or power, or remove them")
+    nodes.add_argument("action", choices=["up", "cut-link", "cut-power", "remove"], help="`up` also undoes a cut")
+    nodes.add_argument("nodes", nargs="+", type=Worker.named, metavar="NAME", help="node1 to node8")
     commands.add_parser("base-image", help="build the base image of the Dockerfiles from Debian packages")
     image = commands.add_parser("image", help="build an image with buildah and load it into the node")
     image.add_argument("name", help="for example localhost/metisfl-controller:dev")

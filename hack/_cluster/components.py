@@ -14,6 +14,7 @@ from _cluster.home import (
     POD_CIDR,
     SERVICE_CIDR,
     Home,
+    Worker,
 )
 from _cluster.processes import Command
 
@@ -93,31 +94,32 @@ def containerd(home: Home) -> Command:
     return Command("containerd", ("containerd", "--config", f"{home.root}/containerd.toml"))
 
 
-def kubelet(home: Home, version: str) -> Command:
+def kubelet(home: Home, version: str, worker: Worker | None = None) -> Command:
+    own = home.of(worker)
     # Until 1.23 the default was Docker; since 1.27 the flag is gone.
     remote = ("--container-runtime=remote",) if int(version.split(".")[1]) < 24 else ()
     return Command(
         "kubelet",
         (
             f"{home.bin}/kubelet",
-            f"--config={home.root}/kubelet.json",
-            f"--kubeconfig={home.kubeconfig('kubelet')}",
-            f"--container-runtime-endpoint=unix://{home.containerd_socket}",
-            f"--root-dir={home.kubelet}",
-            f"--hostname-override={NODE}",
-            f"--node-ip={NODE_IP}",
+            f"--config={own.root}/kubelet.json",
+            f"--kubeconfig={own.kubeconfig('kubelet')}",
+            f"--container-runtime-endpoint=unix://{own.containerd_socket}",
+            f"--root-dir={own.kubelet}",
+            f"--hostname-override={worker.name if worker else NODE}",
+            f"--node-ip={worker.address if worker else NODE_IP}",
             *remote,
         ),
     )
 
 
-def proxy(home: Home) -> Command:
+def proxy(home: Home, worker: Worker | None = None) -> Command:
     return Command(
         "proxy",
         (
             f"{home.bin}/kube-proxy",
             f"--kubeconfig={home.kubeconfig('proxy')}",
-            f"--hostname-override={NODE}",
+            f"--hostname-override={worker.name if worker else NODE}",
             f"--cluster-cidr={POD_CIDR}",
             "--proxy-mode=iptables",
             # Zero leaves the kernel's own limits, which a container may not be allowed to change.
@@ -146,7 +148,8 @@ def dns(home: Home) -> Command:
     )
 
 
-def kubelet_config(home: Home) -> str:
+def kubelet_config(home: Home, worker: Worker | None = None) -> str:
+    certificate = worker.name if worker else "kubelet"
     pki = home.pki
     return json.dumps(
         {
@@ -158,9 +161,10 @@ def kubelet_config(home: Home) -> str:
                 "x509": {"clientCAFile": f"{pki}/ca.crt"},
             },
             "authorization": {"mode": "AlwaysAllow"},
-            "tlsCertFile": f"{pki}/kubelet.crt",
-            "tlsPrivateKeyFile": f"{pki}/kubelet.key",
+            "tlsCertFile": f"{pki}/{certificate}.crt",
+            "tlsPrivateKeyFile": f"{pki}/{certificate}.key",
             "cgroupDriver": "cgroupfs",
+            "cgroupRoot": f"/{worker.label}" if worker else "",
             "enforceNodeAllocatable": [],
             "failSwapOn": False,
             # How soon a new node is found ready; by default ten seconds.
@@ -211,11 +215,12 @@ state = "{home.containerd}/state"
 """
 
 
-def cni_config(home: Home) -> str:
+def cni_config(home: Home, worker: Worker | None = None) -> str:
+    pod_range = {"subnet": worker.pod_cidr} if worker else {"subnet": POD_CIDR, "rangeStart": FIRST_POD_IP}
     addresses = {
         "type": "host-local",
         "dataDir": str(home.pod_addresses),
-        "ranges": [[{"subnet": POD_CIDR, "rangeStart": FIRST_POD_IP}]],
+        "ranges": [[pod_range]],
         "routes": [{"dst": "0.0.0.0/0"}],
     }
     bridge = {"type": "bridge", "bridge": BRIDGE, "isGateway": True, "hairpinMode": True, "ipam": addresses}

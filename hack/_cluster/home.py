@@ -1,5 +1,6 @@
 """Where the cluster keeps its files, and the addresses it uses."""
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -21,6 +22,37 @@ ETCD_URL = "http://127.0.0.1:23790"
 ETCD_PEER_URL = "http://127.0.0.1:23800"
 
 API_URL = f"https://{NODE_IP}:{API_PORT}"
+
+
+@dataclass(frozen=True)
+class Worker:
+    """One of the further nodes, node1 to node8."""
+
+    number: int
+
+    @classmethod
+    def named(cls, name: str) -> "Worker":
+        """Raises ValueError for any other name."""
+        if not re.fullmatch("node[1-8]", name):
+            raise ValueError(name)
+        return cls(int(name[-1]))
+
+    @property
+    def name(self) -> str:
+        return f"node{self.number}"
+
+    @property
+    def label(self) -> str:
+        """The name of its network namespace, its link and its cgroup."""
+        return f"metisfl-{self.name}"
+
+    @property
+    def address(self) -> str:
+        return f"10.88.0.{1 + self.number}"
+
+    @property
+    def pod_cidr(self) -> str:
+        return f"10.88.{100 + self.number}.0/24"
 
 
 @dataclass(frozen=True)
@@ -96,6 +128,14 @@ class Home:
     @property
     def base_image(self) -> Path:
         return self.root / "base"
+
+    @property
+    def workers(self) -> Path:
+        return self.root / "nodes"
+
+    def of(self, worker: Worker | None) -> "Home":
+        """The folder for the containers, pods and settings of a further node, or of the first one for None."""
+        return Home(self.workers / worker.name) if worker else self
 
     def kubeconfig(self, user: str = "admin") -> Path:
         return self.root / f"{user}.kubeconfig"

@@ -2,14 +2,15 @@
 
 import fcntl
 import shutil
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 
-from _cluster import binaries, components, dns, housekeeping, machine, network, node, pki, volumes
-from _cluster.api import Api
+from _cluster import binaries, components, dns, housekeeping, machine, network, node, pki, volumes, workers
+from _cluster.api import Api, Object
 from _cluster.errors import ClusterError
-from _cluster.home import API_PORT, NODE, NODE_IP, Home
+from _cluster.home import API_PORT, NODE, NODE_IP, Home, Worker
 from _cluster.processes import Command, Processes, kill_matching
 from _cluster.shell import run, say, step, wait_until
 
@@ -65,6 +66,7 @@ def down(home: Home) -> None:
         return
     with exclusively(home):
         processes = Processes(home)
+        _remove_workers(home, workers.existing(home))
         _delete_pods(home, processes)
         for names in _STOP_ORDER:
             if "containerd" in names and processes.running("containerd"):
@@ -77,6 +79,54 @@ def down(home: Home) -> None:
         for folder in (home.etcd, home.kubelet, home.volumes, home.pod_addresses, home.hosts.parent, home.run):
             shutil.rmtree(folder, ignore_errors=True)
         say("the cluster is down")
+
+
+def nodes_up(home: Home, wanted: Sequence[Worker]) -> None:
+    """Create, connect and start further nodes, and wait until they are ready. After a failure, no new one is left."""
+    machine.require_suitable_machine()
+    with exclusively(home):
+        processes = Processes(home)
+        version = binaries.installed(home)
+        if not (version and processes.running("apiserver")):
+            raise ClusterError("the cluster does not run: start it with `hack/cluster up`")
+        api = Api.of(home)
+        new = [worker for worker in wanted if worker not in workers.existing(home)]
+        try:
+            with step(f"starting {', '.join(worker.name for worker in wanted)}"):
+                for worker in wanted:
+                    workers.power_on(home, worker, version)
+                for name in (worker.name for worker in wanted):
+                    wait_until(partial(node_ready, api, name), f"{name} ready, see {processes.log(name)}", 120)
+        except BaseException:
+            _remove_workers(home, new)
+            raise
+
+
+def change_nodes(home: Home, action: str, chosen: Sequence[Worker]) -> None:
+    """Cut the link or the power of further nodes, or remove them. `action` is cut-link, cut-power or remove."""
+    machine.require_suitable_machine()
+    with exclusively(home):
+        if action == "remove":
+            _remove_workers(home, chosen)
+            return
+        for worker in chosen:
+            if worker not in workers.existing(home):
+                raise ClusterError(f"there is no {worker.name}: create it with `hack/cluster node up {worker.name}`")
+            if action == "cut-link":
+                workers.cut_link(worker)
+            else:
+                workers.power_off(home, worker)
+
+
+def _remove_workers(home: Home, chosen: Sequence[Worker]) -> None:
+    """Remove further nodes from this machine and, if the API server answers, from the cluster with their pods."""
+    for worker in chosen:
+        workers.remove(home, worker)
+        with suppress(ClusterError):
+            api = Api.of(home)
+            api.delete(f"/api/v1/nodes/{worker.name}")
+            # Kubernetes would take a minute to notice that they have no node.
+            _delete(api, api.items(f"/api/v1/pods?fieldSelector=spec.nodeName={worker.name}"), grace_seconds=0)
 
 
 def status(home: Home) -> bool:
@@ -92,12 +142,14 @@ def status(home: Home) -> bool:
         print(f"{name:20} {state}")
     ready = states.get("apiserver") is not None and node_ready(Api.of(home))
     print(f"{'node ' + NODE:20} {'ready' if ready else 'NOT READY'}")
+    for worker in workers.existing(home):
+        print(f"{'node ' + worker.name:20} {'ready' if node_ready(Api.of(home), worker.name) else 'NOT READY'}")
     return ready and None not in states.values()
 
 
-def node_ready(api: Api) -> bool:
+def node_ready(api: Api, name: str = NODE) -> bool:
     try:
-        conditions = api.get(f"/api/v1/nodes/{NODE}")["status"].get("conditions", ())
+        conditions = api.get(f"/api/v1/nodes/{name}")["status"].get("conditions", ())
     except ClusterError:
         return False
     return any(entry["type"] == "Ready" and entry["status"] == "True" for entry in conditions)
@@ -172,15 +224,19 @@ def _delete_pods(home: Home, processes: Processes) -> None:
     processes.stop(("controller-manager", "scheduler"))
     try:
         pods = api.items("/api/v1/pods")
-        for pod in pods:
-            metadata = pod["metadata"]
-            path = f"/api/v1/namespaces/{metadata['namespace']}/pods/{metadata['name']}"
-            api.delete(path, {"gracePeriodSeconds": 1})
+        _delete(api, pods, grace_seconds=1)
         if pods:
             with step(f"ending {len(pods)} pods"):
                 wait_until(lambda: not api.items("/api/v1/pods"), "all pods gone", _POD_SECONDS)
     except ClusterError as error:
         say(f"not all pods stopped; killing them ({error})")
+
+
+def _delete(api: Api, pods: Sequence[Object], grace_seconds: int) -> None:
+    for pod in pods:
+        metadata = pod["metadata"]
+        path = f"/api/v1/namespaces/{metadata['namespace']}/pods/{metadata['name']}"
+        api.delete(path, {"gracePeriodSeconds": grace_seconds})
 
 
 def _unmount(home: Home) -> None:

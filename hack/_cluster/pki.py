@@ -2,11 +2,11 @@
 
 import json
 import secrets
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from _cluster.home import API_SERVICE_IP, API_URL, CONTEXT, NODE, NODE_IP, Home
+from _cluster.home import API_SERVICE_IP, API_URL, CONTEXT, NODE, NODE_IP, Home, Worker
 from _cluster.shell import run
 
 _DAYS = "3650"
@@ -43,16 +43,23 @@ def create(home: Home) -> None:
         run("openssl", "genrsa", "-out", home.pki / "sa.key", "2048")
     tokens = _tokens(home)
     for user in USERS:
-        _write_private(
-            home.kubeconfig(user.file), kubeconfig(API_URL, home.pki / "ca.crt", user.file, tokens[user.file])
-        )
+        config = kubeconfig(API_URL, home.pki / "ca.crt", user.file, {"token": tokens[user.file]})
+        _write_private(home.kubeconfig(user.file), config)
+
+
+def create_for_worker(home: Home, worker: Worker) -> None:
+    """Make a further node's certificate and kubeconfig. A new token would need a restart of the API server."""
+    name = worker.name
+    _certificate(home.pki, name, f"/O=system:nodes/CN=system:node:{name}", (name,), (worker.address,))
+    credentials = {"client-certificate": f"{home.pki}/{name}.crt", "client-key": f"{home.pki}/{name}.key"}
+    _write_private(home.of(worker).kubeconfig("kubelet"), kubeconfig(API_URL, home.pki / "ca.crt", name, credentials))
 
 
 def admin_token(home: Home) -> str:
     return _tokens(home)["admin"]
 
 
-def kubeconfig(server: str, authority: Path, user: str, token: str) -> str:
+def kubeconfig(server: str, authority: Path, user: str, credentials: Mapping[str, str]) -> str:
     """A kubeconfig with one cluster, one user and one context."""
     return json.dumps(
         {
@@ -60,7 +67,7 @@ def kubeconfig(server: str, authority: Path, user: str, token: str) -> str:
             "kind": "Config",
             "current-context": CONTEXT,
             "clusters": [{"name": CONTEXT, "cluster": {"server": server, "certificate-authority": str(authority)}}],
-            "users": [{"name": user, "user": {"token": token}}],
+            "users": [{"name": user, "user": dict(credentials)}],
             "contexts": [{"name": CONTEXT, "context": {"cluster": CONTEXT, "user": user}}],
         },
         indent=2,

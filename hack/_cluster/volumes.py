@@ -1,6 +1,7 @@
-"""The default StorageClass and its volumes: folders on the node, always some of them free.
+"""The default StorageClass and its volumes: folders on this machine, always some of them free.
 
-They are of type `local`, which honours a pod's fsGroup; `hostPath` does not.
+They are of type `local`, which honours a pod's fsGroup; `hostPath` does not. Every node can mount them, like network
+storage.
 """
 
 import shutil
@@ -11,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from _cluster.api import Api
-from _cluster.home import NODE, Home
+from _cluster.home import Home
 
 CLASS = "standard"
 FREE = 16
@@ -67,8 +68,8 @@ def plan(volumes: Iterable[dict[str, Any]]) -> Plan:
 
 
 def volume(name: str, folder: Path) -> dict[str, Any]:
-    """A PersistentVolume over a folder of this node."""
-    here = {"key": "kubernetes.io/hostname", "operator": "In", "values": [NODE]}
+    """A PersistentVolume over a folder of this machine."""
+    anywhere = {"key": "kubernetes.io/hostname", "operator": "Exists"}
     return {
         "apiVersion": "v1",
         "kind": "PersistentVolume",
@@ -79,6 +80,6 @@ def volume(name: str, folder: Path) -> dict[str, Any]:
             "storageClassName": CLASS,
             "persistentVolumeReclaimPolicy": "Retain",
             "local": {"path": str(folder)},
-            "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [here]}]}},
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [anywhere]}]}},
         },
     }
