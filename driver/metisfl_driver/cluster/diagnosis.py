@@ -11,6 +11,7 @@ from metisfl.api import FederationDocument, LearnerDocument
 from metisfl.display.work import work_text
 from metisfl.exits import POLICY_REFUSAL, UNUSABLE_DATA
 from metisfl.text import shortened
+from metisfl_driver.cluster import operator_state
 from metisfl_driver.cluster.formatting import condition, details, holds, other_manager, since, state_loss
 
 Json = Mapping[str, Any]
@@ -47,6 +48,8 @@ ADVICE: Mapping[str, str] = {
     "Evicted": "raise the request and the limit of the resource that the message names, such as ephemeral-storage; "
     "if the pod was preempted, set priorityClassName",
     "RejectedByNode": "correct what the message names, or ask whoever manages the node and its device plugins",
+    "NodeLost": "unless the pod is being replaced, bring the node back, or make sure that it is off and release its "
+    "pods: docs/operations/alerts.md#a-node-is-lost",
     "PodNotReady": "check the node or the readiness gate that the message names",
     "NotTerminated": "check the node or the finalizer that the message names; if the node is gone for good, delete it",
     "SandboxFailed": "check runtimeClassName, or ask whoever manages the network of the pod's node",
@@ -112,15 +115,20 @@ class ClusterFindings:
     unread: Sequence[str] = field(default_factory=tuple)
     groups: Sequence[Json] = ()
     """The federations behind its aggregators."""
+    operators: Sequence[Json] | None = None
+    """The operator's Deployments; None if they are not known."""
 
 
 def diagnosis(found: ClusterFindings, now: datetime) -> list[str]:
     """Return the lines of `metisfl describe`: the state, the problems, what to do, and the details behind them."""
-    lines = [*details(found.federation), ""]
+    lines = operator_state.staleness(found.federation, found.operators, found.document, now)
+    lines += [*details(found.federation), ""]
     groups = _relevant_groups(found)
     if problems := _all_problems(found, groups):
         lines += ["What is wrong:", *_indented(problems), ""]
     advice = [line for findings in (found, *groups) for line in _advice(findings)]
+    if operator_state.is_absent(found.operators):
+        advice = [*operator_state.advice(found.operators), *advice]
     if advice:
         lines += ["What to do:", *_indented(dict.fromkeys(advice)), ""]
 
@@ -142,7 +150,8 @@ def _indented(lines: Iterable[str]) -> list[str]:
 def _relevant_groups(found: ClusterFindings) -> list[ClusterFindings]:
     """Return the groups, except those that are only suspended because their parent waits."""
     parent_waits = holds(found.federation, "Queued") or holds(found.federation, "Suspended")
-    return [ClusterFindings(group) for group in found.groups if not (parent_waits and holds(group, "Suspended"))]
+    groups = (group for group in found.groups if not (parent_waits and holds(group, "Suspended")))
+    return [ClusterFindings(group, operators=found.operators) for group in groups]
 
 
 def _all_problems(found: ClusterFindings, groups: Sequence[ClusterFindings]) -> list[str]:
@@ -188,23 +197,21 @@ def _is_unprocessed(found: ClusterFindings) -> bool:
 
 
 def _problems(found: ClusterFindings) -> list[str]:
-    """Return a line for each problem of one federation. Conditions with the same message share a line."""
+    """Return a line for each problem of one federation. A message that another one quotes gets none."""
     if _is_unprocessed(found):
         return ["The operator has not processed this federation: it is not running, or does not serve this namespace."]
-    by_message: dict[str, str] = {}
+    lines: list[str] = []
     for problem in _conditions_with_problems(found):
-        by_message.setdefault(problem["message"], f"{problem['reason']}: {problem['message']}")
-    return list(by_message.values())
+        if not any(line.endswith(f" {problem['message']}") for line in lines):
+            lines.append(f"{problem['reason']}: {problem['message']}")
+    return lines
 
 
 def _advice(found: ClusterFindings) -> list[str]:
     """Return what the user can do about a federation's problems, as one line for each cause."""
     metadata = found.federation["metadata"]
     if _is_unprocessed(found):
-        return [
-            "kubectl get pods -A -l app.kubernetes.io/name=metisfl-operator",
-            "metisfl install | kubectl apply -f -",
-        ]
+        return operator_state.advice(found.operators)
     if state_loss(found.federation):
         return [ADVICE["StateLost"]]
     if holds(found.federation, "Suspended"):
@@ -253,7 +260,7 @@ def _pod_lines(pods: Iterable[Json], now: datetime) -> list[str]:
         containers = status.get("containerStatuses", [])
         restarts = sum(container.get("restartCount", 0) for container in containers)
         words = [
-            _pod_state(status),
+            _pod_state(pod),
             f"{restarts} restarts" if restarts else "",
             since(pod["metadata"].get("creationTimestamp"), now),
         ]
@@ -261,11 +268,17 @@ def _pod_lines(pods: Iterable[Json], now: datetime) -> list[str]:
     return lines
 
 
-def _pod_state(status: Json) -> str:
+def _pod_state(pod: Json) -> str:
     """Return a short text for a pod's status: "ready", what a container is waiting for, or else the phase."""
+    status = pod.get("status", {})
     containers = status.get("containerStatuses", [])
+    node = pod.get("spec", {}).get("nodeName")
+    on_node = f" on node {node}" if node else ""
+    if "deletionTimestamp" in pod["metadata"]:
+        return f"being deleted{on_node}"
     if containers and all(container.get("ready") for container in containers):
-        return "ready"
+        # The states of the containers stay as a lost node has last reported them.
+        return f"not ready{on_node}" if condition(pod, "Ready").get("status") == "False" else "ready"
     phase: str = status.get("phase", "Pending")
     return _init_state(status) or _first_container_reason(containers) or phase
 

@@ -11,6 +11,7 @@ from metisfl.spec import API_GROUP, API_VERSION, PLURAL
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
 from metisfl_driver.cluster.field_managers import taken_over
 from metisfl_driver.cluster.formatting import condition, holds, state_loss
+from metisfl_driver.cluster.operator_state import SELECTOR
 
 _GROUP = f"/apis/{API_GROUP}/{API_VERSION}"
 _TAKE_OVER_ATTEMPTS = 5
@@ -178,6 +179,15 @@ def pods(cluster: Cluster, name: str) -> list[Json]:
     path = f"/api/v1/namespaces/{cluster.namespace}/pods"
     items: list[Json] = cluster.get(path, {"labelSelector": f"{LABEL_FEDERATION}={name}"})["items"]
     return sorted(items, key=lambda pod: str(pod["metadata"]["name"]))
+
+
+def operators(cluster: Cluster) -> list[Json] | None:
+    """The operator's Deployments in all namespaces, or None if they cannot be listed, as for most users."""
+    try:
+        items: list[Json] = cluster.get("/apis/apps/v1/deployments", {"labelSelector": SELECTOR})["items"]
+    except ClusterError:
+        return None
+    return items
 
 
 def events(cluster: Cluster, name: str) -> list[Json]:

@@ -94,6 +94,7 @@ class ClusterRun(Run):
             document=document,
             unread=unread,
             groups=read_or_default("groups", lambda: federations.groups(cluster, resource), no_objects),
+            operators=None if formatting.other_manager(resource) else federations.operators(cluster),
         )
         return diagnosis(findings, datetime.now(UTC))
 

@@ -189,12 +189,55 @@ def test_groups_behind_aggregators_are_named_with_their_problems(server: ApiServ
     assert f"What to do:\n  {ADVICE['ImagePullFailed']}\n" in output
 
 
-def test_a_federation_that_nobody_looked_at_points_to_the_operator() -> None:
+def operator_with(ready: int) -> dict[str, Any]:
+    return {"metadata": {"name": "fl", "namespace": "ops"}, "status": {"readyReplicas": ready}}
+
+
+@pytest.mark.parametrize(
+    ("operators", "advice"),
+    [
+        (None, "ask the cluster's administrator"),
+        ([], "install the operator"),
+        ([operator_with(0)], "kubectl describe deployment fl -n ops"),
+        ([operator_with(1)], "kubectl logs deploy/fl -n ops"),
+    ],
+)
+def test_a_federation_that_nobody_looked_at_points_to_the_operator(operators: Any, advice: str) -> None:
     found = federation()
     del found["status"]
-    text = "\n".join(diagnosis(ClusterFindings(found), NOW))
+    text = "\n".join(diagnosis(ClusterFindings(found, operators=operators), NOW))
     assert "The operator has not processed this federation" in text
-    assert "metisfl install" in text
+    assert text.count(advice) == 1
+    assert "metisfl install" not in text
+
+
+@pytest.mark.parametrize(
+    ("operators", "connected", "number", "written", "first_words"),
+    [
+        ([operator_with(0)], 1, 3, "09:57:00", "No operator is running"),
+        (None, 0, 3, "09:57:00", "The operator has not caught up"),
+        (None, 1, 9, "09:57:00", "The operator has not caught up"),
+        (None, 1, 4, "09:59:55", "digits: Training"),
+        ([operator_with(1)], 1, 3, "09:57:00", "digits: Training"),
+    ],
+)
+def test_an_old_status_is_not_shown_as_current(operators, connected, number, written, first_words) -> None:
+    found = federation(SERVING, TRAINING)
+    found["status"]["learners"]["ready"] = 1
+    found["metadata"]["managedFields"] = [{"time": f"2024-05-01T{written}Z", "fieldsV1": {"f:status": {}}}]
+    now = document(current_round=number, learners=[learner("silo-0")] * connected)
+    first, second, *_ = diagnosis(ClusterFindings(found, document=now, operators=operators), NOW)
+    assert first.startswith(first_words)
+    if "operator" in first_words:
+        assert first.endswith("It was written 3 min ago.")
+        assert second == f"The controller now reports Training, round {number}, {connected} connected"
+
+
+@pytest.mark.parametrize(("meta", "state"), [({}, "not ready"), ({"deletionTimestamp": "soon"}, "being deleted")])
+def test_a_pod_on_a_lost_node_is_not_called_ready(meta: dict[str, str], state: str) -> None:
+    status = {"conditions": [{"type": "Ready", "status": "False"}], "containerStatuses": [{"ready": True}]}
+    pod = {"metadata": {"name": "digits-a-0", **meta}, "spec": {"nodeName": "n1"}, "status": status}
+    assert f"  digits-a-0: {state} on node n1" in diagnosis(ClusterFindings(federation(), pods=[pod]), NOW)
 
 
 def test_a_suspended_federation_is_resumed_and_a_complete_one_is_well() -> None:
