@@ -34,7 +34,7 @@ unexport PYTHONDONTWRITEBYTECODE
 CODE   := core analytics operator controller_service learner_image driver site_service simulation cli benchmarks tests examples hack/_cluster hack/cluster hack/images hack/release hack/docs_links.py hack/requirements hack/torch-index hack/check-python hack/_generate hack/manifests hack/dashboards hack/chart-readme hack/api-docs hack/settings-docs hack/site-docs hack/command-docs hack/metrics-docs hack/pod-schema hack/image-packages hack/python-docs hack/compatibility-docs hack/screenshots hack/_coverage hack/line-coverage
 
 .DEFAULT_GOAL := help
-.PHONY: help venv run apiserver kernels test first-checks quick-unit quick-processes test-full lint lint-macos format unit adapters main-adapters jax-adapter keras-adapter flower-adapter tracking frameworks examples ray extended processes processes-together processes-alone outcomes slow-outcomes slow slow-share coverage earlier-xgboost oldest-kubernetes newest-python lowest-versions integration charts browser e2e e2e-together e2e-alone e2e-manual kind images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
+.PHONY: help venv run apiserver kernels test first-checks quick-unit quick-processes test-full lint lint-macos format unit adapters main-adapters jax-adapter keras-adapter flower-adapter tracking frameworks examples ray extended processes processes-together processes-alone outcomes slow-outcomes slow slow-share coverage earlier-xgboost oldest-kubernetes newest-python lowest-versions integration charts browser e2e e2e-together e2e-alone e2e-manual e2e-nodes kind images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
 
 ##@ Everyday
 
@@ -133,6 +133,10 @@ e2e-alone: $(READY)
 # The manual's commands for clusters. They are slow, so only hack/kind and test-full run them.
 e2e-manual: $(READY)
 	$(PYTEST) -m slow tests/cluster/federations/test_commands_in_docs.py
+
+# The same holds for most tests of lost nodes.
+e2e-nodes: $(READY)
+	$(PYTEST) -m slow tests/cluster/federations/test_lost_nodes.py
 
 COMMIT ?= $(shell git rev-parse HEAD)
 
@@ -260,7 +264,7 @@ apiserver:
 kernels: $(if $(wildcard $(READY)),$(READY),$(CONTROLLER)) ## Compile the aggregation kernels, which the first test would otherwise do
 	$(BIN)/python -c "from tests.support.kernels import compile_once; compile_once()"
 
-cluster-up: ## Start a single-node Kubernetes (Debian, root, no Docker)
+cluster-up: ## Start a Kubernetes (Debian, root, no Docker)
 	hack/cluster up
 
 cluster-down: ## Stop it

@@ -53,6 +53,9 @@ commonAnnotations: {}
 
 # Number of the operator's pods. They elect a leader, and the others take over if it fails.
 replicas: 1
+# The Deployment's strategy. By default, a new pod starts before the old one stops, and only one of them acts. With
+# `rbac.create: false` it is `Recreate`, which starts no pod while an old one is on a lost node.
+strategy: {}
 
 # Log format of the operator and of the pods that it creates: `json` or `text`.
 logFormat: json
@@ -156,7 +159,7 @@ podAnnotations: {}
 podLabels: {}
 # Labels that a node must have to run the operator.
 nodeSelector: {}
-# Node taints that the operator tolerates.
+# Node taints that the operator tolerates. By default, it leaves a lost node after 15 seconds.
 tolerations: []
 # Affinity rules for scheduling the operator. By default, its replicas prefer different nodes.
 affinity: {}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping, Sequence
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
@@ -84,6 +84,12 @@ class ControllerMetrics:
         )
         self._awaited_sites = gauge(
             "metisfl_awaited_sites", "Absent learners of an external group that training is waiting for", "group"
+        )
+        self._awaited_seconds = gauge(
+            "metisfl_awaited_seconds",
+            f"How long the run has been waiting, for each of up to {MAX_WORK_SERIES} absent learners that it needs",
+            "learner",
+            registry=round_registry,
         )
         self._absent = gauge(
             "metisfl_learner_absent",
@@ -188,6 +194,12 @@ class ControllerMetrics:
         self._awaited_sites.clear()
         for group, count in counts.items():
             self._awaited_sites.labels(self._federation, group).set(count)
+
+    def awaited_learners(self, learners: Sequence[str], seconds: float) -> None:
+        """Export the learners that the run has been waiting for. Others lose their series."""
+        self._awaited_seconds.clear()
+        for learner in learners[:MAX_WORK_SERIES]:
+            self._awaited_seconds.labels(self._federation, learner).set(seconds)
 
     def absent_learners(self, learners: Iterable[str]) -> None:
         """Export the learners that are not there. Others lose their series."""

@@ -39,6 +39,7 @@ from metisfl_controller.security.setup import Security
 from metisfl_controller.server.actions import action_routes
 from metisfl_controller.server.call_limits import CallLimits
 from metisfl_controller.server.events import Events
+from metisfl_controller.server.pods import pod_routes
 from metisfl_controller.server.requests import request_routes
 from metisfl_controller.server.rest import build_app
 from metisfl_controller.server.servicer import Servicer
@@ -191,6 +192,7 @@ def _rest_app(conductor: Conductor, security: Security, settings: Settings, even
     app = build_app(view, events, conductor.metrics.registry)
     app.include_router(action_routes(conductor, settings.user_actions))
     app.include_router(security_routes(security))
+    app.include_router(pod_routes(conductor))
     app.include_router(table_routes(conductor.tables, view))
     if view.federation.spec.parent is not None:
         app.include_router(request_routes(conductor))

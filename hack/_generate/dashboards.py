@@ -187,15 +187,19 @@ def _work(title: str, empty: str, *matchers: str) -> Json:
     # Large federations and earlier controllers only name the groups of absent sites.
     groups = f"group by (group) ({ONE.controller('awaited_sites', *matchers)} > 0)"
     unjoined = _labelled(f"{groups} unless on (group) {ONE.controller('learner_absent')}", "learner", "$1", "group")
+    so_far = f"{of_each('work_seconds')} or on (learner) {of_each('awaited_seconds')}"
     columns = [
         Column("Learner"),
         Column("State", f"{states} or group by (learner) ({unjoined})", 80, word_cell(WORK)),
         Column("Activity", width=100),
         Column("Progress", of_each("work_progress_ratio"), 110, BAR_CELL),
-        Column("So far", of_each("work_seconds"), 90, {"unit": "s", "decimals": 1}),
+        Column("So far", so_far, 90, {"unit": "s", "decimals": 1}),
         Column("Left", of_each("work_remaining_seconds"), 90, {"unit": "s", "decimals": 1}),
     ]
-    description = "Absent learners, and work that has lasted a minute. A round with a quorum need not wait for all."
+    description = (
+        "Absent learners, and work that has lasted a minute. A round with a quorum need not wait for all. "
+        "An absent learner has a time if the run waits for it. Its return, or a limit in spec.termination, ends that."
+    )
     return table(title, f"{description} {NOT_IF_SECRET}", columns, empty, order=("-State", "-Left"))
 
 

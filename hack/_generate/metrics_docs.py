@@ -32,6 +32,7 @@ def registries() -> dict[str, CollectorRegistry]:
     controller.evaluators("working", 1)
     controller.awaited_sites({"hospital": 0})
     controller.absent_learners(["a-0"])
+    controller.awaited_learners(["a-0"], 0)
     work = WorkDocument(activity="Training", fraction=0.5, seconds=60, silent_seconds=0, seconds_left=60)
     controller.long_work({"a-0": work})
     controller.privacy(1, 3, incomplete=False)

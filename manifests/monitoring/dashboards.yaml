@@ -212,52 +212,53 @@ data:
     \  \"id\": \"sortBy\",\n     \"options\": {\n      \"sort\": [\n       {\n        \"field\": \"Metric\",\n        \"desc\"\
     : false\n       }\n      ]\n     }\n    }\n   ],\n   \"gridPos\": {\n    \"x\": 0,\n    \"w\": 9,\n    \"h\": 10,\n  \
     \  \"y\": 4\n   }\n  },\n  {\n   \"id\": 7,\n   \"type\": \"table\",\n   \"title\": \"Waiting for\",\n   \"description\"\
-    : \"Absent learners, and work that has lasted a minute. A round with a quorum need not wait for all. Not available if\
-    \ participants are secret.\",\n   \"datasource\": {\n    \"type\": \"prometheus\",\n    \"uid\": \"${datasource}\"\n \
-    \  },\n   \"fieldConfig\": {\n    \"defaults\": {\n     \"unit\": \"none\",\n     \"color\": {\n      \"mode\": \"fixed\"\
-    ,\n      \"fixedColor\": \"text\"\n     },\n     \"noValue\": \"Nobody is reported as absent, or as busy for over a minute\"\
-    ,\n     \"custom\": {\n      \"minWidth\": 70\n     }\n    },\n    \"overrides\": [\n     {\n      \"matcher\": {\n  \
-    \     \"id\": \"byName\",\n       \"options\": \"Learner\"\n      },\n      \"properties\": [\n       {\n        \"id\"\
-    : \"noValue\",\n        \"value\": \"-\"\n       }\n      ]\n     },\n     {\n      \"matcher\": {\n       \"id\": \"\
-    byName\",\n       \"options\": \"State\"\n      },\n      \"properties\": [\n       {\n        \"id\": \"noValue\",\n\
-    \        \"value\": \"-\"\n       },\n       {\n        \"id\": \"custom.width\",\n        \"value\": 80\n       },\n\
-    \       {\n        \"id\": \"mappings\",\n        \"value\": [\n         {\n          \"type\": \"value\",\n         \
-    \ \"options\": {\n           \"0\": {\n            \"text\": \"Working\",\n            \"color\": \"dark-green\"\n   \
-    \        },\n           \"1\": {\n            \"text\": \"Absent\",\n            \"color\": \"dark-orange\"\n        \
-    \   },\n           \"2\": {\n            \"text\": \"Stalled\",\n            \"color\": \"dark-red\"\n           }\n \
-    \         }\n         }\n        ]\n       },\n       {\n        \"id\": \"custom.cellOptions\",\n        \"value\": {\n\
-    \         \"type\": \"color-background\",\n         \"mode\": \"basic\"\n        }\n       }\n      ]\n     },\n     {\n\
-    \      \"matcher\": {\n       \"id\": \"byName\",\n       \"options\": \"Activity\"\n      },\n      \"properties\": [\n\
-    \       {\n        \"id\": \"noValue\",\n        \"value\": \"-\"\n       },\n       {\n        \"id\": \"custom.width\"\
-    ,\n        \"value\": 100\n       }\n      ]\n     },\n     {\n      \"matcher\": {\n       \"id\": \"byName\",\n    \
-    \   \"options\": \"Progress\"\n      },\n      \"properties\": [\n       {\n        \"id\": \"noValue\",\n        \"value\"\
-    : \"-\"\n       },\n       {\n        \"id\": \"custom.width\",\n        \"value\": 110\n       },\n       {\n       \
-    \ \"id\": \"unit\",\n        \"value\": \"percentunit\"\n       },\n       {\n        \"id\": \"min\",\n        \"value\"\
-    : 0\n       },\n       {\n        \"id\": \"max\",\n        \"value\": 1\n       },\n       {\n        \"id\": \"decimals\"\
-    ,\n        \"value\": 0\n       },\n       {\n        \"id\": \"color\",\n        \"value\": {\n         \"mode\": \"\
-    fixed\",\n         \"fixedColor\": \"blue\"\n        }\n       },\n       {\n        \"id\": \"custom.cellOptions\",\n\
-    \        \"value\": {\n         \"type\": \"gauge\",\n         \"mode\": \"basic\",\n         \"valueDisplayMode\": \"\
-    text\"\n        }\n       }\n      ]\n     },\n     {\n      \"matcher\": {\n       \"id\": \"byName\",\n       \"options\"\
-    : \"So far\"\n      },\n      \"properties\": [\n       {\n        \"id\": \"noValue\",\n        \"value\": \"-\"\n  \
-    \     },\n       {\n        \"id\": \"custom.width\",\n        \"value\": 90\n       },\n       {\n        \"id\": \"\
-    unit\",\n        \"value\": \"s\"\n       },\n       {\n        \"id\": \"decimals\",\n        \"value\": 1\n       }\n\
-    \      ]\n     },\n     {\n      \"matcher\": {\n       \"id\": \"byName\",\n       \"options\": \"Left\"\n      },\n\
+    : \"Absent learners, and work that has lasted a minute. A round with a quorum need not wait for all. An absent learner\
+    \ has a time if the run waits for it. Its return, or a limit in spec.termination, ends that. Not available if participants\
+    \ are secret.\",\n   \"datasource\": {\n    \"type\": \"prometheus\",\n    \"uid\": \"${datasource}\"\n   },\n   \"fieldConfig\"\
+    : {\n    \"defaults\": {\n     \"unit\": \"none\",\n     \"color\": {\n      \"mode\": \"fixed\",\n      \"fixedColor\"\
+    : \"text\"\n     },\n     \"noValue\": \"Nobody is reported as absent, or as busy for over a minute\",\n     \"custom\"\
+    : {\n      \"minWidth\": 70\n     }\n    },\n    \"overrides\": [\n     {\n      \"matcher\": {\n       \"id\": \"byName\"\
+    ,\n       \"options\": \"Learner\"\n      },\n      \"properties\": [\n       {\n        \"id\": \"noValue\",\n      \
+    \  \"value\": \"-\"\n       }\n      ]\n     },\n     {\n      \"matcher\": {\n       \"id\": \"byName\",\n       \"options\"\
+    : \"State\"\n      },\n      \"properties\": [\n       {\n        \"id\": \"noValue\",\n        \"value\": \"-\"\n   \
+    \    },\n       {\n        \"id\": \"custom.width\",\n        \"value\": 80\n       },\n       {\n        \"id\": \"mappings\"\
+    ,\n        \"value\": [\n         {\n          \"type\": \"value\",\n          \"options\": {\n           \"0\": {\n \
+    \           \"text\": \"Working\",\n            \"color\": \"dark-green\"\n           },\n           \"1\": {\n      \
+    \      \"text\": \"Absent\",\n            \"color\": \"dark-orange\"\n           },\n           \"2\": {\n           \
+    \ \"text\": \"Stalled\",\n            \"color\": \"dark-red\"\n           }\n          }\n         }\n        ]\n    \
+    \   },\n       {\n        \"id\": \"custom.cellOptions\",\n        \"value\": {\n         \"type\": \"color-background\"\
+    ,\n         \"mode\": \"basic\"\n        }\n       }\n      ]\n     },\n     {\n      \"matcher\": {\n       \"id\": \"\
+    byName\",\n       \"options\": \"Activity\"\n      },\n      \"properties\": [\n       {\n        \"id\": \"noValue\"\
+    ,\n        \"value\": \"-\"\n       },\n       {\n        \"id\": \"custom.width\",\n        \"value\": 100\n       }\n\
+    \      ]\n     },\n     {\n      \"matcher\": {\n       \"id\": \"byName\",\n       \"options\": \"Progress\"\n      },\n\
     \      \"properties\": [\n       {\n        \"id\": \"noValue\",\n        \"value\": \"-\"\n       },\n       {\n    \
-    \    \"id\": \"custom.width\",\n        \"value\": 90\n       },\n       {\n        \"id\": \"unit\",\n        \"value\"\
-    : \"s\"\n       },\n       {\n        \"id\": \"decimals\",\n        \"value\": 1\n       }\n      ]\n     }\n    ]\n\
-    \   },\n   \"options\": {\n    \"cellHeight\": \"sm\"\n   },\n   \"targets\": [\n    {\n     \"refId\": \"A\",\n     \"\
-    datasource\": {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"2 * max\
-    \ by (learner, activity) (metisfl_work_stalled{namespace=\\\"$namespace\\\", federation=\\\"$federation\\\"}) or on (learner)\
-    \ max by (learner, activity) (metisfl_learner_absent{namespace=\\\"$namespace\\\", federation=\\\"$federation\\\"}) or\
-    \ group by (learner) (label_replace(group by (group) (metisfl_awaited_sites{namespace=\\\"$namespace\\\", federation=\\\
-    \"$federation\\\"} > 0) unless on (group) metisfl_learner_absent{namespace=\\\"$namespace\\\", federation=\\\"$federation\\\
-    \"}, \\\"learner\\\", \\\"$1\\\", \\\"group\\\", \\\"(.*)\\\"))\",\n     \"legendFormat\": \"State\",\n     \"instant\"\
-    : true,\n     \"range\": false,\n     \"interval\": \"30s\",\n     \"format\": \"table\"\n    },\n    {\n     \"refId\"\
-    : \"B\",\n     \"datasource\": {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\n     },\n     \"\
-    expr\": \"max by (learner, activity) (metisfl_work_progress_ratio{namespace=\\\"$namespace\\\", federation=\\\"$federation\\\
-    \"})\",\n     \"legendFormat\": \"Progress\",\n     \"instant\": true,\n     \"range\": false,\n     \"interval\": \"\
-    30s\",\n     \"format\": \"table\"\n    },\n    {\n     \"refId\": \"C\",\n     \"datasource\": {\n      \"type\": \"\
-    prometheus\",\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"max by (learner, activity) (metisfl_work_seconds{namespace=\\\
+    \    \"id\": \"custom.width\",\n        \"value\": 110\n       },\n       {\n        \"id\": \"unit\",\n        \"value\"\
+    : \"percentunit\"\n       },\n       {\n        \"id\": \"min\",\n        \"value\": 0\n       },\n       {\n        \"\
+    id\": \"max\",\n        \"value\": 1\n       },\n       {\n        \"id\": \"decimals\",\n        \"value\": 0\n     \
+    \  },\n       {\n        \"id\": \"color\",\n        \"value\": {\n         \"mode\": \"fixed\",\n         \"fixedColor\"\
+    : \"blue\"\n        }\n       },\n       {\n        \"id\": \"custom.cellOptions\",\n        \"value\": {\n         \"\
+    type\": \"gauge\",\n         \"mode\": \"basic\",\n         \"valueDisplayMode\": \"text\"\n        }\n       }\n    \
+    \  ]\n     },\n     {\n      \"matcher\": {\n       \"id\": \"byName\",\n       \"options\": \"So far\"\n      },\n  \
+    \    \"properties\": [\n       {\n        \"id\": \"noValue\",\n        \"value\": \"-\"\n       },\n       {\n      \
+    \  \"id\": \"custom.width\",\n        \"value\": 90\n       },\n       {\n        \"id\": \"unit\",\n        \"value\"\
+    : \"s\"\n       },\n       {\n        \"id\": \"decimals\",\n        \"value\": 1\n       }\n      ]\n     },\n     {\n\
+    \      \"matcher\": {\n       \"id\": \"byName\",\n       \"options\": \"Left\"\n      },\n      \"properties\": [\n \
+    \      {\n        \"id\": \"noValue\",\n        \"value\": \"-\"\n       },\n       {\n        \"id\": \"custom.width\"\
+    ,\n        \"value\": 90\n       },\n       {\n        \"id\": \"unit\",\n        \"value\": \"s\"\n       },\n      \
+    \ {\n        \"id\": \"decimals\",\n        \"value\": 1\n       }\n      ]\n     }\n    ]\n   },\n   \"options\": {\n\
+    \    \"cellHeight\": \"sm\"\n   },\n   \"targets\": [\n    {\n     \"refId\": \"A\",\n     \"datasource\": {\n      \"\
+    type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"2 * max by (learner, activity) (metisfl_work_stalled{namespace=\\\
+    \"$namespace\\\", federation=\\\"$federation\\\"}) or on (learner) max by (learner, activity) (metisfl_learner_absent{namespace=\\\
+    \"$namespace\\\", federation=\\\"$federation\\\"}) or group by (learner) (label_replace(group by (group) (metisfl_awaited_sites{namespace=\\\
+    \"$namespace\\\", federation=\\\"$federation\\\"} > 0) unless on (group) metisfl_learner_absent{namespace=\\\"$namespace\\\
+    \", federation=\\\"$federation\\\"}, \\\"learner\\\", \\\"$1\\\", \\\"group\\\", \\\"(.*)\\\"))\",\n     \"legendFormat\"\
+    : \"State\",\n     \"instant\": true,\n     \"range\": false,\n     \"interval\": \"30s\",\n     \"format\": \"table\"\
+    \n    },\n    {\n     \"refId\": \"B\",\n     \"datasource\": {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\
+    \n     },\n     \"expr\": \"max by (learner, activity) (metisfl_work_progress_ratio{namespace=\\\"$namespace\\\", federation=\\\
+    \"$federation\\\"})\",\n     \"legendFormat\": \"Progress\",\n     \"instant\": true,\n     \"range\": false,\n     \"\
+    interval\": \"30s\",\n     \"format\": \"table\"\n    },\n    {\n     \"refId\": \"C\",\n     \"datasource\": {\n    \
+    \  \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"max by (learner, activity) (metisfl_work_seconds{namespace=\\\
+    \"$namespace\\\", federation=\\\"$federation\\\"}) or on (learner) max by (learner, activity) (metisfl_awaited_seconds{namespace=\\\
     \"$namespace\\\", federation=\\\"$federation\\\"})\",\n     \"legendFormat\": \"So far\",\n     \"instant\": true,\n \
     \    \"range\": false,\n     \"interval\": \"30s\",\n     \"format\": \"table\"\n    },\n    {\n     \"refId\": \"D\"\
     ,\n     \"datasource\": {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\":\
@@ -1202,16 +1203,17 @@ data:
     Metric\",\n        \"desc\": false\n       }\n      ]\n     }\n    }\n   ],\n   \"gridPos\": {\n    \"x\": 0,\n    \"\
     w\": 12,\n    \"h\": 8,\n    \"y\": 4\n   }\n  },\n  {\n   \"id\": 7,\n   \"type\": \"table\",\n   \"title\": \"Current\
     \ work\",\n   \"description\": \"Absent learners, and work that has lasted a minute. A round with a quorum need not wait\
-    \ for all. Not available if participants are secret.\",\n   \"datasource\": {\n    \"type\": \"prometheus\",\n    \"uid\"\
-    : \"${datasource}\"\n   },\n   \"fieldConfig\": {\n    \"defaults\": {\n     \"unit\": \"none\",\n     \"color\": {\n\
-    \      \"mode\": \"fixed\",\n      \"fixedColor\": \"text\"\n     },\n     \"noValue\": \"The learner is not reported\
-    \ as absent, or as busy for over a minute\",\n     \"custom\": {\n      \"minWidth\": 70\n     }\n    },\n    \"overrides\"\
-    : [\n     {\n      \"matcher\": {\n       \"id\": \"byName\",\n       \"options\": \"Learner\"\n      },\n      \"properties\"\
-    : [\n       {\n        \"id\": \"noValue\",\n        \"value\": \"-\"\n       }\n      ]\n     },\n     {\n      \"matcher\"\
-    : {\n       \"id\": \"byName\",\n       \"options\": \"State\"\n      },\n      \"properties\": [\n       {\n        \"\
-    id\": \"noValue\",\n        \"value\": \"-\"\n       },\n       {\n        \"id\": \"custom.width\",\n        \"value\"\
-    : 80\n       },\n       {\n        \"id\": \"mappings\",\n        \"value\": [\n         {\n          \"type\": \"value\"\
-    ,\n          \"options\": {\n           \"0\": {\n            \"text\": \"Working\",\n            \"color\": \"dark-green\"\
+    \ for all. An absent learner has a time if the run waits for it. Its return, or a limit in spec.termination, ends that.\
+    \ Not available if participants are secret.\",\n   \"datasource\": {\n    \"type\": \"prometheus\",\n    \"uid\": \"${datasource}\"\
+    \n   },\n   \"fieldConfig\": {\n    \"defaults\": {\n     \"unit\": \"none\",\n     \"color\": {\n      \"mode\": \"fixed\"\
+    ,\n      \"fixedColor\": \"text\"\n     },\n     \"noValue\": \"The learner is not reported as absent, or as busy for\
+    \ over a minute\",\n     \"custom\": {\n      \"minWidth\": 70\n     }\n    },\n    \"overrides\": [\n     {\n      \"\
+    matcher\": {\n       \"id\": \"byName\",\n       \"options\": \"Learner\"\n      },\n      \"properties\": [\n       {\n\
+    \        \"id\": \"noValue\",\n        \"value\": \"-\"\n       }\n      ]\n     },\n     {\n      \"matcher\": {\n  \
+    \     \"id\": \"byName\",\n       \"options\": \"State\"\n      },\n      \"properties\": [\n       {\n        \"id\"\
+    : \"noValue\",\n        \"value\": \"-\"\n       },\n       {\n        \"id\": \"custom.width\",\n        \"value\": 80\n\
+    \       },\n       {\n        \"id\": \"mappings\",\n        \"value\": [\n         {\n          \"type\": \"value\",\n\
+    \          \"options\": {\n           \"0\": {\n            \"text\": \"Working\",\n            \"color\": \"dark-green\"\
     \n           },\n           \"1\": {\n            \"text\": \"Absent\",\n            \"color\": \"dark-orange\"\n    \
     \       },\n           \"2\": {\n            \"text\": \"Stalled\",\n            \"color\": \"dark-red\"\n           }\n\
     \          }\n         }\n        ]\n       },\n       {\n        \"id\": \"custom.cellOptions\",\n        \"value\":\
@@ -1248,36 +1250,38 @@ data:
     \     \"instant\": true,\n     \"range\": false,\n     \"interval\": \"30s\",\n     \"format\": \"table\"\n    },\n  \
     \  {\n     \"refId\": \"C\",\n     \"datasource\": {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\
     \n     },\n     \"expr\": \"max by (learner, activity) (metisfl_work_seconds{namespace=\\\"$namespace\\\", federation=\\\
-    \"$federation\\\", learner=\\\"$learner\\\"})\",\n     \"legendFormat\": \"So far\",\n     \"instant\": true,\n     \"\
-    range\": false,\n     \"interval\": \"30s\",\n     \"format\": \"table\"\n    },\n    {\n     \"refId\": \"D\",\n    \
-    \ \"datasource\": {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"max\
-    \ by (learner, activity) (metisfl_work_remaining_seconds{namespace=\\\"$namespace\\\", federation=\\\"$federation\\\"\
-    , learner=\\\"$learner\\\"})\",\n     \"legendFormat\": \"Left\",\n     \"instant\": true,\n     \"range\": false,\n \
-    \    \"interval\": \"30s\",\n     \"format\": \"table\"\n    }\n   ],\n   \"transformations\": [\n    {\n     \"id\":\
-    \ \"merge\",\n     \"options\": {}\n    },\n    {\n     \"id\": \"organize\",\n     \"options\": {\n      \"excludeByName\"\
-    : {\n       \"Time\": true\n      },\n      \"indexByName\": {\n       \"learner\": 0,\n       \"Value #A\": 1,\n    \
-    \   \"activity\": 2,\n       \"Value #B\": 3,\n       \"Value #C\": 4,\n       \"Value #D\": 5\n      },\n      \"renameByName\"\
-    : {\n       \"learner\": \"Learner\",\n       \"Value #A\": \"State\",\n       \"activity\": \"Activity\",\n       \"\
-    Value #B\": \"Progress\",\n       \"Value #C\": \"So far\",\n       \"Value #D\": \"Left\"\n      }\n     }\n    },\n\
-    \    {\n     \"id\": \"sortBy\",\n     \"options\": {\n      \"sort\": [\n       {\n        \"field\": \"Left\",\n   \
-    \     \"desc\": true\n       }\n      ]\n     }\n    },\n    {\n     \"id\": \"sortBy\",\n     \"options\": {\n      \"\
-    sort\": [\n       {\n        \"field\": \"State\",\n        \"desc\": true\n       }\n      ]\n     }\n    }\n   ],\n\
-    \   \"gridPos\": {\n    \"x\": 12,\n    \"w\": 12,\n    \"h\": 8,\n    \"y\": 4\n   }\n  },\n  {\n   \"id\": 8,\n   \"\
-    type\": \"timeseries\",\n   \"title\": \"$metric\",\n   \"description\": \"The latest evaluation on this learner's held-out\
-    \ examples, which may be of an earlier version, and the range of all learners that share their metrics.\",\n   \"datasource\"\
-    : {\n    \"type\": \"prometheus\",\n    \"uid\": \"${datasource}\"\n   },\n   \"fieldConfig\": {\n    \"defaults\": {\n\
-    \     \"unit\": \"none\",\n     \"color\": {\n      \"mode\": \"palette-classic\"\n     },\n     \"noValue\": \"No learner\
-    \ has shared its metrics in the chosen period\",\n     \"custom\": {\n      \"lineInterpolation\": \"stepAfter\",\n  \
-    \    \"lineWidth\": 2,\n      \"showPoints\": \"auto\"\n     }\n    },\n    \"overrides\": []\n   },\n   \"options\":\
-    \ {},\n   \"targets\": [\n    {\n     \"refId\": \"A\",\n     \"datasource\": {\n      \"type\": \"prometheus\",\n   \
-    \   \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"min by (metric) (metisfl_learner_metric{namespace=\\\"$namespace\\\
-    \", federation=\\\"$federation\\\", metric=~\\\"$metric\\\"})\",\n     \"legendFormat\": \"Lowest\",\n     \"instant\"\
-    : false,\n     \"range\": true,\n     \"interval\": \"30s\"\n    },\n    {\n     \"refId\": \"B\",\n     \"datasource\"\
-    : {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"max by (metric) (metisfl_learner_metric{namespace=\\\
-    \"$namespace\\\", federation=\\\"$federation\\\", metric=~\\\"$metric\\\"})\",\n     \"legendFormat\": \"Highest\",\n\
-    \     \"instant\": false,\n     \"range\": true,\n     \"interval\": \"30s\"\n    },\n    {\n     \"refId\": \"C\",\n\
-    \     \"datasource\": {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"\
-    max by (metric) (metisfl_learner_metric{namespace=\\\"$namespace\\\", federation=\\\"$federation\\\", learner=\\\"$learner\\\
-    \", metric=~\\\"$metric\\\"})\",\n     \"legendFormat\": \"This learner\",\n     \"instant\": false,\n     \"range\":\
-    \ true,\n     \"interval\": \"30s\"\n    }\n   ],\n   \"repeat\": \"metric\",\n   \"repeatDirection\": \"h\",\n   \"maxPerRow\"\
-    : 3,\n   \"gridPos\": {\n    \"x\": 0,\n    \"w\": 24,\n    \"h\": 7,\n    \"y\": 12\n   }\n  }\n ]\n}\n"
+    \"$federation\\\", learner=\\\"$learner\\\"}) or on (learner) max by (learner, activity) (metisfl_awaited_seconds{namespace=\\\
+    \"$namespace\\\", federation=\\\"$federation\\\", learner=\\\"$learner\\\"})\",\n     \"legendFormat\": \"So far\",\n\
+    \     \"instant\": true,\n     \"range\": false,\n     \"interval\": \"30s\",\n     \"format\": \"table\"\n    },\n  \
+    \  {\n     \"refId\": \"D\",\n     \"datasource\": {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\
+    \n     },\n     \"expr\": \"max by (learner, activity) (metisfl_work_remaining_seconds{namespace=\\\"$namespace\\\", federation=\\\
+    \"$federation\\\", learner=\\\"$learner\\\"})\",\n     \"legendFormat\": \"Left\",\n     \"instant\": true,\n     \"range\"\
+    : false,\n     \"interval\": \"30s\",\n     \"format\": \"table\"\n    }\n   ],\n   \"transformations\": [\n    {\n  \
+    \   \"id\": \"merge\",\n     \"options\": {}\n    },\n    {\n     \"id\": \"organize\",\n     \"options\": {\n      \"\
+    excludeByName\": {\n       \"Time\": true\n      },\n      \"indexByName\": {\n       \"learner\": 0,\n       \"Value\
+    \ #A\": 1,\n       \"activity\": 2,\n       \"Value #B\": 3,\n       \"Value #C\": 4,\n       \"Value #D\": 5\n      },\n\
+    \      \"renameByName\": {\n       \"learner\": \"Learner\",\n       \"Value #A\": \"State\",\n       \"activity\": \"\
+    Activity\",\n       \"Value #B\": \"Progress\",\n       \"Value #C\": \"So far\",\n       \"Value #D\": \"Left\"\n   \
+    \   }\n     }\n    },\n    {\n     \"id\": \"sortBy\",\n     \"options\": {\n      \"sort\": [\n       {\n        \"field\"\
+    : \"Left\",\n        \"desc\": true\n       }\n      ]\n     }\n    },\n    {\n     \"id\": \"sortBy\",\n     \"options\"\
+    : {\n      \"sort\": [\n       {\n        \"field\": \"State\",\n        \"desc\": true\n       }\n      ]\n     }\n \
+    \   }\n   ],\n   \"gridPos\": {\n    \"x\": 12,\n    \"w\": 12,\n    \"h\": 8,\n    \"y\": 4\n   }\n  },\n  {\n   \"id\"\
+    : 8,\n   \"type\": \"timeseries\",\n   \"title\": \"$metric\",\n   \"description\": \"The latest evaluation on this learner's\
+    \ held-out examples, which may be of an earlier version, and the range of all learners that share their metrics.\",\n\
+    \   \"datasource\": {\n    \"type\": \"prometheus\",\n    \"uid\": \"${datasource}\"\n   },\n   \"fieldConfig\": {\n \
+    \   \"defaults\": {\n     \"unit\": \"none\",\n     \"color\": {\n      \"mode\": \"palette-classic\"\n     },\n     \"\
+    noValue\": \"No learner has shared its metrics in the chosen period\",\n     \"custom\": {\n      \"lineInterpolation\"\
+    : \"stepAfter\",\n      \"lineWidth\": 2,\n      \"showPoints\": \"auto\"\n     }\n    },\n    \"overrides\": []\n   },\n\
+    \   \"options\": {},\n   \"targets\": [\n    {\n     \"refId\": \"A\",\n     \"datasource\": {\n      \"type\": \"prometheus\"\
+    ,\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"min by (metric) (metisfl_learner_metric{namespace=\\\"\
+    $namespace\\\", federation=\\\"$federation\\\", metric=~\\\"$metric\\\"})\",\n     \"legendFormat\": \"Lowest\",\n   \
+    \  \"instant\": false,\n     \"range\": true,\n     \"interval\": \"30s\"\n    },\n    {\n     \"refId\": \"B\",\n   \
+    \  \"datasource\": {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"max\
+    \ by (metric) (metisfl_learner_metric{namespace=\\\"$namespace\\\", federation=\\\"$federation\\\", metric=~\\\"$metric\\\
+    \"})\",\n     \"legendFormat\": \"Highest\",\n     \"instant\": false,\n     \"range\": true,\n     \"interval\": \"30s\"\
+    \n    },\n    {\n     \"refId\": \"C\",\n     \"datasource\": {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\
+    \n     },\n     \"expr\": \"max by (metric) (metisfl_learner_metric{namespace=\\\"$namespace\\\", federation=\\\"$federation\\\
+    \", learner=\\\"$learner\\\", metric=~\\\"$metric\\\"})\",\n     \"legendFormat\": \"This learner\",\n     \"instant\"\
+    : false,\n     \"range\": true,\n     \"interval\": \"30s\"\n    }\n   ],\n   \"repeat\": \"metric\",\n   \"repeatDirection\"\
+    : \"h\",\n   \"maxPerRow\": 3,\n   \"gridPos\": {\n    \"x\": 0,\n    \"w\": 24,\n    \"h\": 7,\n    \"y\": 12\n   }\n\
+    \  }\n ]\n}\n"

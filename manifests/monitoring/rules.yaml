@@ -57,10 +57,16 @@ spec:
       annotations:
         description: '`metisfl describe {{ $labels.federation }} -n {{ $labels.federation_namespace }}` says why the controller
           does not run.'
+        reason: '{{ range printf "group by (reason) (metisfl_operator_federation_health{federation_namespace=''%s'', federation=''%s''})"
+          $labels.federation_namespace $labels.federation | query }}{{ .Labels.reason }}{{ end }}'
         runbook_url: docs/reference/alerts.md#metisflcontrollerunavailable
         summary: A federation has no controller
       expr: count_over_time(group by (federation_namespace, federation) ( metisfl_operator_federation_condition{condition="ControllerAvailable",
-        status="False", reason!~"Suspended|Queued|Expired|Failed"} )[15m:1m]) > 10
+        status="False", reason!~"Suspended|Queued|Expired|Failed"} )[15m:1m]) > 10 or count_over_time(group by (federation_namespace,
+        federation) ( metisfl_operator_federation_condition{condition="ControllerAvailable", status="False", reason!~"Suspended|Queued|Failed"}
+        and ignoring (condition) metisfl_operator_federation_condition{condition="Progressing", status="False"} and on (federation_namespace,
+        federation) ( metisfl_operator_federation_rounds{kind="current"} > 0 or metisfl_operator_federation_condition{reason="NodeLost"})
+        )[4m:30s]) > 5
       labels:
         namespace: '{{ $labels.federation_namespace }}'
         severity: warning
@@ -92,8 +98,13 @@ spec:
       annotations:
         description: '`metisfl describe {{ $labels.federation }} -n {{ $labels.federation_namespace }}` lists the learners
           and their problems.'
+        reason: '{{ range printf "group by (reason) (metisfl_operator_federation_health{federation_namespace=''%s'', federation=''%s''})"
+          $labels.federation_namespace $labels.federation | query }}{{ .Labels.reason }}{{ end }}'
         runbook_url: docs/reference/alerts.md#metisfllearnersmissing
         summary: Learners are missing
+        waiting_for: '{{ range printf "metisfl_awaited_seconds{namespace=''%s'', federation=''%s''}" $labels.federation_namespace
+          $labels.federation | query | sortByLabel "learner" }}{{ .Labels.learner }} for {{ humanizeDuration .Value }}; {{
+          end }}'
       expr: count_over_time(group by (federation_namespace, federation) ( metisfl_operator_federation_condition{condition="LearnersReady",
         status="False", reason!~"ScaledDown|Starting|WaitingForSites"} and on (federation_namespace, federation) metisfl_operator_federation_condition{condition="ControllerAvailable",
         status="True"} unless (metisfl_operator_federation_condition{reason=~"SitesAway"} and on (federation_namespace, federation)
@@ -103,7 +114,12 @@ spec:
         status="True"} unless (metisfl_operator_federation_condition{reason=~"WaitingForSites|LearnersMissing"} and on (federation_namespace,
         federation) label_replace(metisfl_awaited_sites > 0, "federation_namespace", "$1", "namespace", "(.*)")) unless on
         (federation_namespace, federation) label_replace(metisfl_work_stalled{activity="Loading"}, "federation_namespace",
-        "$1", "namespace", "(.*)") )[65m:1m]) > 60
+        "$1", "namespace", "(.*)") )[65m:1m]) > 60 or count_over_time(group by (federation_namespace, federation) ( metisfl_operator_federation_condition{condition="LearnersReady",
+        status="False"} and ignoring (condition) metisfl_operator_federation_condition{condition="Progressing", status="False"}
+        and on (federation_namespace, federation) metisfl_operator_federation_condition{condition="ControllerAvailable", status="True"}
+        and on (federation_namespace, federation) ( metisfl_operator_federation_rounds{kind="current"} > 0 or metisfl_operator_federation_condition{reason="NodeLost"})
+        unless (metisfl_operator_federation_condition{reason="LearnerLost"} and on (federation_namespace, federation) label_replace(metisfl_awaited_sites
+        > 0, "federation_namespace", "$1", "namespace", "(.*)")) )[4m:30s]) > 5
       labels:
         namespace: '{{ $labels.federation_namespace }}'
         severity: warning

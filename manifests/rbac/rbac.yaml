@@ -38,6 +38,12 @@ rules:
   verbs:
   - get
   - patch
+- apiGroups:
+  - ''
+  resources:
+  - pods
+  verbs:
+  - list
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -190,6 +196,7 @@ rules:
   - get
   - list
   - watch
+  - delete
 - apiGroups:
   - ''
   resources:

@@ -1,4 +1,4 @@
-"""Requests to the controller's REST API: `GET /v1/federation` and `PUT /v1/instances`."""
+"""Requests to the controller's REST API: `GET /v1/federation`, `PUT /v1/instances` and `PUT /v1/pods`."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ import httpx
 
 from metisfl.api import FederationDocument
 from metisfl.api.client import ControllerClient
+from metisfl.api.pods import PodsReport
 from metisfl.api.transport import HttpTransport, Response, http_client
 from metisfl_operator.names import HTTP_PORT
 
@@ -17,7 +18,7 @@ DEADLINE_SECONDS = 4.0
 
 
 class ControllerApi(Protocol):
-    """A client of controllers. Both methods raise ControllerApiError. `token` is the controller's, if any."""
+    """A client of controllers. All methods raise ControllerApiError. `token` is the controller's, if any."""
 
     def read(self, host: str, token: str | None) -> FederationDocument:
         """The status document of the controller at this address."""
@@ -25,6 +26,10 @@ class ControllerApi(Protocol):
 
     def announce(self, host: str, token: str | None, instances: Mapping[str, str]) -> None:
         """Tell the controller which learner pods exist: UID by learner."""
+        ...
+
+    def report_pods(self, host: str, token: str | None, report: PodsReport) -> None:
+        """Tell the controller which learners fail, and why pods do not run."""
         ...
 
 
@@ -48,6 +53,9 @@ class HttpControllerApi:
 
     def announce(self, host: str, token: str | None, instances: Mapping[str, str]) -> None:
         self._controller(host, token).announce(instances)
+
+    def report_pods(self, host: str, token: str | None, report: PodsReport) -> None:
+        self._controller(host, token).report_pods(report)
 
     def _controller(self, host: str, token: str | None) -> ControllerClient[Response]:
         address = f"[{host}]:{self.port}" if ":" in host else f"{host}:{self.port}"

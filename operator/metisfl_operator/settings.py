@@ -16,14 +16,14 @@ from metisfl.variables import OperatorVariable as Variable
 
 USER = 10001
 PULL_POLICIES = ("Always", "IfNotPresent", "Never")
-TEMPLATE_VERSION = 4
+TEMPLATE_VERSION = 5
 """The version of the pod templates for a federation that starts now. Releases up to 0.5.0 have version 1.
 
 In version 2, the controller is probed more often and can be reached before it is ready, learners request more memory,
 and the files of a plain ConfigMap are in the learners' working directory. A controller with external sites also mounts
 the learners' code. In version 3, learners get the key for the fingerprints of their data, and the controller mounts
 their code even without external sites, in order to keep it. In version 4, learners with their own image are told how
-long to wait for their controller.
+long to wait for their controller. In version 5, the cluster autoscaler may evict a controller.
 """
 KNOWS_SOURCES = 3
 """The first version whose pods know which learners share data, and accept sites that were added with their own."""

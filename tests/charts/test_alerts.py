@@ -55,6 +55,10 @@ def without_controller(reason: str, learners: str = "Starting") -> dict[str, str
     return {"ControllerAvailable": state, "Progressing": state, "LearnersReady": f"False {learners}"}
 
 
+def waiting(reason: str) -> dict[str, str]:
+    return dict.fromkeys(("Progressing", "LearnersReady"), f"False {reason}")
+
+
 def first_round(begins: int, lasts: int, deadline: int) -> dict[str, str]:
     """The controller's series. All times are in minutes."""
     return {
@@ -67,6 +71,8 @@ def first_round(begins: int, lasts: int, deadline: int) -> dict[str, str]:
 FAILED = {"Failed": "True QuorumNotReached", "Progressing": "False Failed", "LearnersReady": "False ScaledDown"}
 STARTING = {"LearnersReady": "False Starting", "Progressing": "True LearnersMissing"}
 AWAITED = {f'metisfl_awaited_sites{{{FEDERATION}, group="west"}}': "1x200"}
+REPORTED = f'{OPERATOR}, federation_namespace="team-a", federation="digits"'
+BEGUN = {f'metisfl_operator_federation_rounds{{{REPORTED}, kind="current"}}': "3x200"}
 AT_WORK = f'{FEDERATION}, learner="west-0", activity="Training"'
 HEALTHY = {
     f"metisfl_work_stalled{{{AT_WORK}}}": "0x200",
@@ -248,6 +254,21 @@ HISTORIES: dict[str, tuple[dict[str, str], dict[str, int]]] = {
         conditions((200, {"LearnersReady": "False OutOfMemory"})) | AWAITED,
         {"MetisflSiteAwaited": 185, "MetisflLearnersMissing": 185},
     ),
+    "a learner's lost node, which holds up the run": (
+        conditions((200, waiting("NodeLost"))),
+        {"MetisflLearnersMissing": 197},
+    ),
+    "a lost node while rounds continue": (
+        conditions((200, {"LearnersReady": "False NodeLost"})),
+        {"MetisflLearnersMissing": 185},
+    ),
+    "a learner that is replaced in time": (conditions((20, {}), (2, waiting("NodeLost")), (178, {})) | BEGUN, {}),
+    "a full quota during a run": (conditions((200, waiting("PodsRejected"))) | BEGUN, {"MetisflLearnersMissing": 197}),
+    "a start that waits for a new node": (conditions((10, waiting("Unschedulable")), (190, {})), {}),
+    "the controller's lost node": (
+        conditions((200, without_controller("NodeLost"))),
+        {"MetisflControllerUnavailable": 197},
+    ),
     "learners that never start": (conditions((200, STARTING)), {"MetisflLearnersMissing": 140}),
     "a failure, and later an outage of the operator": (
         conditions((10, {}), (50, FAILED), (30, None), (110, FAILED)),
@@ -273,6 +294,17 @@ def test_which_alerts_fire_and_for_how_long(tmp_path: Path, history: str) -> Non
     ]
     groups = yaml.safe_load((ROOT / "charts" / "metisfl" / "files" / "alerts.yaml").read_text())["groups"]
     check(tmp_path, groups, [_case(HEALTHY | series, []) | {"promql_expr_test": tests}])
+
+
+def test_the_alert_says_within_five_minutes_whom_a_run_waits_for(tmp_path: Path, groups: list, rules: Rules) -> None:
+    """Kubernetes takes up to a minute to notice the lost node."""
+    series = conditions((1, {}), (199, waiting("NodeLost"))) | {
+        f'metisfl_operator_federation_health{{{REPORTED}, reason="NodeLost"}}': "_ 5x199",
+        f'metisfl_awaited_seconds{{{FEDERATION}, learner="b-0"}}': "0+60x200",
+    }
+    name = "MetisflLearnersMissing"
+    case = _firing(rules[name], series, "4m", *FAULTS[name][2:], reason="NodeLost", waiting_for="b-0 for 4m 0s; ")
+    check(tmp_path, groups, [case])
 
 
 def test_a_release_for_some_namespaces_reads_its_own_operator(tmp_path: Path, render: Render) -> None:
@@ -309,9 +341,10 @@ def check(folder: Path, groups: list[dict[str, Any]], cases: list[dict[str, Any]
 
 
 def _firing(
-    rule: dict[str, Any], changes: dict[str, str], when: str, labels: dict[str, str], description: str
+    rule: dict[str, Any], changes: dict[str, str], when: str, labels: dict[str, str], description: str, **queried: str
 ) -> dict[str, Any]:
-    annotations = {**rule["annotations"], "description": description}
+    annotations = {name: "" if "| query" in text else text for name, text in rule["annotations"].items()}
+    annotations |= {"description": description, **queried}
     expected = [{"exp_labels": {**rule["labels"], **labels}, "exp_annotations": annotations}]
     return _case(HEALTHY | changes, [{"eval_time": when, "alertname": rule["alert"], "exp_alerts": expected}])
 

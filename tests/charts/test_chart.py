@@ -94,10 +94,40 @@ def test_the_crd_can_be_left_to_others(render: Render) -> None:
     assert "CustomResourceDefinition" not in {manifest["kind"] for manifest in render(crds={"enabled": False})}
 
 
+OWN_NODE = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": "zone"}]}}
+
+
+@pytest.mark.parametrize(
+    ("values", "strategy"),
+    [
+        ({}, {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}}),
+        ({"affinity": OWN_NODE}, {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}}),
+        ({"rbac": {"create": False}}, {"type": "Recreate"}),
+        ({"strategy": {"type": "Recreate"}}, {"type": "Recreate"}),
+    ],
+)
+def test_an_upgrade_does_not_wait_for_a_lost_node(render: Render, values: dict, strategy: dict) -> None:
+    assert one(render(**values), "Deployment")["spec"]["strategy"] == strategy
+
+
+@pytest.mark.parametrize(
+    ("given", "added"),
+    [
+        ([], ["unreachable", "not-ready"]),
+        ([{"operator": "Exists", "effect": "NoSchedule"}], ["unreachable", "not-ready"]),
+        ([{"key": "node.kubernetes.io/unreachable", "operator": "Exists"}], ["not-ready"]),
+        ([{"operator": "Exists"}], []),
+    ],
+)
+def test_the_operator_soon_leaves_a_lost_node_unless_told_otherwise(render: Render, given: list, added: list) -> None:
+    soon = {"operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 15}
+    expected = [*given, *({"key": f"node.kubernetes.io/{taint}", **soon} for taint in added)]
+    assert operator_pod(render(tolerations=given))["tolerations"] == expected
+
+
 def test_the_operator_runs_alone_and_restricted(render: Render) -> None:
     deployment = one(render(), "Deployment")["spec"]
     assert deployment["replicas"] == 1
-    assert deployment["strategy"] == {"type": "Recreate"}
     pod = deployment["template"]["spec"]
     (container,) = pod["containers"]
     assert violations(pod) == []
@@ -136,7 +166,7 @@ def test_the_operator_cannot_delete_pods_or_volumes(render: Render) -> None:
         "delete",
     }
     assert ("persistentvolumeclaims", "delete") not in granted
-    assert ("pods", "delete") not in granted
+    assert {verb for resource, verb in granted if resource == "pods"} == {"get", "list", "watch", "delete"}
 
 
 def test_named_namespaces_get_roles_and_no_cluster_role(render: Render) -> None:

@@ -30,6 +30,7 @@ groups:
           description: "Namespace {{ $labels.federation_namespace }} or the operator's Role in it is missing. Its federations are not served."
   # Alerts that read the conditions from the operator also fire without a controller. Several alerts count minutes
   # instead of using `for`, which would start again whenever a crashing pod is briefly up or the operator is replaced.
+  # A pod that holds up a run gets three minutes, once the run has begun or if the pod's node is lost.
   - name: metisfl-federations
     rules:
       - alert: MetisflControllerUnavailable
@@ -37,9 +38,19 @@ groups:
           count_over_time(group by (federation_namespace, federation) (
           metisfl_operator_federation_condition{condition="ControllerAvailable", status="False", reason!~"Suspended|Queued|Expired|Failed"}
           )[15m:1m]) > 10
+          or count_over_time(group by (federation_namespace, federation) (
+          metisfl_operator_federation_condition{condition="ControllerAvailable", status="False", reason!~"Suspended|Queued|Failed"}
+          and ignoring (condition)
+          metisfl_operator_federation_condition{condition="Progressing", status="False"}
+          and on (federation_namespace, federation) (
+          metisfl_operator_federation_rounds{kind="current"} > 0 or metisfl_operator_federation_condition{reason="NodeLost"})
+          )[4m:30s]) > 5
         labels: {severity: warning, namespace: "{{ $labels.federation_namespace }}"}
         annotations:
           summary: A federation has no controller
+          reason: &reason >-
+            {{ range printf "group by (reason) (metisfl_operator_federation_health{federation_namespace='%s', federation='%s'})"
+            $labels.federation_namespace $labels.federation | query }}{{ .Labels.reason }}{{ end }}
           description: "`metisfl describe {{ $labels.federation }} -n {{ $labels.federation_namespace }}` says why the controller does not run."
       - alert: MetisflFederationBlocked
         # Progressing repeats the problems of the controller and the learners, which have their own alerts.
@@ -87,9 +98,25 @@ groups:
           unless on (federation_namespace, federation)
           label_replace(metisfl_work_stalled{activity="Loading"}, "federation_namespace", "$1", "namespace", "(.*)")
           )[65m:1m]) > 60
+          or count_over_time(group by (federation_namespace, federation) (
+          metisfl_operator_federation_condition{condition="LearnersReady", status="False"}
+          and ignoring (condition)
+          metisfl_operator_federation_condition{condition="Progressing", status="False"}
+          and on (federation_namespace, federation)
+          metisfl_operator_federation_condition{condition="ControllerAvailable", status="True"}
+          and on (federation_namespace, federation) (
+          metisfl_operator_federation_rounds{kind="current"} > 0 or metisfl_operator_federation_condition{reason="NodeLost"})
+          unless (metisfl_operator_federation_condition{reason="LearnerLost"}
+          and on (federation_namespace, federation)
+          label_replace(metisfl_awaited_sites > 0, "federation_namespace", "$1", "namespace", "(.*)"))
+          )[4m:30s]) > 5
         labels: {severity: warning, namespace: "{{ $labels.federation_namespace }}"}
         annotations:
           summary: Learners are missing
+          reason: *reason
+          waiting_for: >-
+            {{ range printf "metisfl_awaited_seconds{namespace='%s', federation='%s'}" $labels.federation_namespace
+            $labels.federation | query | sortByLabel "learner" }}{{ .Labels.learner }} for {{ humanizeDuration .Value }}; {{ end }}
           description: "`metisfl describe {{ $labels.federation }} -n {{ $labels.federation_namespace }}` lists the learners and their problems."
       - alert: MetisflRouteNotAccepted
         expr: >-

@@ -872,8 +872,8 @@ spec:
                         description: Time limit for a round. At the deadline, the round closes if a quorum of updates has
                           arrived. Otherwise it gets another attempt, with replacements for the missing learners if there
                           are any. After three attempts the federation fails. The deadline does not run while the quorum needs
-                          external learners that are absent. By default, it is 600 seconds, and is extended for as long as
-                          the quorum needs learners that are working.
+                          absent sites, or pods that cannot run. By default, it is 600 seconds, and is extended for as long
+                          as the quorum needs learners that are working.
                       overSelect:
                         description: 'Number of learners to select in addition to those needed. The round closes as soon as
                           the needed number of updates has arrived; lateUpdates sets what happens to the remaining learners.
@@ -927,8 +927,8 @@ spec:
                         description: Time limit for a round. At the deadline, the round closes if a quorum of updates has
                           arrived. Otherwise it gets another attempt, with replacements for the missing learners if there
                           are any. After three attempts the federation fails. The deadline does not run while the quorum needs
-                          external learners that are absent. By default, it is 600 seconds, and is extended for as long as
-                          the quorum needs learners that are working.
+                          absent sites, or pods that cannot run. By default, it is 600 seconds, and is extended for as long
+                          as the quorum needs learners that are working.
                     type: object
                   asynchronous:
                     description: 'For type Asynchronous: updates are added to the global model as they arrive, one or several
@@ -1590,8 +1590,8 @@ spec:
                     minimum: 1
                     type: integer
                     description: The federation fails if, for this many seconds, too few learners are ready to start a round,
-                      or an open round waits for absent sites. That round is then abandoned. By default, the federation waits
-                      without a time limit.
+                      or an open round waits for absent learners. That round is then abandoned. By default, the federation
+                      waits without a time limit.
                 type: object
                 default:
                   maxRounds: 10

@@ -160,9 +160,10 @@ A key that is there twice could hide the pods from their selector.
 - apiGroups: [""]
   resources: [persistentvolumeclaims]
   verbs: [get, list, watch, create, patch]
+# `delete` is for learners without a volume whose node is lost.
 - apiGroups: [""]
   resources: [pods]
-  verbs: [get, list, watch]
+  verbs: [get, list, watch, delete]
 # To keep the end of learners' logs when their pods are stopped.
 - apiGroups: [""]
   resources: [pods/log]
@@ -188,6 +189,43 @@ A key that is there twice could hide the pods from their selector.
   resources: [leases]
   resourceNames: [{{ include "metisfl.name" . | quote }}]
   verbs: [get, patch]
+# To wait for an operator before 0.5.0, which elects no leader.
+- apiGroups: [""]
+  resources: [pods]
+  verbs: [list]
+{{- end -}}
+
+{{/*
+How the operator's pods are replaced. Recreate would wait for a pod on a lost node, and start no other. It remains
+where the operator may lack the permission to see whether one before 0.5.0 still runs.
+*/}}
+{{- define "metisfl.strategy" -}}
+{{- $needsOwnNode := dig "podAntiAffinity" "requiredDuringSchedulingIgnoredDuringExecution" list (.Values.affinity | default dict) -}}
+{{- if .Values.strategy -}}
+{{ toYaml .Values.strategy }}
+{{- else if not .Values.rbac.create -}}
+type: Recreate
+{{- else -}}
+type: RollingUpdate
+rollingUpdate:
+  maxSurge: {{ if $needsOwnNode }}0{{ else }}1{{ end }}
+  maxUnavailable: {{ if $needsOwnNode }}1{{ else }}0{{ end }}
+{{- end -}}
+{{- end -}}
+
+{{/* The given tolerations. Unless these decide it, the operator leaves a lost node after 15 s instead of five minutes. */}}
+{{- define "metisfl.tolerations" -}}
+{{- $tolerations := .Values.tolerations | default list -}}
+{{- range $taint := list "node.kubernetes.io/unreachable" "node.kubernetes.io/not-ready" -}}
+{{- $isGiven := false -}}
+{{- range $.Values.tolerations -}}
+{{- if and (has (.key | default "") (list "" $taint)) (has (.effect | default "") (list "" "NoExecute")) }}{{ $isGiven = true }}{{ end -}}
+{{- end -}}
+{{- if not $isGiven -}}
+{{- $tolerations = append $tolerations (dict "key" $taint "operator" "Exists" "effect" "NoExecute" "tolerationSeconds" 15) -}}
+{{- end -}}
+{{- end -}}
+{{- toYaml $tolerations -}}
 {{- end -}}
 
 {{/* What federations in a queue need outside of their namespace. */}}

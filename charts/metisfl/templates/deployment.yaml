@@ -11,9 +11,7 @@ metadata:
   {{- include "metisfl.annotations" (list $) }}
 spec:
   replicas: {{ $replicas }}
-  # Operators before 0.5.0 elect no leader, so the pods of two releases must not run at the same time.
-  strategy:
-    type: Recreate
+  strategy: {{- include "metisfl.strategy" . | nindent 4 }}
   selector:
     matchLabels: {{- include "metisfl.selector" . | nindent 6 }}
   template:
@@ -160,9 +158,7 @@ spec:
       {{- with .Values.nodeSelector }}
       nodeSelector: {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      tolerations: {{- include "metisfl.tolerations" . | nindent 8 }}
       {{- if .Values.affinity }}
       affinity: {{- toYaml .Values.affinity | nindent 8 }}
       {{- else if gt $replicas 1 }}

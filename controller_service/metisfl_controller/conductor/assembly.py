@@ -175,7 +175,8 @@ def assemble_conductor(
         clock=clock,
         log=log,
     )
-    tables = TableWork.of(spec, Services(lambda: machine.plan, connections, background, log), privacy)
+    services = Services(lambda: machine.plan, machine.waits_if_absent, connections, background, log)
+    tables = TableWork.of(spec, services, privacy)
     dispatcher = Dispatcher(
         specs=specs,
         machine=machine,

@@ -14,9 +14,10 @@ from __future__ import annotations
 import asyncio
 import time
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import assert_never
 
+from metisfl.api.pods import PodsReport
 from metisfl.federation.terms import required_capabilities
 from metisfl.logs import ContextLogger
 from metisfl.spec import Federation
@@ -36,6 +37,7 @@ from metisfl_controller.conductor.monitoring.active_time import ActiveTime
 from metisfl_controller.conductor.monitoring.gauges import update_gauges, update_learner_metrics, update_model_metrics
 from metisfl_controller.conductor.monitoring.long_work import LongWork
 from metisfl_controller.conductor.monitoring.monitor import Monitor
+from metisfl_controller.conductor.monitoring.wait import Wait
 from metisfl_controller.conductor.privacy.spending import PrivacyAccount
 from metisfl_controller.conductor.requests.round_requests import RoundRequests
 from metisfl_controller.conductor.specs import Specs
@@ -102,6 +104,7 @@ class Conductor:
     # These parts report on the run, and pass its results on.
     monitor: Monitor
     long_work: LongWork
+    wait: Wait = field(default_factory=Wait)
     active_time: ActiveTime
     trackers: Trackers
     delivery: Delivery
@@ -131,6 +134,9 @@ class Conductor:
         last_active_at = time.monotonic()
         while True:
             update_gauges(self.metrics, self.machine, self.connections, ended=self.committed.outcome is not None)
+            awaited = self.machine.awaited
+            self.wait.update(self.clock(), is_waiting=bool(awaited), has_round=self.machine.round is not None)
+            self.metrics.awaited_learners(awaited, self.wait.seconds(self.clock()))
             if not self._waits_for_sites:
                 last_active_at = time.monotonic()
             is_idle = time.monotonic() - last_active_at > IDLE_SECONDS
@@ -285,6 +291,10 @@ class Conductor:
         if members.get(learner).has_left and self.machine.phase is not Phase.ENDED:
             members.put(learner, members.get(learner)._replace(has_left=False, has_declined=False))
             self.events.put(m.PlanChanged(self.specs.latest_plan(self.committed)))
+
+    def note_pods(self, report: PodsReport) -> None:
+        self.wait.reasons = report.reasons
+        self.events.put(m.PodsReported(frozenset(report.failing), frozenset(report.held_up)))
 
     def _save_changes(self) -> None:
         """Begin to store what also changes between commits, such as the warnings, the members and the active time."""

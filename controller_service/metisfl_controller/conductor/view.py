@@ -233,6 +233,7 @@ def _federation_document(
     committed_rounds = committed.latest.version if committed.latest else 0
     state, reason, message = _state(conductor)
     compiling = conductor.compilation.progress
+    awaited = machine.awaited
     return FederationDocument(
         name=conductor.federation.metadata.name,
         uid=conductor.uid,
@@ -267,7 +268,8 @@ def _federation_document(
         bytes_received=conductor.metrics.bytes_received,
         warnings=list(committed.warnings),
         not_joined=_not_joined(conductor, account),
-        awaited=list(machine.awaited),
+        awaited=list(filter(machine.plan.is_site, awaited)),
+        waiting_for=list(awaited),
         start_time=_time(machine.started_at),
         completion_time=_time(outcome.completed_at) if outcome else None,
     )
@@ -341,7 +343,7 @@ def _state_outside_training(conductor: Conductor) -> _State | None:
     tables = conductor.tables
     if (analyses := tables.analyses) is not None:
         if analyses.has_begun:
-            return FederationState.TRAINING, RunReason.ANALYSING, analyses.progress
+            return FederationState.TRAINING, RunReason.ANALYSING, analyses.progress + _wait(conductor)
         return FederationState.WAITING_FOR_LEARNERS, RunReason.LEARNERS_MISSING, analyses.progress + _away(conductor)
     if tables.statistics is not None and tables.statistics.pending:
         return _waiting(conductor, tables.statistics.progress)
@@ -391,12 +393,16 @@ def _state_of_delayed_round(conductor: Conductor, status: RoundStatus) -> _State
 
 
 def _waiting(conductor: Conductor, why: str) -> _State:
-    """Return the state of a federation that waits for learners. Its message names the sites expected back."""
+    """Return the state of a federation that waits for learners. Its message names those expected back."""
+    return FederationState.WAITING_FOR_LEARNERS, RunReason.LEARNERS_MISSING, why + _wait(conductor) + _away(conductor)
+
+
+def _wait(conductor: Conductor) -> str:
+    """Return a remark on the absent learners that the run waits for, to append to a message."""
     members = conductor.committed.members
     expected = [name for name in conductor.machine.awaited if not members.get(name).has_left]
-    if expected:
-        why += f"; waiting for {listed(expected, _MAX_NAMES)}"
-    return FederationState.WAITING_FOR_LEARNERS, RunReason.LEARNERS_MISSING, why + _away(conductor)
+    is_restarted = conductor.committed.incarnation > 1
+    return conductor.wait.text(expected, conductor.machine.plan, conductor.clock(), is_restarted=is_restarted)
 
 
 def _away(conductor: Conductor) -> str:

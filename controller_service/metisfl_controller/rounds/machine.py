@@ -158,8 +158,13 @@ class Machine:
         if self._summing.awaited:
             return self._summing.awaited
         if self.plan.starts_with_all_sites:
-            return [site for site in self._learners.sites.awaited() if site not in self._summing.present]
+            external = filter(self.plan.is_site, self._learners.sites.awaited())
+            return [site for site in external if site not in self._summing.present]
         return ()
+
+    def waits_if_absent(self, learner: str) -> bool:
+        """Whether no deadline limits the wait for this learner while it is absent."""
+        return self._learners.sites.includes(learner) and self.plan.may_return(learner)
 
     @property
     def participants(self) -> Mapping[str, Participant]:
@@ -398,6 +403,8 @@ class Machine:
                 self._evaluate_last(None)
             case Due.COMMIT:
                 self.phase = Phase.COMMITTING
+            case Due.TIMEOUT if self.awaited:
+                self._source.extend(self._now)
             case Due.TIMEOUT if self.plan.waits_for_work and any(self._learners.progress.loading(self._now)):
                 self._source.extend(self._now)
             case Due.TIMEOUT:

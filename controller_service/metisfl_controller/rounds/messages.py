@@ -198,6 +198,15 @@ class PlanChanged:
 
 
 @dataclass(frozen=True)
+class PodsReported:
+    """An operator watches the learners' pods, and tells which learners fail by their own fault."""
+
+    failing: frozenset[str] = frozenset()
+    held_up: frozenset[str] = frozenset()
+    """Aggregators that cannot deliver although they are connected, because their group waits for a pod."""
+
+
+@dataclass(frozen=True)
 class RoundRequested:
     """An aggregator has a model from its parent. An unfinished earlier request is abandoned."""
 
@@ -269,6 +278,7 @@ Event = (
     | Committed
     | AggregationFailed
     | PlanChanged
+    | PodsReported
     | RoundRequested
     | Paused
     | Stopped

@@ -15,6 +15,7 @@ from metisfl.api import ActivityDocument, EvaluationDocument, FederationDocument
 from metisfl.api.access import token_headers
 from metisfl.api.analyses import AnalysesDocument
 from metisfl.api.documents import MAX_ACTIVITIES
+from metisfl.api.pods import PodsReport
 from metisfl.api.requests import EndRequest, RequestedRoundDocument, RoundRequest, TensorsDocument
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.api.transport import ControllerApiError, HttpRequest, Response, StatusError
@@ -114,6 +115,10 @@ class ControllerClient(Generic[R]):
     def announce(self, instances: Mapping[str, str]) -> None:
         """Tell the controller which learner pods exist: UID by learner."""
         self._send_json("PUT", "/v1/instances", dict(instances))
+
+    def report_pods(self, report: PodsReport) -> None:
+        """Tell the controller which learners fail, and why pods do not run. Releases before 0.9.0 answer with 404."""
+        self._send_json("PUT", "/v1/pods", report.model_dump(by_alias=True))
 
     # ---- for aggregators, see `metisfl.api.requests`
 

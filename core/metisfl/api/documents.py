@@ -478,6 +478,7 @@ class FederationDocument(_Document):
     warnings: list[WarningDocument] = Field(default=[], description="Problems so far, oldest first")
     start_time: datetime | None = Field(default=None, description="When the first round began")
     completion_time: datetime | None = Field(default=None, description="When the federation completed or failed")
+    waiting_for: list[str] = Field(default=[], description="All absent learners that the run waits for, also in pods")
 
     @property
     def result_version(self) -> int | None:

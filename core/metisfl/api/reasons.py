@@ -9,7 +9,7 @@ class RunReason(StrEnum):
     """Why a run waits or has ended."""
 
     LEARNERS_MISSING = "LearnersMissing"
-    """Fewer learners are ready than a round needs, or the open round waits for absent sites."""
+    """Fewer learners are ready than a round needs, or the open round waits for absent learners."""
     PAUSED = "Paused"
     """A user has paused the run; the next round begins when it is resumed."""
     DELIVERING_MODEL = "DeliveringModel"

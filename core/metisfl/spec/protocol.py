@@ -52,8 +52,8 @@ class SynchronousSpec(SpecModel):
     round_deadline_seconds: DeadlineSeconds | None = None
     """Time limit for a round. At the deadline, the round closes if a quorum of updates has arrived. Otherwise it gets
     another attempt, with replacements for the missing learners if there are any. After three attempts the federation
-    fails. The deadline does not run while the quorum needs external learners that are absent. By default, it is 600
-    seconds, and is extended for as long as the quorum needs learners that are working."""
+    fails. The deadline does not run while the quorum needs absent sites, or pods that cannot run. By default, it is
+    600 seconds, and is extended for as long as the quorum needs learners that are working."""
 
     over_select: Annotated[int, Field(ge=0, le=10_000)] = 0
     """Number of learners to select in addition to those needed. The round closes as soon as the needed number of
@@ -89,8 +89,8 @@ class SemiSynchronousSpec(SpecModel):
     round_deadline_seconds: DeadlineSeconds | None = None
     """Time limit for a round. At the deadline, the round closes if a quorum of updates has arrived. Otherwise it gets
     another attempt, with replacements for the missing learners if there are any. After three attempts the federation
-    fails. The deadline does not run while the quorum needs external learners that are absent. By default, it is 600
-    seconds, and is extended for as long as the quorum needs learners that are working."""
+    fails. The deadline does not run while the quorum needs absent sites, or pods that cannot run. By default, it is
+    600 seconds, and is extended for as long as the quorum needs learners that are working."""
 
 
 class StalenessSpec(SpecModel):

@@ -86,7 +86,7 @@ class TerminationSpec(SpecModel):
 
     too_few_learners_seconds: Annotated[int, Field(ge=1, le=31_536_000)] | None = None
     """The federation fails if, for this many seconds, too few learners are ready to start a round, or an open round
-    waits for absent sites. That round is then abandoned. By default, the federation waits without a time limit."""
+    waits for absent learners. That round is then abandoned. By default, the federation waits without a time limit."""
 
 
 ENDS_BY_METRIC = has("termination.targetMetric") | has("termination.plateau")

@@ -38,6 +38,12 @@ rules:
   verbs:
   - get
   - patch
+- apiGroups:
+  - ''
+  resources:
+  - pods
+  verbs:
+  - list
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -190,6 +196,7 @@ rules:
   - get
   - list
   - watch
+  - delete
 - apiGroups:
   - ''
   resources:
@@ -395,7 +402,10 @@ metadata:
 spec:
   replicas: 1
   strategy:
-    type: Recreate
+    type: RollingUpdate
+    rollingUpdate:
+      maxSurge: 1
+      maxUnavailable: 0
   selector:
     matchLabels:
       app.kubernetes.io/name: metisfl-operator
@@ -497,6 +507,15 @@ spec:
       volumes:
       - name: scratch
         emptyDir: {}
+      tolerations:
+      - effect: NoExecute
+        key: node.kubernetes.io/unreachable
+        operator: Exists
+        tolerationSeconds: 15
+      - effect: NoExecute
+        key: node.kubernetes.io/not-ready
+        operator: Exists
+        tolerationSeconds: 15
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

@@ -79,7 +79,7 @@ class Kube(Protocol):
 
     def create(self, manifest: Manifest) -> Manifest: ...
 
-    def delete(self, manifest: Manifest) -> None: ...
+    def delete(self, manifest: Manifest, *, force: bool = False) -> None: ...
 
 
 @dataclass(frozen=True)
@@ -178,10 +178,15 @@ class KubeClient:
     def create(self, manifest: Manifest) -> Manifest:
         return self._call("post", self._path(manifest["kind"], manifest["metadata"]["namespace"]), body=manifest)
 
-    def delete(self, manifest: Manifest) -> None:
-        """Delete this object, but not a later one with the same name. Does nothing if it no longer exists."""
+    def delete(self, manifest: Manifest, *, force: bool = False) -> None:
+        """Delete this object, but not a later one with the same name. Does nothing if it no longer exists.
+
+        With `force`, a pod is removed at once, without its node's confirmation.
+        """
         meta = manifest["metadata"]
-        options = {"preconditions": {"uid": meta["uid"]}, "propagationPolicy": "Background"}
+        options: Manifest = {"preconditions": {"uid": meta["uid"]}, "propagationPolicy": "Background"}
+        if force:
+            options["gracePeriodSeconds"] = 0
         try:
             self._call("delete", self._path(manifest["kind"], meta["namespace"], meta["name"]), body=options)
         except KubeError as error:

@@ -1,11 +1,12 @@
-"""Tells controllers which pods exist. Each pod may enrol once for its learner's certificate."""
+"""Tells controllers which pods exist, and how they are. Each pod may enrol once for its learner's certificate."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from metisfl.api.transport import ControllerApiError
+from metisfl.api.pods import PodsReport
+from metisfl.api.transport import ControllerApiError, StatusError
 from metisfl.spec import KIND
 from metisfl_operator import names
 from metisfl_operator.controller_api import ControllerApi
@@ -43,6 +44,7 @@ class Announcements:
 
     controllers: ControllerApi
     _announced: dict[str, tuple[int, dict[str, str]]] = field(default_factory=dict)
+    _reported: dict[str, tuple[int, PodsReport]] = field(default_factory=dict)
 
     def announce(self, owner: Owner, observed: Observed) -> str:
         """Tell the controller which learner pods exist, if it responds and does not know yet.
@@ -61,6 +63,23 @@ class Announcements:
         except ControllerApiError as error:
             return str(error)
         self._announced[owner.uid] = announcement
+        return ""
+
+    def report(self, owner: Owner, observed: Observed, report: PodsReport) -> str:
+        """Like `announce`, for the report on the pods."""
+        if observed.address is None or observed.document is None:
+            self._reported.pop(owner.uid, None)
+            return ""
+        current = (observed.document.incarnation, report)
+        if self._reported.get(owner.uid) == current:
+            return ""
+        try:
+            self.controllers.report_pods(observed.address, observed.token, report)
+        except ControllerApiError as error:
+            is_earlier_release = isinstance(error, StatusError) and error.status == 404
+            if not is_earlier_release:
+                return str(error)
+        self._reported[owner.uid] = current
         return ""
 
 

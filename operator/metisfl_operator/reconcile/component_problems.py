@@ -9,6 +9,7 @@ from metisfl_operator import names
 from metisfl_operator.reconcile import pods
 from metisfl_operator.reconcile.evictions import all_removals, recent_removals, repeated_evictions
 from metisfl_operator.reconcile.family import group_problems
+from metisfl_operator.reconcile.lost_nodes import with_outlook
 from metisfl_operator.reconcile.problem import Problem
 from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.reconcile.situation import Situation
@@ -43,7 +44,8 @@ def component_problems(situation: Situation, component: str, *, evaluators: bool
         is_evaluator = _group_of(pod) in evaluator_groups
         if is_evaluator != evaluators:
             continue
-        problem = evictions_by_pod.get(pods.name_of(pod))
+        problem = None if learner in connected else pods.lost_node(pod, situation.now)
+        problem = problem or evictions_by_pod.get(pods.name_of(pod))
         if problem is None and learner not in connected:
             problem = (
                 pods.pod_problem(pod, observed.events_of(pod))
@@ -52,7 +54,7 @@ def component_problems(situation: Situation, component: str, *, evaluators: bool
             )
         if problem:
             learners_with_problems.add(learner)
-        problems.append(problem)
+            problems.append(with_outlook(problem, pod, situation))
 
     # Add the problems of StatefulSets and groups.
     explained = {problem.subject for problem in problems if problem}
@@ -127,8 +129,8 @@ def _group_of(manifest: Manifest) -> str:
 
 
 def first(problems: list[Problem]) -> Problem | None:
-    """Return the problem to report, which is the first one, or None if there is none.
+    """Return the problem to report, or None if there is none.
 
-    One is enough, because all pods of a group usually have the same problem.
+    One is enough, because all pods of a group usually have the same problem. A lost node may cause the others.
     """
-    return problems[0] if problems else None
+    return min(problems, key=lambda problem: problem.reason is not Reason.NODE_LOST, default=None)

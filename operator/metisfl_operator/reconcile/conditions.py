@@ -224,6 +224,8 @@ def _progressing(situation: Situation, controller: Judgement, learners: Judgemen
         if controller.reason == Reason.STARTING:
             return Judgement(True, Reason.WAITING_FOR_CONTROLLER, controller.message)
         return Judgement(False, controller.reason, controller.message)
+    if document.waiting_for and learners.reason not in _NO_PROBLEM:
+        return Judgement(False, learners.reason, f"{document.message}; {learners.message}")
     learners_block_start = document.state in _BEFORE_TRAINING and learners.reason not in _NO_PROBLEM
     if learners.reason == Reason.EVICTED or learners_block_start:
         return Judgement(False, learners.reason, learners.message)

@@ -4,6 +4,7 @@ Pure."""
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 from datetime import datetime, timedelta
 
 from metisfl.text import plural, shortened
@@ -45,6 +46,14 @@ def repeated_evictions(situation: Situation) -> list[Problem]:
     if situation.previous.start_time:
         return []
     return _removals(situation, Reason.EVICTED, since=None, least=_REPEATED)
+
+
+def evicted_for_their_usage(situation: Situation) -> set[str]:
+    """The names of the pods among `repeated_evictions` that their nodes have evicted, as for using too much disk. A
+    pod that is preempted is not at fault."""
+    events = [event for event in situation.observed.pod_warnings if event.get("reason") == "Evicted"]
+    without_preemptions = replace(situation, observed=replace(situation.observed, pod_warnings=events))
+    return {eviction.subject for eviction in repeated_evictions(without_preemptions)}
 
 
 def recent_removals(situation: Situation) -> list[Problem]:

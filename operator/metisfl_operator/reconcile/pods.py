@@ -18,6 +18,8 @@ from metisfl_operator.resources.metadata import Manifest
 
 # Any other reason for which a container waits is an error.
 _USUAL_WAITS = (None, "ContainerCreating", "PodInitializing", "CrashLoopBackOff", "ContainerStatusUnknown")
+# After a node has restarted, it reports an exit code for the containers that it no longer finds.
+_ENDED_WITH_NODE = ("Unknown", "ContainerStatusUnknown")
 _IMAGE_ERRORS = re.compile("Image|RegistryUnavailable|SignatureValidationFailed")
 # Events that explain why a container has not been created.
 _SETUP_EVENTS = {
@@ -91,6 +93,43 @@ def pod_problem(pod: Manifest, events: Iterable[Manifest] = ()) -> Problem | Non
     return None
 
 
+def lost_node(pod: Manifest, now: datetime) -> Problem | None:
+    """Return a problem if a pod's node is lost, also after the pod's eviction. Its other problems are then outdated."""
+    lost_at = node_lost_at(pod, now)
+    if lost_at is None:
+        return None
+    words = f"node {pod['spec'].get('nodeName')} is lost (noticed at {lost_at:%Y-%m-%d %H:%M} UTC)"
+    return _problem_of(pod, Reason.NODE_LOST, words)
+
+
+def node_lost_at(pod: Manifest, now: datetime) -> datetime | None:
+    """Return when Kubernetes noticed that a pod's node is lost, or None if nothing shows that it is.
+
+    Only the pod is read, because an operator for some namespaces may not read nodes. The node controller marks a pod as
+    not ready, but cannot update the containers' conditions. A pod that was not ready before shows nothing until its
+    eviction.
+    """
+    readiness = _condition(pod, "Ready")
+    is_marked = readiness.get("status") == "False" and not readiness.get("message")
+    if is_marked and _condition(pod, "ContainersReady").get("status") == "True":
+        return _changed_at(readiness, pod)
+    disruption = _condition(pod, "DisruptionTarget")
+    # Other taints evict pods too, but their nodes end them in time.
+    is_evicted = disruption.get("reason") == "DeletionByTaintManager" and not pod["metadata"].get("finalizers")
+    if is_evicted and _is_overdue(pod, now):
+        return _changed_at(disruption, pod)
+    return None
+
+
+def _is_overdue(pod: Manifest, now: datetime) -> bool:
+    deleted_by = pod["metadata"].get("deletionTimestamp")
+    return deleted_by is not None and now > datetime.fromisoformat(deleted_by) + _LOST_AFTER
+
+
+def _changed_at(condition: Manifest, pod: Manifest) -> datetime:
+    return datetime.fromisoformat(condition.get("lastTransitionTime") or pod["metadata"]["creationTimestamp"])
+
+
 def not_scheduled(pod: Manifest, now: datetime) -> Problem | None:
     """Return a problem if a pod has waited too long for a scheduling gate, or for a scheduler to consider it.
 
@@ -116,10 +155,9 @@ def not_terminated(pod: Manifest, now: datetime) -> Problem | None:
 
     Its StatefulSet waits for it, and reports no error.
     """
-    meta = pod["metadata"]
-    if "deletionTimestamp" not in meta or now <= datetime.fromisoformat(meta["deletionTimestamp"]) + _LOST_AFTER:
+    if not _is_overdue(pod, now):
         return None
-    if finalizers := meta.get("finalizers"):
+    if finalizers := pod["metadata"].get("finalizers"):
         return _problem_of(pod, Reason.NOT_TERMINATED, f"its deletion waits for {', '.join(finalizers)}")
     return _problem_of(pod, Reason.NOT_TERMINATED, f"node {pod.get('spec', {}).get('nodeName')} does not end it")
 
@@ -148,8 +186,7 @@ def _node_problem(pod: Manifest) -> Problem | None:
         return _problem_of(pod, Reason.REJECTED_BY_NODE, f"{reason}: {message}")
     readiness = _condition(pod, "Ready")
     if readiness.get("status") == "False" and _condition(pod, "ContainersReady").get("status") == "True":
-        silence = f"its node does not report; see: kubectl describe node {pod.get('spec', {}).get('nodeName', '')}"
-        return _problem_of(pod, Reason.POD_NOT_READY, readiness.get("message") or silence)
+        return _problem_of(pod, Reason.POD_NOT_READY, readiness.get("message") or "its node does not report")
     return None
 
 
@@ -183,7 +220,7 @@ def _container_status_problem(pod: Manifest, status: Manifest, exit_reason: Reas
         return _problem_of(pod, wait_reason, f"image {status.get('image', '')}: {words}")
 
     termination = status.get("state", {}).get("terminated") or status.get("lastState", {}).get("terminated")
-    if not termination or termination.get("exitCode") == 0:
+    if not termination or termination.get("exitCode") == 0 or termination.get("reason") in _ENDED_WITH_NODE:
         return None
     code = int(termination.get("exitCode", 1))
     words = _last_output(termination.get("message") or "")

@@ -35,10 +35,12 @@ from metisfl_operator.reconcile.kueue import stopping
 from metisfl_operator.reconcile.kueue.admission import wait_for_quota
 from metisfl_operator.reconcile.kueue.blocked import while_blocked
 from metisfl_operator.reconcile.lifecycle import Lifecycle, with_default_ttl
+from metisfl_operator.reconcile.lost_nodes import replace_lost_learners
 from metisfl_operator.reconcile.lost_state import detect_lost_state, is_loss_accepted, start_over
 from metisfl_operator.reconcile.normalized import NormalizedObjects
 from metisfl_operator.reconcile.observe import Observed, observe, read_status
 from metisfl_operator.reconcile.ownership import take_over, with_identity
+from metisfl_operator.reconcile.pods_report import pods_report
 from metisfl_operator.reconcile.problem import Judgement, Problem
 from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.reconcile.reporting import write_status
@@ -167,7 +169,18 @@ class Reconciler:
         situation = check_prerequisites(self.kube, situation)
         situation = self._assign_partitions(situation)
         situation = wait_for_quota(self.kube, situation, self.settings)
-        return self._apply_desired(situation)
+        situation = self._apply_desired(situation)
+        replace_lost_learners(self.kube, situation)
+        self._report_pods(situation)
+        return situation
+
+    def _report_pods(self, situation: Situation) -> None:
+        """Tell a running controller whom it should wait for."""
+        owner = situation.owner
+        if not situation.stage.learners_run:
+            return
+        if error := self._announcements.report(owner, situation.observed, pods_report(situation)):
+            log.warning("%s/%s: pods were not reported: %s", owner.namespace, owner.name, error)
 
     def _assign_partitions(self, situation: Situation) -> Situation:
         """Read and extend the partition plan. An unreadable one is not replaced, as that could reassign the data."""

@@ -21,6 +21,9 @@ EARLIER_TOKEN = "earlier-token"
 """File with the API token of the federation that provides the initial model."""
 
 _TOKEN = f"{pod.ACCESS_DIRECTORY}/{TOKEN_FILE}"
+_SAFE_TO_EVICT = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes"
+"""Without this annotation, an emptyDir would keep the node of a finished federation. While the federation runs, its
+disruption budget protects the pod."""
 _GRACE_SECONDS = 60
 _START_SECONDS = 300
 """The time that a controller has to start. It first compiles kernels, which takes time on a busy node."""
@@ -43,6 +46,8 @@ def controller_set(
     annotations = {CONFIG_ANNOTATION: digest(startup_settings), **edition.annotations}
     container = _container(owner, federation, settings, edition)
     volumes = _volumes(owner, federation, settings, edition)
+    if settings.template_version >= 5 and _SAFE_TO_EVICT not in spec.controller.pod_annotations:
+        annotations[_SAFE_TO_EVICT] = ",".join(volume["name"] for volume in volumes if "emptyDir" in volume)
     sidecars = [aggregator(owner, federation, spec.parent, settings, _TOKEN)] if spec.parent else []
     pod_spec = pod.pod_spec(container, volumes, _GRACE_SECONDS, settings.run_as_user, *sidecars)
     return {

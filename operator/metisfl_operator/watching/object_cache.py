@@ -166,8 +166,8 @@ class ObjectCache:
     def create(self, manifest: Manifest) -> Manifest:
         return self._keep(manifest["kind"], self.server.create(manifest))
 
-    def delete(self, manifest: Manifest) -> None:
-        self.server.delete(manifest)
+    def delete(self, manifest: Manifest, *, force: bool = False) -> None:
+        self.server.delete(manifest, force=force)
         self._forget(manifest)
 
     # ---- memory

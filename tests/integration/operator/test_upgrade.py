@@ -183,3 +183,7 @@ def test_an_upgrade_from_a_release_changes_no_pod(helm, namespace, tmp_path, rel
         wanted = {"own:1", *(f"example.test/team/metisfl-{role}:9.0.0" for role in ROLES[1:])}
         eventually(lambda: images(space) == wanted, "the new images, also behind aggregators")
     assert "forbidden" not in new.log.read_text().lower()
+    deployment = f"/apis/apps/v1/namespaces/{space.name}/deployments/metisfl"
+    assert server.request("GET", deployment)["spec"]["strategy"]["type"] == "RollingUpdate"
+    helm.rollback("metisfl")
+    assert server.request("GET", deployment)["spec"]["strategy"] == {"type": "Recreate"}

@@ -38,5 +38,8 @@ class Training:
     def announce(self, host: str, token: str | None, instances: Mapping[str, str]) -> None:
         pass
 
+    def report_pods(self, host: str, token: str | None, report: object) -> None:
+        pass
+
 
 runtime.HttpControllerApi.create = Training  # type: ignore[method-assign,assignment]

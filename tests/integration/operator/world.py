@@ -9,6 +9,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from metisfl.api import FederationDocument, FederationState, LearnerDocument
+from metisfl.api.pods import PodsReport
 from metisfl.api.transport import ControllerApiError
 from metisfl_operator.reconcile.reconciler import Reconciler
 
@@ -34,6 +35,7 @@ class Controller:
     document: FederationDocument | None = None
 
     announced: dict[str, str] = field(default_factory=dict)
+    report: PodsReport | None = None
 
     def read(self, host: str, token: str | None) -> FederationDocument:
         assert host.startswith("10.97."), "asked at the Service's address"
@@ -46,6 +48,9 @@ class Controller:
         assert host.startswith("10.97.")
         assert token
         self.announced = dict(instances)
+
+    def report_pods(self, host: str, token: str | None, report: PodsReport) -> None:
+        self.report = report
 
     def says(self, state: FederationState, connected: tuple[str, ...] = LEARNERS, **fields: Any) -> None:
         learners = [

@@ -258,7 +258,7 @@ async def test_the_statistics_of_an_asynchronous_run_wait_for_a_late_site(tmp_pa
     async with federation_of(tmp_path, 2, TABLE, **spec) as (start, get):
         first = start(0)
         waiting = "collecting statistics: 1 of 2 learners have read their tables; waiting for late-0"
-        await until(lambda: get("federation"), accept=lambda status: status["message"] == waiting)
+        await until(lambda: get("federation"), accept=lambda status: status["message"].startswith(f"{waiting} since "))
         await asyncio.gather(first, start(1, group="late"))
         assert_statistics(await get("statistics"), range(2))
 

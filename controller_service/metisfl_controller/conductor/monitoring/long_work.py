@@ -121,7 +121,7 @@ class LongWork:
     def _end_if_loading_hangs(self, now: float) -> None:
         """Fail a run that lacks a learner whose loading hangs. Sites are awaited for as long as they take."""
         plan = self.machine.plan
-        if self.machine.phase not in (Phase.GATHERING, Phase.BETWEEN) or self.machine.paused or plan.on_request:
+        if self.machine.paused or plan.on_request:
             return
         registry = self.connections.registry
         spec = registry.sources.spec
@@ -132,5 +132,12 @@ class LongWork:
             for name, work in self.connections.progress.busy()
             if work.activity == LearnerActivity.LOADING and now >= work.hangs_at and group_of(name) in own_groups
         ]
-        if hanging and sum(group.size for group in groups) - len(hanging) < plan.min_learners:
+        if not hanging:
+            return
+        if self.machine.phase in (Phase.GATHERING, Phase.BETWEEN):
+            is_needed = sum(group.size for group in groups) - len(hanging) < plan.min_learners
+        else:
+            awaited = self.machine.awaited
+            is_needed = bool(awaited) and set(awaited) <= set(hanging)
+        if is_needed:
             self.connections.handle(m.Concluded(False, RunReason.TOO_FEW_LEARNERS, "too few learners became ready"))

@@ -63,6 +63,7 @@ class Statistics(SumsHost[Question]):
         self.document: StatisticsDocument | None = None
         self._upgraded = SumRounds(
             self._plan_of_upgraded,
+            services.waits_if_absent,
             lambda: set(filter(self._is_upgraded, self._joined())),
             lambda _, stored: self._save(_UPGRADED, stored),
             self._log,

@@ -29,7 +29,7 @@ def spec_of(**fields):
 
 def services_of(spec):
     connections = Mock(registry=Registry(Sources.on_one_machine(spec), lease_seconds=20))
-    return Services(lambda: Mock(on_request=False, min_contributors=None), connections, Mock(), Mock())
+    return Services(lambda: Mock(on_request=False, min_contributors=None), Mock(), connections, Mock(), Mock())
 
 
 def warned(committed):

@@ -1,4 +1,4 @@
-"""A federation waits for external sites, and not for its own learners, on fake time. Lines are Script's."""
+"""A federation waits for external sites and for pods, and not for other learners, on fake time. Lines are Script's."""
 
 import pytest
 
@@ -63,6 +63,43 @@ def test_an_own_learner_fails_the_round_once_no_site_is_awaited(study):
     f.ready("west-0")
     f.uploads("west-0")
     assert passes(f, 3)[-1] == "Failed: QuorumNotReached at 0"
+
+
+PODS = ("a-0", "b-0")
+
+
+@pytest.mark.parametrize("absence", [m.LearnerLost, m.LearnerDisconnected])
+@pytest.mark.parametrize("protocol", [{}, {"buffering": Buffering.of(AsynchronousSpec())}])
+def test_a_run_waits_for_pods_once_an_operator_reports_on_them(study, absence, protocol):
+    f = study(PODS, external_groups=frozenset(), **protocol)
+    f.do(m.PodsReported())
+    for learner in PODS:
+        f.do(absence(learner))
+    passes(f, 50)
+    assert (f.end, list(f.machine.awaited)) == (None, list(PODS))
+    f.ready(*PODS)
+    assert any(line.startswith("commit 1") for line in f.uploads(*PODS))
+
+
+def test_a_learner_that_crashes_in_every_training_fails_the_run(study):
+    f = study(PODS, external_groups=frozenset())
+    f.do(m.PodsReported(failing=frozenset({"b-0"})))
+    f.uploads("a-0")
+    for _ in range(3):
+        f.lost("b-0")
+        f.after(DEADLINE / 2)
+        f.ready("b-0")
+        ending = f.after(DEADLINE / 2)
+    assert ending[-1] == "Failed: QuorumNotReached at 0"
+
+
+def test_a_round_waits_for_a_connected_aggregator_whose_group_is_held_up(study):
+    f = study(PODS, external_groups=frozenset())
+    f.uploads("a-0")
+    f.do(m.PodsReported(held_up=frozenset({"b-0"})))
+    assert (passes(f, 50), list(f.machine.awaited)) == ([], ["b-0"])
+    f.do(m.PodsReported())
+    assert f.uploads("b-0")[-1] == "commit 1 of a-0 b-0"
 
 
 def test_a_round_with_a_quorum_does_not_wait(study):

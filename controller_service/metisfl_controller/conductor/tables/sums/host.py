@@ -29,6 +29,7 @@ class Services(NamedTuple):
     """What the conductor provides for the sums."""
 
     plan: Callable[[], Plan]
+    waits_if_absent: Callable[[str], bool]
     connections: Connections
     background: Background
     log: ContextLogger
@@ -41,10 +42,10 @@ class SumsHost(ABC, Generic[Q]):
     """Whether a group keeps a total after its aggregator has fetched it."""
 
     def __init__(self, services: Services) -> None:
-        self._plan, self._connections, self._background, self._log = services
+        self._plan, waits_if_absent, self._connections, self._background, self._log = services
         self._committed = self._connections.committed
         streams = SumStreams(self._connections.progress, self._connections.clock)
-        self.rounds = SumRounds(self._plan, self._joined, self._save, self._log, streams)
+        self.rounds = SumRounds(self._plan, waits_if_absent, self._joined, self._save, self._log, streams)
         self._summing = asyncio.Lock()
         self._asking: asyncio.Task[None] | None = None
         self._requested: dict[str, asyncio.Task[Summands | SumError | None]] = {}

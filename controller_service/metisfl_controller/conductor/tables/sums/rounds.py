@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import math
 from collections.abc import Awaitable, Callable, Set
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -44,16 +43,6 @@ class Quorum:
 NO_QUORUM = Quorum(frozenset(), 0)
 
 
-def _patience_seconds(plan: Plan, missing: Set[str]) -> float:
-    """Return how many seconds to wait for the `missing` contributors.
-
-    If all of them are sites that may return, only the spec's `termination` limits the wait.
-    """
-    if all(plan.is_site(learner) and plan.may_return(learner) for learner in missing):
-        return math.inf
-    return MAX_ATTEMPTS * plan.round_deadline
-
-
 def _grace_seconds(plan: Plan, eligible: Set[str] | None, joined: Set[str], present: Set[str]) -> float:
     """Return how long to wait for further learners once enough are present. If `eligible` is None, all may answer."""
     expected = plan.expected_learners if eligible is None else len(eligible)
@@ -69,6 +58,9 @@ class SumRounds:
     """Computes a federation's sums one at a time. Only the contributors of one sum take part in the next."""
 
     plan: Callable[[], Plan]
+    waits_if_absent: Callable[[str], bool]
+    """Whether only the spec's `termination` limits the wait for a learner."""
+
     joined: Callable[[], Set[str]]
     """The learners that train and have a lease. Without a stream, they are still reading their data."""
 
@@ -92,8 +84,7 @@ class SumRounds:
     @property
     def awaited(self) -> tuple[str, ...]:
         """The absent sites without which the next sum cannot begin."""
-        plan = self.plan()
-        return tuple(by_number(name for name in self._missing if plan.is_site(name) and plan.may_return(name)))
+        return tuple(by_number(filter(self.waits_if_absent, self._missing)))
 
     @property
     def _unjoined_sites(self) -> Set[str]:
@@ -232,6 +223,7 @@ class SumRounds:
             if waits_for_loading:
                 began_at = now
 
+            is_late = now - began_at > MAX_ATTEMPTS * plan.round_deadline
             has_enough = len(present) >= self._needed_contributors(question, least) and not self._unjoined_sites
             if has_enough:
                 if enough_since is None:
@@ -239,7 +231,7 @@ class SumRounds:
                 is_grace_over = now - enough_since >= _grace_seconds(plan, eligible, joined, present)
                 if is_grace_over and not (waits_for_loading and plan.starts_with_all_sites):
                     return present
-            elif eligible is not None and now - began_at > _patience_seconds(plan, eligible - present):
+            elif eligible is not None and is_late and not all(map(self.waits_if_absent, eligible - present)):
                 missing = ", ".join(by_number(eligible - present))
                 raise SumError(f"learners that answered an earlier query have not returned: {missing}")
             else:

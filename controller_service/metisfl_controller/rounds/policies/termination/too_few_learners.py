@@ -34,7 +34,7 @@ class TooFewLearners:
             return None
 
         if awaited:
-            message = f"for {self.seconds:g} seconds too few sites were there; missing: {listed(awaited)}"
+            message = f"for {self.seconds:g} seconds too few learners were there; missing: {listed(awaited)}"
             return Conclusion(RunReason.TOO_FEW_LEARNERS, message, complete=False)
         ready_in_words = f": {', '.join(by_number(ready))}" if ready else ""
         return Conclusion(

@@ -1,0 +1,24 @@
+"""The route on which the operator reports the learners' pods."""
+
+from __future__ import annotations
+
+from fastapi import APIRouter, Response
+
+from metisfl.api.pods import PodsReport
+from metisfl_controller.conductor.conductor import Conductor
+
+
+def pod_routes(conductor: Conductor) -> APIRouter:
+    routes = APIRouter()
+
+    @routes.put(
+        "/v1/pods",
+        summary="The operator reports which learners fail, and why pods do not run",
+        status_code=204,
+        responses={400: {"description": "The body is not text"}},
+    )
+    async def pods(report: PodsReport) -> Response:
+        conductor.note_pods(report)
+        return Response(status_code=204)
+
+    return routes
