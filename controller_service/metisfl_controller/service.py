@@ -192,7 +192,7 @@ def _rest_app(conductor: Conductor, security: Security, settings: Settings, even
     app = build_app(view, events, conductor.metrics.registry)
     app.include_router(action_routes(conductor, settings.user_actions))
     app.include_router(security_routes(security))
-    app.include_router(pod_routes(conductor))
+    app.include_router(pod_routes(conductor.note_pods))
     app.include_router(table_routes(conductor.tables, view))
     if view.federation.spec.parent is not None:
         app.include_router(request_routes(conductor))

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from fastapi import APIRouter, Response
 
 from metisfl.api.pods import PodsReport
-from metisfl_controller.conductor.conductor import Conductor
 
 
-def pod_routes(conductor: Conductor) -> APIRouter:
+def pod_routes(note: Callable[[PodsReport], None]) -> APIRouter:
     routes = APIRouter()
 
     @routes.put(
@@ -18,7 +19,7 @@ def pod_routes(conductor: Conductor) -> APIRouter:
         responses={400: {"description": "The body is not text"}},
     )
     async def pods(report: PodsReport) -> Response:
-        conductor.note_pods(report)
+        note(report)
         return Response(status_code=204)
 
     return routes
