@@ -81,7 +81,7 @@ def test_every_alert_says_what_it_means(render: Render) -> None:
     alerts = [rule for group in rules["groups"] for rule in group["rules"]]
     assert len({alert["alert"] for alert in alerts}) == len(alerts) >= 6
     for alert in alerts:
-        assert alert["annotations"].keys() == {"summary", "description", "runbook_url"}
+        assert alert["annotations"].keys() - {"reason", "waiting_for"} == {"summary", "description", "runbook_url"}
         assert alert["labels"]["severity"] == "warning", "kube-prometheus-stack mutes info"
 
 

@@ -65,7 +65,7 @@ def with_outlook(problem: Problem, pod: Manifest, situation: Situation) -> Probl
 
 def _obstacle(pod: Manifest, situation: Situation) -> str:
     """Return why a pod must not be replaced while it may still run, or an empty string."""
-    if any(volume.keys().isdisjoint(_VOLUMES_OF_THE_POD) for volume in pod["spec"].get("volumes", ())):
+    if any(volume.keys().isdisjoint(_VOLUMES_OF_THE_POD) for volume in pod["spec"]["volumes"]):
         return "the pod has a volume"
     if not situation.federation.spec.security.tls.enabled:
         return "without TLS, the controller could not tell the pod from a replacement"

@@ -30,7 +30,7 @@ EVENT_SECONDS = 15.0
 DELETED_SECONDS = 600.0
 """How long a deletion is remembered. No request takes that long."""
 
-_SCHEDULING = ("nodeName", "schedulerName", "schedulingGates")
+_POD_FIELDS = ("nodeName", "schedulerName", "schedulingGates", "volumes")
 
 
 class _Deletion(NamedTuple):
@@ -270,7 +270,7 @@ def _without_unused_fields(kind: str, found: Manifest) -> Manifest:
     """The object without fields that reconciling does not need, as there may be thousands of pods."""
     meta = {key: value for key, value in found["metadata"].items() if key != "managedFields"}
     if kind == "Pod":
-        found = {**found, "spec": {key: value for key, value in found.get("spec", {}).items() if key in _SCHEDULING}}
+        found = {**found, "spec": {key: value for key, value in found.get("spec", {}).items() if key in _POD_FIELDS}}
     elif kind == WORKLOAD:
         found = {}  # Its changes cause a pass, which reads it from the server.
     return {**found, "kind": kind, "metadata": meta}

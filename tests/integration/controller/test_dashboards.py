@@ -276,6 +276,7 @@ def test_a_long_round_shows_whom_it_waits_for_and_the_result_outlasts_the_contro
     work = WorkDocument(activity="Training", fraction=0.75, seconds=8100, silent_seconds=1, seconds_left=2700)
     controller.long_work({"a-0": work}, stalled_members=["b-0/learners-1"])
     controller.absent_learners(["west-0"])
+    controller.awaited_learners(["west-0"], 240)
     controller.awaited_sites({"west": 1, "east": 1, "north": 0})
     controller.model_metrics({"accuracy": np.nan}, "Learners")
     recording = Recording()
@@ -301,7 +302,8 @@ def test_a_long_round_shows_whom_it_waits_for_and_the_result_outlasts_the_contro
         "Left Training a-0": 2700,
     }
     assert during["site: Current work"] == own
-    assert during["federation: Waiting for"] == own | {"State b-0/learners-1": 2, "State west-0": 1, "State east": 1}
+    others = {"State b-0/learners-1": 2, "State west-0": 1, "So far west-0": 240, "State east": 1}
+    assert during["federation: Waiting for"] == own | others
     assert during["federation: Duration of a round"] == {"longest work in progress": 8100}
 
     assert after["federation: State"] == {"Plateau": STATE["Complete"]}
@@ -325,6 +327,16 @@ async def test_a_learner_is_absent_until_it_has_joined(served, monkeypatch):
         assert await until(absent) == {"a-0", "a-1", "coast-0"}
         await table.player("a-0").join()
         assert await until(absent, accept=lambda names: "a-0" not in names) == {"a-1", "coast-0"}
+
+
+async def test_a_run_that_waits_for_a_pod_says_so(training):
+    async with training("a-0", "a-1") as (table, players, _):
+        assert (await table.put("/v1/pods", {"reasons": {"a-1": "NodeLost"}}, {})).status_code == 204
+        await players[1].leave()
+        status = await until(table.status, accept=lambda status: status["waitingFor"])
+        await scrape(table, 'metisfl_awaited_seconds.*learner="a-1"')
+    assert (status["state"], status["waitingFor"], status["awaited"]) == ("WaitingForLearners", ["a-1"], [])
+    assert status["message"].startswith("round 1 is on hold; waiting for a-1 (NodeLost) since ")
 
 
 async def test_epsilon_is_that_of_the_status_and_a_lower_bound_is_marked(tmp_path, training):

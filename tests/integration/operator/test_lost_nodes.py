@@ -7,6 +7,7 @@ import pytest
 from metisfl.api import FederationState
 from metisfl.api.pods import PodsReport
 from metisfl.api.transport import StatusError
+from metisfl_operator.watching.object_cache import ObjectCache
 from tests.integration.operator.world import LEARNERS
 
 POD = "demo-b-0"
@@ -76,6 +77,10 @@ def test_any_other_learner_waits_and_the_reason_outlasts_its_eviction(world, spe
     uid = lose_node(world)
     is_missed(world)
     before = after(world, 60)
+    # The operator reads pods from its cache, which keeps only some of their fields.
+    world.reconciler.kube = ObjectCache(world.reconciler.kube, [world.space.name])
+    assert after(world, 10) == before
+    world.reconciler.kube = world.reconciler.kube.server
     world.space.delete("pods", POD)
     assert after(world, timedelta(days=36_500).total_seconds()) == before
     assert (before[1], why in before[2], exists(world, uid)) == ("NodeLost", True, True)
