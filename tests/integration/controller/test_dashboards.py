@@ -334,7 +334,7 @@ async def test_a_run_that_waits_for_a_pod_says_so(training):
         assert (await table.put("/v1/pods", {"reasons": {"a-1": "NodeLost"}}, {})).status_code == 204
         await players[1].leave()
         status = await until(table.status, accept=lambda status: status["waitingFor"])
-        await scrape(table, 'metisfl_awaited_seconds.*learner="a-1"')
+        await scrape(table, 'metisfl_awaited_seconds.*learner="a-1".*')
     assert (status["state"], status["waitingFor"], status["awaited"]) == ("WaitingForLearners", ["a-1"], [])
     assert status["message"].startswith("round 1 is on hold; waiting for a-1 (NodeLost) since ")
 
