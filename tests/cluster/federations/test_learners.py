@@ -10,6 +10,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 Run = Callable[[dict[str, Any]], str]
 Example = Callable[..., dict[str, Any]]
 
@@ -40,6 +42,15 @@ def test_why_learners_failed_is_told_after_the_end(lab: Any, run: Run, example: 
     lab.until("its learners are gone", lambda: not [pod for pod in lab.pods(name) if "-a-" in pod], 90)
     assert CAUSE in metisfl(kubeconfig, "describe", name, "-n", lab.namespace)
     assert CAUSE in metisfl(kubeconfig, "logs", name, "--learner", "a-0", "-n", lab.namespace)
+
+
+@pytest.mark.slow
+def test_a_learner_that_crashes_in_every_training_is_not_waited_for(tiny: Any) -> None:
+    tiny.code("f")
+    groups = [{"name": "a"}, {"name": "b", "parameters": {"exit": "139"}}]
+    tiny.start("f", {}, learnerGroups=groups, protocol={"synchronous": {"roundDeadlineSeconds": 10}})
+    tiny.lab.until("it has failed", lambda: tiny.lab.condition("f", "Failed")[:2] == ("True", "QuorumNotReached"), 240)
+    assert "exit code 139" in tiny.lab.condition("f", "Failed")[2]
 
 
 def test_a_group_that_outgrows_its_data_trains_on(lab: Any, run: Run, example: Example, tiny_learner: Any) -> None:
