@@ -1,4 +1,4 @@
-"""Finds out whom a study waits for, and which sites have declined or left."""
+"""Finds out whom a study waits for, and which sites are absent, have declined or have left."""
 
 from __future__ import annotations
 
@@ -61,7 +61,15 @@ def attendance(
         declined=since(declined, earlier.declined),
         left=since(left, earlier.left),
         not_joined=document.not_joined if document else [],
+        absent=since(_absent(request, document) - declined - left if document else (), earlier.absent),
     )
+
+
+def _absent(request: Request, document: FederationDocument) -> set[str]:
+    """Return the sites that have no learner in a study that has not ended."""
+    learners = (*document.learners, *document.evaluators)
+    present = {each.group for each in learners if each.connected or each.state == LearnerState.PREPARING}
+    return set() if document.state.final else {*request.sites} - present
 
 
 def _awaited(request: Request, document: FederationDocument, departed: set[str]) -> set[str]:
@@ -70,8 +78,7 @@ def _awaited(request: Request, document: FederationDocument, departed: set[str])
         missing = set(map(_site_of, document.awaited))
     elif document.state is FederationState.WAITING_FOR_LEARNERS:
         learners = (*document.learners, *document.evaluators)
-        present = {each.group for each in learners if each.connected or each.state == LearnerState.PREPARING}
-        missing = {*request.sites} - {*request.optional_sites} - present
+        missing = _absent(request, document) - {*request.optional_sites}
         if any(each.state == LearnerState.PREPARING for each in learners):
             return missing - departed
     else:

@@ -109,6 +109,8 @@ class Attendance(SpecModel):
     declined: dict[str, AwareDatetime] = {}
     left: dict[str, AwareDatetime] = {}
     not_joined: list[str] = []
+    absent: dict[str, AwareDatetime] = {}
+    """The sites that have neither declined nor left, and are not there, whether or not the study waits for them."""
 
 
 @dataclass(frozen=True)

@@ -265,7 +265,7 @@ def _print_answer(folder: CoordinatorFolder, study: StudyFolder, request: Reques
 @coordinator.command(name="list", short_help="List the studies, and whom they wait for.")
 @_in_folder
 def list_studies(folder: CoordinatorFolder) -> None:
-    """List each study with its state, and the sites that it waits for or that have declined or left."""
+    """List each study with its state, and the sites that it waits for, or that are absent, have declined or left."""
     from metisfl.api.transport import http_client
     from metisfl_driver.display.columns import in_columns
     from metisfl_site.offers import OfferError
@@ -310,6 +310,10 @@ def _status(study: StudyFolder, request: Request, connections: httpx.Client, *, 
         remarks.append(f"for {listed(found.awaited)} since {min(found.awaited.values()):%Y-%m-%d %H:%M} UTC")
     elif document is not None and document.max_rounds:
         remarks.append(f"round {document.current_round} of {document.max_rounds}")
+    for site, since in found.absent.items():
+        if site not in found.awaited:
+            how = "has not joined" if site in found.not_joined else "has been absent"
+            remarks.append(f"{site} {how} since {since:%Y-%m-%d %H:%M} UTC")
     remarks += [f"{site} has declined" for site in found.declined]
     remarks += [f"{site} has left" for site in found.left]
     for learner in (*document.learners, *document.evaluators) if document else ():

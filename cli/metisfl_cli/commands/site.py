@@ -319,6 +319,7 @@ def approve(folder: SiteFolder, study: str, digest: str, allow_similar_rows: boo
         row_sets.allow(folder, offered_study.offer, preview.exception)
 
     _decide(folder, offered_study, "approve", by, digest)
+    print_escaped((f"warning: {line}" for line in preview.similar_rows), err=True)
     if preview.doubt:
         print_escaped([f"warning: {preview.doubt}; it has no exception"], err=True)
     print_escaped((f"warning: the study may fail: {problem.detail}" for problem in data_problems), err=True)

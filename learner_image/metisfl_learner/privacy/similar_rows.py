@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import hmac
+import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -43,11 +44,11 @@ class _Similar(NamedTuple):
     def __str__(self) -> str:
         persons = plural(self.difference.persons, "person")
         if self.other is self.own:
-            return f"the rows of {_in_words(self.own)} are those of only {persons}; results can show their values"
+            return f"the rows {_in_words(self.own)} are those of only {persons}; results can show their values"
         how = f"differ by {persons}" if self.difference.is_certain else f"may differ by only {persons}"
         why = "" if self.difference.is_certain else ", as rows of the file have changed"
         return (
-            f"the rows of {_in_words(self.own)} {how} from those of {_in_words(self.other)}{why}; together, the "
+            f"the rows {_in_words(self.own)} {how} from those {_in_words(self.other)}{why}; together, the "
             "results can show their values"
         )
 
@@ -207,14 +208,15 @@ class SimilarRows:
             self._judged.add(analysis)
 
     def preview(self, used: UsedRows) -> tuple[str, list[str]]:
-        """Return the study's name for `rowSetExceptions`, and a message for each similar set that `admit` refuses.
+        """Return the study's name for `rowSetExceptions`, and a message for each similar set that `admit` refuses or,
+        if the policy does not refuse any, warns of.
 
         This method needs a record, but stores no rows in it. Raises RecordError.
         """
         assert self._record is not None
         with RowHistory.locked(self._record) as history:
             study = _Study(self._terms, used, history.key)
-            if not self._refuses or study.exception in self._exceptions:
+            if self._refuses and study.exception in self._exceptions:
                 return study.exception, []
             similar = study.similar(study.unrecorded(history, None), history, self._min_count)
         return study.exception, [str(finding) for finding in similar]
@@ -329,10 +331,13 @@ def _with_sources(columns: Sequence[str], used: UsedRows) -> tuple[str, ...]:
 
 
 def _in_words(recorded: RecordedSet) -> str:
-    """Return the name of a set of rows in messages, such as "column age in analysis survival of study trial"."""
+    """Return the words that follow "the rows" in messages, such as "of column age in analysis one of study trial"."""
+    place = f"{_subject(recorded.analysis)} of study {recorded.study}"
+    if truth := re.fullmatch(r"('.*') \((true|false|negative|positive)\)( again)*", recorded.condition, re.DOTALL):
+        return f"for which {truth[1]} is {truth[2]} in {place}"
     column = f"column {recorded.columns[0]} in " if recorded.is_part else ""
     condition = f"the condition {recorded.condition} in " if recorded.condition else ""
-    return f"{column}{condition}{_subject(recorded.analysis)} of study {recorded.study}"
+    return f"of {column}{condition}{place}"
 
 
 def _subject(analysis: str) -> str:

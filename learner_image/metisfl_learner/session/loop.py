@@ -130,6 +130,8 @@ class Session:
         self._retries = Retries(give_up_after=first_connect_seconds or connect_deadline_seconds)
         self._connect_deadline_seconds = connect_deadline_seconds
         self._on_contact = on_contact
+        self._outage: set[str] = set()
+        """The causes of failed attempts that have been logged since the controller's last response."""
         self._terms: Terms | None = None
         self._runner: TaskRunner | None = None
         self._has_received_task = False
@@ -248,8 +250,7 @@ class Session:
         if self._runner is not None and self._terms is not None:
             if terms == self._terms:
                 return self._runner
-            changed_terms = ", ".join(terms.differences(self._terms))
-            self._log.warning("the federation has changed: joining again with its new settings (%s)", changed_terms)
+            self._log_change(terms.differences(self._terms))
             self._runner.cancel_all()
             self._runner = None
 
@@ -258,6 +259,14 @@ class Session:
             return await self._create_runner(group, terms, response)
         finally:
             self._retries.contact()  # The time for loading data does not count towards the limit for connecting.
+
+    def _log_change(self, changed_terms: Sequence[str]) -> None:
+        if set(changed_terms) <= {"partition", "source_partitions"}:
+            self._log.info("learners were added to the federation, or removed: loading the data again")
+        else:
+            self._log.warning(
+                "the federation has changed: joining again with its new settings (%s)", ", ".join(changed_terms)
+            )
 
     async def _create_runner(self, group: asyncio.TaskGroup, terms: Terms, response: pb.JoinResponse) -> TaskRunner:
         """Set up a new learner for `terms`, check it against the site's policy, and return the runner of its tasks."""
@@ -309,7 +318,7 @@ class Session:
             protection=self._gate.protection(terms, threads=1, log=self._log, warn=warn).for_sums(),
             worker=self._worker,
             log=self._log,
-            on_contact=self._retries.contact,
+            on_contact=self._note_response,
             gate=gate,
             warnings=WarningSender(warnings, share_text=self._share_errors),
         )
@@ -340,7 +349,7 @@ class Session:
                 self._client.forget_certificate()
             raise
 
-        self._retries.contact()
+        self._note_response()
         self._retries.give_up_after = self._connect_deadline_seconds
         self._on_contact(True)
         self._log = self._log.bind(learner=response.learner_id, federation=response.federation)
@@ -401,7 +410,7 @@ class Session:
         while True:
             task = await stream.receive()
             answered.set()
-            self._retries.contact()
+            self._note_response()
             self._has_received_task = True
 
             if task.kind == pb.TASK_KIND_SUM:
@@ -464,6 +473,12 @@ class Session:
                 await asyncio.sleep(RETRY_SECONDS)
             await asyncio.sleep(RENEWAL_SECONDS)
 
+    def _note_response(self) -> None:
+        if self._outage:
+            self._outage.clear()
+            self._log.info("connected to the controller again")
+        self._retries.contact()
+
     async def _recover(self, code: grpc.StatusCode | None, details: str) -> None:
         """Handle a failed call or a closed stream (`code` is None), and wait before the next attempt.
 
@@ -505,7 +520,11 @@ class Session:
                 f"the controller could not be reached for {self._retries.silent_seconds:.0f} s ({status}: {details}); "
                 f"{LIMIT_ADVICE}",
             )
-        self._log.warning("not connected, next attempt in %.1f s (%s: %s)", delay, status, details)
+        # An outage causes one warning, and another if another server answers in the controller's place.
+        cause = reason or "unreachable"
+        log = self._log.debug if cause in self._outage else self._log.warning
+        log("not connected, next attempt in %.1f s (%s: %s)", delay, status, details)
+        self._outage.add(cause)
         await asyncio.sleep(delay)
         if self._retries.unanswered >= MAX_UNANSWERED:
             # A new channel connects without gRPC's own delays, resolves the name again, and rereads the trusted roots.

@@ -1,4 +1,5 @@
-"""Tells a steward before approval what `rowSets: Distinct` would refuse, and grants the exception for it."""
+"""Tells a steward before approval what `rowSets` would refuse and what the learner would warn of, and grants the
+exception for such a refusal."""
 
 from __future__ import annotations
 
@@ -23,7 +24,7 @@ _UNKNOWN = "whether rowSets refuses this study is only known when it runs"
 
 
 class Preview(NamedTuple):
-    """What `rowSets` would refuse of a study.
+    """What `rowSets` would refuse of a study, and the warnings that its learner would log before it answers.
 
     `exception` is the study's name for `rowSetExceptions`. `doubt` says why the rows could not be compared.
     """
@@ -31,6 +32,11 @@ class Preview(NamedTuple):
     exception: str = ""
     refused: Sequence[str] = ()
     doubt: str = ""
+    similar_rows: Sequence[str] = ()
+    """What `rowSets: Warn` would warn of. This quotes no cell of the table."""
+
+    table_warnings: Sequence[str] = ()
+    """These can quote cells."""
 
     def lines(self) -> list[str]:
         """Return lines for the steward, which quote no cell of the table."""
@@ -40,15 +46,16 @@ class Preview(NamedTuple):
 
 
 def preview(folder: SiteFolder, site: Site, offer: Offer) -> Preview:
-    """Compare the offer's rows with those of earlier analyses.
+    """Read the table as the offer's learner would, and compare its rows with those of earlier analyses.
 
     This reads the table of the offer's data set, which the site must have. It runs none of the offer's code.
     """
     terms = offer.terms
-    if not (site.spec.policy(terms.dataset).refuses_similar_rows and _has_row_sets(terms)):
+    if terms.table is None:
         return Preview()
+    may_refuse = can_be_refused(site, terms)
     if any(analysis.entrypoint for analysis in terms.analyses or ()):
-        return Preview(doubt=f"{_UNKNOWN}, because its own code chooses rows")
+        return Preview(doubt=f"{_UNKNOWN}, because its own code chooses rows" if may_refuse else "")
     parameters = folder.parameters(site.spec.datasets[terms.dataset])
     columns = allowed_columns.of_study(site, offer)
     try:
@@ -60,9 +67,16 @@ def preview(folder: SiteFolder, site: Site, offer: Offer) -> Preview:
                 "parameters": {**terms.parameters, **parameters},
                 "records": str(record_of(folder, site, terms.dataset).folder),
             }
-            return Preview(*read_in_child("site_row_sets", question, _UNKNOWN))
+            exception, similar, warnings = read_in_child("site_row_sets", question, _UNKNOWN)
     except (OfferError, OSError):
-        return Preview(doubt=f"{_UNKNOWN}, because the table or the record cannot be read")
+        return Preview(doubt=f"{_UNKNOWN}, because the table or the record cannot be read" if may_refuse else "")
+    if may_refuse:
+        return Preview(exception, refused=similar, table_warnings=warnings)
+    return Preview(similar_rows=similar, table_warnings=warnings)
+
+
+def can_be_refused(site: Site, terms: StudyTerms) -> bool:
+    return site.spec.policy(terms.dataset).refuses_similar_rows and _has_row_sets(terms)
 
 
 def allow(folder: SiteFolder, offer: Offer, exception: str) -> None:

@@ -84,6 +84,7 @@ async def test_each_activity_reports_its_own_progress(controller, attach, held, 
 
 async def test_a_training_survives_hours_without_a_controller(controller, attach, held, skipped, monkeypatch, caplog):
     monkeypatch.setattr(loop.Session, "__init__", partialmethod(loop.Session.__init__, first_connect_seconds=300))
+    caplog.set_level("DEBUG", "test")
     async with attach(controller.address, held, connect_deadline_seconds=86_400):
         await controller.next_ready()
         controller.tasks.put_nowait(training())
@@ -95,6 +96,8 @@ async def test_a_training_survives_hours_without_a_controller(controller, attach
         assert (await controller.next_ready()).running_task == "t"
         held.go_on.release()
         assert (await controller.next_receipted()).header.task_id == "t"
+    said = [record.getMessage()[:13] for record in caplog.records if record.levelname != "DEBUG"]
+    assert said.count("not connected") == 1
 
 
 async def test_a_training_survives_an_urgent_renewal_of_the_certificate(controller, attach, held, monkeypatch):

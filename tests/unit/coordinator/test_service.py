@@ -387,6 +387,14 @@ def test_whom_a_study_waits_for(state, connected, awaited, members, expected):
     assert {*found.declined, *found.left} == {name[0] for name in members}
 
 
+def test_an_absent_site_is_named_with_its_time_while_rounds_go_on():
+    learners = [LearnerDocument(id=f"{site}-0", group=site, connected=site == "a", activity="Idle") for site in "abc"]
+    document = FederationDocument.model_construct(state=FederationState.TRAINING, learners=learners, awaited=[])
+    earlier = Attendance(absent=dict.fromkeys("ab", NOW - timedelta(1)))
+    found = attendance(REQUEST, document, {"c-0": Member(has_left=True)}, earlier, NOW)
+    assert (found.awaited, found.absent) == ({}, {"b": NOW - timedelta(1), "judge": NOW})
+
+
 def test_waits_and_expiries_are_events_only_when_they_are_due():
     offered = Offered(revision=1, bundles="", expires=NOW + timedelta(30))
     found = Attendance(awaited={"a": NOW}, left={"b": NOW}, not_joined=["a"])

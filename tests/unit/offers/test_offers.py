@@ -189,6 +189,27 @@ def test_show_has_the_expressions_and_the_policy_must_allow_them(group):
         assert expected in shown
 
 
+def test_show_has_the_warnings_that_the_learner_would_log_after_the_approval(group):
+    table = group.root / "stays.csv"
+    table.write_text("days,age\n" + "".join(f"{1 + row % 25},\n" for row in range(200)) + "44,\n51,\n")
+    policy = {"analyses": ["Table"], "expressions": True, "rowSets": "Warn"}
+    group.edit("site-a", lambda spec: spec["datasets"]["values"].update(policy=policy, parameters={"data": str(table)}))
+    study = {"table": {"columns": [{"name": "days"}, {"name": "age"}]}, "where": "days <= 30", "termination": {}}
+    analyses = [{"name": "stays", "type": "Table", "columns": ["days", "age"]}]
+    prepare(group, "two", learner={"dataset": "values"}, analyses=analyses, **study)
+    group.offer("two")
+
+    shown = group.site("site-a", "show", "two")
+    warnings = shown.partition("its learner will answer despite these warnings:")[2].partition("Missing packages")[0]
+    assert "the rows for which 'days <= 30' is false in analysis stays of study two are those of only 2 p" in warnings
+    assert "To approve: " in shown
+
+    prepare(group, "three", table=study["table"] | {"target": "days"})
+    group.offer("three")
+    warnings = group.site("site-a", "show", "three").partition("despite these warnings:")[2]
+    assert "'age'" in warnings.partition("Missing packages")[0]
+
+
 def test_show_has_the_difference_conflicts_and_missing_packages_as_text(group):
     SiteFolder(group.root / "site-a").decide("one", "approve", current(group).offer.digest)
     (group.project / "learner.py").write_text(f"{LEARNER}import no_such_module  # \x1b[2J\u202e\rx = 1\n", newline="")

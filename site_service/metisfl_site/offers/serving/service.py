@@ -479,7 +479,8 @@ class Service:
             return
 
         fits = self._is_known(study) and review.fits(self._folder, site, study)
-        fits = fits and not row_sets.preview(self._folder, site, study.offer).refused
+        if fits and row_sets.can_be_refused(site, study.offer.terms):
+            fits = not row_sets.preview(self._folder, site, study.offer).refused
         # The comparisons take seconds, in which the steward may have edited site.yaml or revoked the code.
         if self._folder.settings() != site or site.spec.approval is not ApprovalMode.KNOWN_CODE:
             return

@@ -1,6 +1,6 @@
-"""Finds what `rowSets: Distinct` would refuse, with the learner's own code. `row_sets` starts it.
+"""Finds what `rowSets` would refuse, and what a learner would warn of, with its own code. `row_sets` starts it.
 
-Standard input: JSON with the arguments of `refused`. Standard output: its result as JSON.
+Standard input: JSON with the arguments of `findings`. Standard output: its result as JSON.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import os
 import sys
 from collections.abc import Mapping
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 from metisfl.logs import logger
@@ -26,13 +27,14 @@ from metisfl_learner.tables.options import FileOptions
 from metisfl_learner.tables.reading import logged
 from metisfl_learner.tables.splitting import Share
 from metisfl_learner.terms import Terms
+from metisfl_learner.warnings.pending_warnings import Warn
 from metisfl_site.offers.conflicts import learner_terms
 
 _log = logger(__name__)
 
 
-def refused(policy: str, parameters: Mapping[str, str], records: str) -> tuple[str, list[str]]:
-    """Return the study's name for `rowSetExceptions`, and what `rowSets` would refuse of it.
+def findings(policy: str, parameters: Mapping[str, str], records: str) -> tuple[str, list[str], list[str]]:
+    """Return the study's name for `rowSetExceptions`, the similar rows that it would use, and the table's warnings.
 
     `policy` is a `PolicyFile` with the study's terms, as JSON. `records` is the folder with the site's records.
     """
@@ -40,11 +42,14 @@ def refused(policy: str, parameters: Mapping[str, str], records: str) -> tuple[s
     assert file.approved is not None
     terms = learner_terms(file.approved)
     record = Record(Path(records), file.spec.dataset)
-    return SimilarRows(terms, file.spec, record, Ledger(), _log).preview(_used_rows(terms, file.spec, parameters))
+    warnings: list[str] = []
+    used = _used_rows(terms, file.spec, parameters, logged(warnings.append))
+    similar = SimilarRows(terms, file.spec, record, Ledger(), _log).preview(used) if used else ("", [])
+    return *similar, list(dict.fromkeys(warnings))
 
 
-def _used_rows(terms: Terms, policy: PolicySpec, parameters: Mapping[str, str]) -> UsedRows:
-    """Read the table as the study's learner would, and return the sets of rows that the study would use."""
+def _used_rows(terms: Terms, policy: PolicySpec, parameters: Mapping[str, str], warn: Warn) -> UsedRows | None:
+    """Read the table as the study's learner would, and return the sets of rows that `rowSets` would compare."""
     tables = TableAccess(
         terms.table,
         analyses=terms.analyses,
@@ -55,11 +60,14 @@ def _used_rows(terms: Terms, policy: PolicySpec, parameters: Mapping[str, str]) 
     )
     data = parameters["data"]
     options = FileOptions().overridden_by(parameters)
-    warn = logged(_log.info)
     if not terms.analyses:
         with suppress(StatisticsNeeded):
             tables.read(data, Share.of(0, None), options, None, _log, warn)
-        return tables.used_rows[0]
+        used = tables.used_rows[0] if tables.used_rows and not terms.private_metrics else None
+        # Further warnings come once the statistics are known, for which the site's own can stand in.
+        with suppress(ValueError):
+            replace(tables, alone=True).read(data, Share.of(0, None), options, None, _log, warn)
+        return used
     try:
         tables.read_for_analyses(data, options, _log, warn)
     except StatisticsNeeded as needed:
@@ -71,4 +79,4 @@ def _used_rows(terms: Terms, policy: PolicySpec, parameters: Mapping[str, str]) 
 
 
 if __name__ == "__main__":
-    json.dump(refused(**json.load(sys.stdin)), sys.stdout)
+    json.dump(findings(**json.load(sys.stdin)), sys.stdout)

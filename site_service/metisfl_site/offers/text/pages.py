@@ -109,9 +109,10 @@ def study_page(reading: Reading, now: datetime) -> str:
     problems = [f"It breaks a rule of this site: {problem.summary}" for problem in reading.conflicts]
     problems += [f"The data do not fit: {problem.summary}" for problem in reading.lacking]
     problems += [f"Software is missing: {problem}" for problem in reading.packages]
-    problems += [
-        f"Compared with earlier analyses: {problem}" for problem in (*reading.similar_rows, *reading.preview.lines())
-    ]
+    comparisons = (*reading.similar_rows, *reading.preview.lines(), *reading.preview.similar_rows)
+    problems += [f"Compared with earlier analyses: {problem}" for problem in comparisons]
+    if count := len(reading.preview.table_warnings):
+        problems.append(f"Reading the data causes {plural(count, 'warning')}, which `metisfl site show` lists.")
     # A site's own parameters can contain passwords.
     asked = summary.asked(offer, dict.fromkeys(reading.dataset.parameters, "…"))
     return _page(

@@ -134,6 +134,8 @@ class Reading:
         if self.lacking and not self.study.offer.terms.analyses:
             title += ", as the file is"  # The study's own code may prepare it.
         yield from _section(title, [lack.detail for lack in self.lacking])
+        if warnings := [*self.preview.similar_rows, *self.preview.table_warnings]:
+            yield from _section("If it is approved, its learner will answer despite these warnings", warnings)
         yield from _section("Missing packages", self.packages)
 
     def _how_to_approve(self, folder: SiteFolder) -> str:
