@@ -270,6 +270,7 @@ def _federation_document(
         not_joined=_not_joined(conductor, account),
         awaited=list(filter(machine.plan.is_site, awaited)),
         waiting_for=list(awaited),
+        absent_since={} if outcome else _absent_sites(conductor),
         start_time=_time(machine.started_at),
         completion_time=_time(outcome.completed_at) if outcome else None,
     )
@@ -419,6 +420,16 @@ def _away(conductor: Conductor) -> str:
     if not away:
         return ""
     return f"; {listed(away, _MAX_NAMES)}; selection.minLearners and the quorum set how many are needed"
+
+
+def _absent_sites(conductor: Conductor) -> dict[str, datetime]:
+    plan = conductor.machine.plan
+    members = conductor.committed.members.known if plan.external_groups else {}
+    return {
+        name: datetime.fromtimestamp(member.away_since, UTC)
+        for name, member in members.items()
+        if member.is_away and not member.has_left and plan.is_site(name)
+    }
 
 
 def _departure(member: Member) -> LearnerState:

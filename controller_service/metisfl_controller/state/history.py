@@ -21,7 +21,7 @@ from metisfl_controller.rounds.values.votes import Vote, best_with_votes
 from metisfl_controller.state.data_sizes import ReportedSize, read_data_sizes
 from metisfl_controller.state.earlier_results import EarlierResults
 from metisfl_controller.state.learner_code import LearnerCode, read_learner_code
-from metisfl_controller.state.members import Member, read_members
+from metisfl_controller.state.members import Member, read_members, with_absences
 from metisfl_controller.state.panels import StoredComparison, read_evaluators, read_panels
 from metisfl_controller.state.records import LearnerEvaluation, MetricRow, RoundRecord, StoredVersion, TaskWeight
 from metisfl_controller.state.sources import CodeEdition, read_sources
@@ -370,7 +370,7 @@ class HistoryReader:
         return self._database.execute("SELECT 1 FROM personal_tensors").fetchone() is not None
 
     def members(self) -> dict[str, Member]:
-        return read_members(self._database)
+        return with_absences(self._database, read_members(self._database))
 
     def warnings(self) -> list[WarningDocument]:
         return read_warnings(self._database)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
+import time
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
@@ -19,6 +20,8 @@ class Member(NamedTuple):
     """Whether its site has ended its participation for good, or has declined the study."""
 
     has_declined: bool = False
+    away_since: float = 0.0
+    """In seconds since the epoch; 0 while it is not away."""
 
 
 _DECLINED = 2
@@ -45,6 +48,8 @@ class Members:
         return self.known.get(name, Member())
 
     def put(self, name: str, member: Member) -> None:
+        if member.is_away and not member.away_since:
+            member = member._replace(away_since=time.time())
         if self.known.get(name) != member:
             self.known[name] = member
             self._changed.add(name)
@@ -68,8 +73,16 @@ def read_members(database: sqlite3.Connection) -> dict[str, Member]:
     }
 
 
+def with_absences(database: sqlite3.Connection, members: Mapping[str, Member]) -> dict[str, Member]:
+    """Add `away_since`, whose table the history of an earlier release lacks until a controller has opened it."""
+    since = dict(database.execute("SELECT learner, since FROM absences"))
+    return {name: each._replace(away_since=since.get(name, 0.0) * each.is_away) for name, each in members.items()}
+
+
 def write_members(database: sqlite3.Connection, members: Mapping[str, Member]) -> None:
     """Add or replace these members, in the caller's transaction."""
+    absences = [(name, member.away_since) for name, member in members.items()]
+    database.executemany("INSERT OR REPLACE INTO absences (learner, since) VALUES (?, ?)", absences)
     database.executemany(
         "INSERT OR REPLACE INTO members (learner, examples, is_aggregator, is_away, has_left) VALUES (?, ?, ?, ?, ?)",
         [

@@ -112,6 +112,12 @@ CREATE TABLE IF NOT EXISTS members (
   has_left      INTEGER NOT NULL
 );
 
+-- Since when a member is away, in seconds since the epoch, or 0.
+CREATE TABLE IF NOT EXISTS absences (
+  learner TEXT PRIMARY KEY,
+  since   REAL NOT NULL
+);
+
 -- The last size of its data that a learner or an evaluator has reported: see `state/data_sizes.py`.
 CREATE TABLE IF NOT EXISTS data_sizes (
   learner        TEXT PRIMARY KEY,

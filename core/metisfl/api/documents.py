@@ -479,6 +479,9 @@ class FederationDocument(_Document):
     start_time: datetime | None = Field(default=None, description="When the first round began")
     completion_time: datetime | None = Field(default=None, description="When the federation completed or failed")
     waiting_for: list[str] = Field(default=[], description="All absent learners that the run waits for, also in pods")
+    absent_since: dict[str, datetime] = Field(
+        default={}, description="Learners of external groups that are away, whether or not the run waits for them"
+    )
 
     @property
     def result_version(self) -> int | None:

@@ -64,6 +64,13 @@ def sites_as_json(document: FederationDocument, evaluations: Sequence[Evaluation
     return [each.model_dump(mode="json", by_alias=True) | counts.get(each.learner, {}) for each in evaluations]
 
 
+def absences(document: FederationDocument) -> str:
+    """Name the sites that are away, each with its time, and those that have not joined; empty if there are none."""
+    away = [f"{name} since {since:%Y-%m-%d %H:%M} UTC" for name, since in sorted(document.absent_since.items())]
+    not_joined = () if document.state.final else document.not_joined
+    return ", ".join([*away, *(f"{group} (not yet joined)" for group in not_joined)])
+
+
 def site_states(document: FederationDocument) -> list[str]:
     """A line for each learner and external group that does not take part now; none once the federation has ended."""
     if document.state.final:
@@ -73,6 +80,8 @@ def site_states(document: FederationDocument) -> list[str]:
         if learner.message or not (learner.connected or learner.work):
             message = "".join(map(_printable_or_space, learner.message))
             lines.append(": ".join(filter(None, [learner.id, state_name(learner), message])))
+            if since := document.absent_since.get(learner.id):
+                lines[-1] += f" (since {since:%Y-%m-%d %H:%M} UTC)"
     return lines
 
 

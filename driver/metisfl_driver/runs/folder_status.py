@@ -10,6 +10,7 @@ from metisfl.display.warnings import warning_lines
 from metisfl.display.work import work_status
 from metisfl.result import UNTRAINED
 from metisfl.spec import Federation
+from metisfl_driver.cluster.sites import absences
 from metisfl_driver.display.columns import in_columns
 from metisfl_driver.local.results.metrics import metric_texts
 
@@ -38,10 +39,14 @@ class FolderStatus(NamedTuple):
         if (document := self.document) is not None:
             if is_running and (work := work_status(document)):
                 facts.append(("now", work))
+            if is_running and (absent := absences(document)):
+                facts.append(("absent", absent))
             facts += metric_texts(document.of_result(), says_if_pooled=False).items()
             result, last = document.result, document.global_model
             if result and result.untrained:
                 facts.append(("note", UNTRAINED))
+            elif result and document.best and document.best.version == result.version and document.best.remark:
+                facts.append(("result", f"version {result.version}: {document.best.remark}"))
             elif result and last and result.version != last.version:
                 facts.append(("result", f"version {result.version}, the best one"))
             if document.trained_on:

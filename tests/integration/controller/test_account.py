@@ -9,7 +9,7 @@ import pytest
 import safetensors.numpy
 
 from metisfl.api import FederationDocument
-from metisfl_driver.cluster.sites import site_states
+from metisfl_driver.cluster.sites import absences, site_states
 from metisfl_learner import Evaluation, Learner, TrainingResult
 from tests.support.controller_rest import get
 from tests.support.in_process import controller, federation, learn
@@ -130,7 +130,12 @@ async def test_after_a_restart_only_a_new_site_has_not_yet_joined(tmp_path):
     groups.append({"name": "new", "external": True, "maxLearners": 1})
     status = await after_restart(tmp_path, federation(2, 100_000, learnerGroups=groups))
     assert status["notJoined"] == ["new"]
-    assert site_states(FederationDocument.model_validate(status)) == ["new: not yet joined", "site-0: lost"]
+    document = FederationDocument.model_validate(status)
+    since = f"since {document.absent_since['site-0']:%Y-%m-%d %H:%M} UTC"
+    assert site_states(document) == ["new: not yet joined", f"site-0: lost ({since})"]
+    assert absences(document) == f"site-0 {since}, new (not yet joined)"
+    again = await after_restart(tmp_path, federation(2, 100_000, learnerGroups=groups))
+    assert again["absentSince"] == status["absentSince"]
 
 
 async def test_an_invited_site_counts_for_the_quorum_from_the_time_when_it_joins(tmp_path):
