@@ -181,7 +181,7 @@ def _possible_placeholders(constant: Sequence[str], table: TableSpec) -> list[st
     """
     expected = {name for name in constant if _SITE.fullmatch(comparable(name))}
     for date in recipe_of(table).table.columns:
-        if not date.named_parts.keys() <= set(constant):
+        if date.parts and not date.named_parts.keys() <= set(constant):
             expected.update(date.named_parts)
     return [name for name in constant if name not in expected]
 

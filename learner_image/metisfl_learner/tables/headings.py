@@ -84,10 +84,11 @@ def positions_of(columns: Sequence[ColumnOptions], headings: Sequence[str]) -> l
                 f"columns {positions[0] + 1} and {positions[1] + 1} are both named '{column.heading or name}'", name
             )
         if not positions:
+            claimed = set(wanted)
             free = {
                 other_key: headings[other_positions[0]]
                 for other_key, other_positions in positions_by_heading.items()
-                if other_key and other_key not in wanted
+                if other_key and other_key not in claimed
             }
             raise TableError(f"there is no column '{column.heading or name}'; {_hint(column, free, headings)}", name)
         if name_by_heading.setdefault(key, name) != name:

@@ -208,7 +208,8 @@ class _RowReader:
             for column in present
             if column.type is not ColumnType.DATE and not self.options.of(column.name).converts
         }
-        digests = identify(sheet, as_written, partial(_position, sheet.headings, self.options)) if identify else None
+        position = partial(_position, positions, sheet.headings, self.options)
+        digests = identify(sheet, as_written, position) if identify else None
 
         absent = {
             column.name: _all_missing(column, len(sheet.rows))
@@ -361,8 +362,9 @@ def notations_of(
     ]
 
 
-def _position(headings: Sequence[str], options: FileOptions, name: str) -> int:
-    return positions_of([options.of(name)], headings)[0]
+def _position(known: Mapping[str, int], headings: Sequence[str], options: FileOptions, name: str) -> int:
+    """Return the index of a column. A search for each of those that are `known` would take long in a wide table."""
+    return known[name] if name in known else positions_of([options.of(name)], headings)[0]
 
 
 def _declared_columns(
