@@ -212,6 +212,8 @@ class WarningReason(StrEnum):
     UNITS_DIFFER = "UnitsDiffer"
     """A site's values in a numeric column lie so far from those of the other sites that it may use another unit. A site
     with a policy sends this only with `table.reportUnits`."""
+    NEGATIVE_TARGETS = "NegativeTargets"
+    """The model of a project from `metisfl new` predicts no negative value, and a site has negative targets."""
     COLUMN_CONSTANT = "ColumnConstant"
     """A column has the same value in all rows of a site. That value may be a placeholder for something that the site
     does not measure. The warning never includes the value. A column with a heading such as site or hospital is
