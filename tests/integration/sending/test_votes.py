@@ -12,7 +12,7 @@ from sklearn.metrics import log_loss
 
 from metisfl_controller.conductor.tables.sums.attempt import MaskedAttempt
 from metisfl_learner import Evaluation, Learner, TrainingResult
-from tests.integration.sending.test_masked_metrics import ALLOWING, BY_LOSS, Steepening, loss, run, warnings_of
+from tests.support.masked_runs import ALLOWING, BY_LOSS, Steepening, loss, run, warnings_of
 from tests.support.site_policies import entries
 
 VOTING = ALLOWING | {"maskedVotes": True}
