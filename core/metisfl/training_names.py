@@ -21,6 +21,11 @@ def field_named(name: str) -> str | None:
     return FIELDS.get(name.replace("_", "-"))
 
 
+def setting_named(name: str) -> str:
+    """Return a name that is the same for all spellings of a setting."""
+    return field_named(name) or name.replace("_", "-")
+
+
 def is_number_of_rounds(name: str, app: Iterable[str]) -> bool:
     """Return whether a setting stands for `termination.maxRounds`. `app` has the names of the app's settings."""
     asked, *of_app = (each.rpartition(".")[2].replace("_", "-") for each in (name, *app))

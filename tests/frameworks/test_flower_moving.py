@@ -14,6 +14,7 @@ from click.testing import CliRunner
 import metisfl
 from metisfl_cli.commands.new import new
 from metisfl_driver.submission.project import Project
+from metisfl_learner import TrainingTask
 
 pytest.importorskip("flwr", reason="needs the extra flower, in an environment of its own")
 
@@ -222,12 +223,27 @@ def test_the_project_spells_out_the_settings_and_can_be_submitted(move, tmp_path
     assert "FedAvg for 3 rounds, each with 3 of 7 sites" in moved.output
     assert "may train differently" not in moved.output
     spec = spec_in(tmp_path)
-    assert spec["learner"]["parameters"] == {"lr": "0.125", "learning-rate": "0.25", "optim.label": "7"}
+    assert spec["learner"]["parameters"] == {"lr": "0.125", "optim.label": "7"}
     assert 2 < float(spec["selection"]["random"]["fraction"]) * 7 <= 3
     assert (tmp_path / "moved" / "rows.csv").read_text() == "a,b\n1,2\n"
     assert (tmp_path / "moved" / "requirements.txt").read_text() == "metisfl-operator[flower]\nflwr-datasets\n"
     sent = Project.read(tmp_path / "moved").selection.sent
     assert {"flower_learner.py", "pyproject.toml", "walk/client.py", "requirements.txt"} <= sent.keys()
+
+
+HALVES_LATER = HALVES.replace("/= 2", "/= 1 if server_round % 5 else 2")
+
+
+@pytest.mark.parametrize(("strategy", "has_schedule"), [("Halves()", True), ("FedAvg()", False)])
+def test_a_run_that_outlasts_the_recorded_schedule_is_told_so(move, tmp_path, make_context, strategy, has_schedule):
+    assert ("the schedule after round 3" in move(strategy, code=HALVES_LATER).output) == has_schedule
+    wrapper = {"__name__": "walk.client"}
+    exec((tmp_path / "moved" / "flower_learner.py").read_text(), wrapper)
+    learner = wrapper["MyLearner"](make_context())
+    for rounds in (3, 20):
+        task = TrainingTask(round=1, epochs=1, batch_size=32, learning_rate=0.05, seed=1, max_rounds=rounds)
+        learner.train(learner.initial_weights(), task)
+        assert ("SettingIgnored" in learner.context.warnings.messages) == (has_schedule and rounds > 3)
 
 
 OWN_MEAN = """

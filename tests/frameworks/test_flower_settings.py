@@ -24,7 +24,7 @@ from flwr.clientapp.mod import fixedclipping_mod, message_size_mod
 from metisfl_learner.adapters.flower import FlowerLearner, RecordedMessages, RecordedServer
 
 START = [np.zeros(1)]
-DEFAULTS = TrainingTask(round=1, epochs=1, batch_size=32, learning_rate=0.05, seed=1)
+DEFAULTS = TrainingTask(round=1, epochs=1, batch_size=32, learning_rate=0.05, seed=1, max_rounds=9)
 
 
 def app_that_adds(read, examples=500):
@@ -97,6 +97,37 @@ def test_parameters_and_fields_that_the_client_does_not_read_are_named():
     )
     assert "training.learningRate has no effect, because the parameter lr overrides it" in warnings["SettingIgnored"]
     assert "training.proximalMu has no effect" in warnings["SettingIgnored"]
+
+
+@pytest.mark.parametrize(
+    ("field", "name", "spelt"),
+    [
+        ("epochs", "local-epochs", "epochs"),
+        ("batch_size", "batch-size", "batchSize"),
+        ("learning_rate", "lr", "learningRate"),
+    ],
+)
+def test_a_field_that_is_set_to_its_default_is_named_if_it_has_no_effect(field, name, spelt):
+    def warnings(read, parameters):
+        return trained(read, site(parameters), explicit_settings=(field,))[1]
+
+    overridden = f"training.{spelt} has no effect, because the parameter {name} overrides it"
+    assert warnings(lambda config, node: config[name], {name: "2"}) == {"SettingIgnored": overridden}
+    assert warnings(lambda config, node: config[name], {name: str(getattr(DEFAULTS, field))}) == {}
+    assert "does not read" in warnings(lambda config, node: 0, {})["SettingIgnored"]
+
+
+@pytest.mark.parametrize(
+    "server", [None, RecordedServer(train=RecordedMessages(configs={1: {"local_epochs": 4}}), evaluate=None)]
+)
+def test_an_earlier_controller_is_told_which_defaults_the_app_has_replaced(server):
+    def reported(**task):
+        context = site()
+        assert trained(lambda config, node: config.get("local_epochs", 4), context, server=server, **task)[0] == 4
+        return [(warning.reason, warning.settings) for warning in context.warnings.latest]
+
+    assert reported(max_rounds=0) == [("AppSettingsUsed", ("epochs",))]
+    assert reported() == []
 
 
 def test_a_subclass_can_rename_the_settings():

@@ -22,7 +22,7 @@ from metisfl.spec import SpecError, parse_federation
 from metisfl.spec.fields import PARAMETER_KEY_PATTERN
 from metisfl.spec.reading.documents import yaml_text
 from metisfl.text import listed, plural
-from metisfl.training_names import is_number_of_rounds
+from metisfl.training_names import is_number_of_rounds, setting_named
 from metisfl.wire.tensor_files import content
 from metisfl_cli.extras import require
 from metisfl_cli.projects.template import Template
@@ -109,8 +109,11 @@ def _parameters(app: MovedApp, config: dict[str, Any]) -> dict[str, str]:
     server = app.server
     everywhere = [*server.configs, config]
     round_keys = [*server.train.round_keys, *(server.evaluate.round_keys if server.evaluate else ())]
+    # If the server sends its "learning-rate" as "lr", a parameter with the first name would not reach the client.
+    sent = {setting_named(name) for values in server.configs for name in values}
+    unsent = {name: value for name, value in config.items() if setting_named(name) not in sent}
     parameters = {}
-    for name, value in (item for values in everywhere for item in values.items()):
+    for name, value in (item for values in [*server.configs, unsent] for item in values.items()):
         if not isinstance(value, bool | int | float | str) or is_number_of_rounds(name, config):
             continue
         text = value if isinstance(value, str) else json.dumps(value)
@@ -136,7 +139,10 @@ def _federation_yaml(name: str, app: MovedApp, parameters: dict[str, str]) -> st
         parse_federation(document)
     except SpecError as error:
         raise click.ClickException(f"this app cannot be moved as it is: {'; '.join(error.problems)}") from error
-    comment = "# The parameters are the app's settings. Changing one affects the clients, but not the other fields."
+    comment = (
+        "# The parameters are the app's settings. They override pyproject.toml and spec.training, and affect only the\n"
+        "# clients. To change what the server has computed from a setting, edit the app and move it again."
+    )
     return f"{comment}\n{yaml_text(document)}"
 
 

@@ -307,8 +307,8 @@ class WarningReason(StrEnum):
     """A setting, such as a field of spec.training, is not applied. For example, batchSize is ignored if the learner
     brings its own DataLoader."""
     APP_SETTINGS_USED = "AppSettingsUsed"
-    """Flower, at a site with release 0.8 or earlier: the Federation file sets a field of spec.training to its default
-    value, and the app's pyproject.toml has another value. The app's value is used."""
+    """Flower, if the site or the controller has release 0.8 or earlier: the Federation file sets a field of
+    spec.training to its default value, and the app has another value. The app's value is used."""
     DEFAULT_SETTING_USED = "DefaultSettingUsed"
     """Flower: the client reads a setting, such as lr, that neither the app nor the Federation gives. It gets the
     default of spec.training, which may not be what the app's server sent."""

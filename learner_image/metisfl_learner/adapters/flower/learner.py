@@ -88,6 +88,7 @@ class FlowerLearner(Learner):
     ) -> None:
         super().__init__(context)
         self.__node = Node(context, client, app_config(context, type(self), client), server, self.__own_config)
+        self.__schedule_end = server.schedule_end if server else None
         self.__evaluate_fn = None
         if context.evaluator:
             self.__evaluate_fn = evaluate_fn or self.__node.server_evaluate_fn()
@@ -136,6 +137,9 @@ class FlowerLearner(Learner):
     def train(self, weights: Weights, task: TrainingTask) -> TrainingResult:
         task.report(0.0)
         seed_generators(self.context, task.seed)
+        if self.__schedule_end and max(task.round, task.max_rounds) > self.__schedule_end:
+            message = f"the app's schedule stops in round {self.__schedule_end}; move the app again with more rounds"
+            warn_of_ignored(self.context, "schedule", message)
         asked = with_explicit_settings(task)
         self._task = self._rounded_to_epochs(asked)
 

@@ -82,6 +82,7 @@ def move(components: Mapping[str, str], run_config: Mapping[str, Any], nodes: in
         nodes=nodes,
         record_keys=tuple(map(getattr, [strategy] * 3, keys, RecordedServer.record_keys)),
         differences=differences + _differences(probed),
+        schedule_end=probed.rounds if _has_schedule(probed, train_configs) else None,
     )
     left_out = _left_out(probed, server)
     return MovedApp(flower_class(strategy).__name__, participants, spec, probed.weights, server, left_out)
@@ -89,6 +90,15 @@ def move(components: Mapping[str, str], run_config: Mapping[str, Any], nodes: in
 
 def _overrides(strategy: object, name: str) -> bool:
     return getattr(type(strategy), name, None) is not getattr(flower_class(strategy), name, None)
+
+
+def _has_schedule(probed: ProbedServer, configs: list[Mapping[str, Any] | None]) -> bool:
+    """Return whether the config changes in the app's rounds, which have these `configs`, or in 100 further ones."""
+    try:
+        later = [probed.requests(probed.rounds + step, True)[0].config for step in range(1, 101)]
+        return len(_recorded([*configs, *later]).configs) > 1
+    except Exception:  # noqa: BLE001 - the app's code may have values only for its own rounds
+        return True
 
 
 def _common_config(requests: list[Request], model: Weights) -> Mapping[str, Any] | None:
@@ -162,6 +172,6 @@ def _left_out(probed: ProbedServer, server: RecordedServer) -> list[str]:
         left_out.append("fraction_evaluate; the sites that train also evaluate, and all evaluate the last version")
     if server.app:
         left_out.append("checkpoints that evaluate_fn writes for certain rounds; a slow evaluator skips versions")
-    if len(server.train.configs) > 1:
-        left_out.append(f"the schedule after round {probed.rounds}; for more rounds, extend it in the learner's file")
+    if server.schedule_end:
+        left_out.append(f"the schedule after round {probed.rounds}; for more rounds, edit the app and move it again")
     return left_out

@@ -54,8 +54,10 @@ class _Observed(_Base):
         self._settings = {key: each for key, each in self._settings.items() if key != name}
 
     def __contains__(self, name: Any) -> bool:
-        is_default = name in self._settings and self._settings[name].source == "default"
-        return super().__contains__(name) and not is_default
+        if name in self._settings and self._settings[name].source == "default":
+            self._on_read(name, Setting(None, "app"))  # The client's fallback is not known.
+            return False
+        return super().__contains__(name)
 
     def __iter__(self) -> Iterator[str]:
         # Unless this method is overridden, dict() copies a dictionary without calling __getitem__.

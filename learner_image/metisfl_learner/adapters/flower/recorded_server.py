@@ -48,6 +48,9 @@ class RecordedServer:
     differences: Sequence[str] = ()
     """The ways in which the project may train otherwise than the app. Every run warns of them."""
 
+    schedule_end: int | None = None
+    """If the config depends on the round, the last round that `train` covers. A longer run warns."""
+
     @property
     def configs(self) -> list[dict[str, Any]]:
         """All configs that the server sends, once for each change."""

@@ -10,7 +10,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Literal
 
-from metisfl.training_names import FIELDS, field_named, is_number_of_rounds, parameter_value
+from pydantic.alias_generators import to_camel
+
+from metisfl.training_names import FIELDS, field_named, is_number_of_rounds, parameter_value, setting_named
 from metisfl_learner.checks.ignored_settings import (
     DEFAULT_BATCH_SIZE,
     DEFAULT_LEARNING_RATE,
@@ -59,8 +61,8 @@ class Settings:
     @property
     def added_parameters(self) -> dict[str, Any]:
         """The parameters that are no settings of the app, under any spelling."""
-        of_app = set(map(_setting_named, self._app))
-        return {name: value for name, value in self.parameters.items() if _setting_named(name) not in of_app}
+        of_app = set(map(setting_named, self._app))
+        return {name: value for name, value in self.parameters.items() if setting_named(name) not in of_app}
 
     @property
     def asked_parameters(self) -> dict[str, Any]:
@@ -125,32 +127,46 @@ class Settings:
             )
 
     def warn_of_unread_fields(self, task: TrainingTask) -> None:
-        """Warn of the fields of `spec.training` whose values the client has not read."""
+        """Warn of the fields that the Federation sets, even to their defaults, and whose values the client lacks."""
+        replaced = []
         for field in _DEFAULTS:
             read = [setting for name, setting in self.read.items() if field_named(name) == field]
-            if any(setting.source == "federation" for setting in read):
+            if any(each.source == "federation" or _has_value(each, getattr(task, field)) for each in read):
+                continue
+            if field not in task.explicit_settings:
+                replaced += [field] if read else []
                 continue
             if parameters := [setting.parameter for setting in read if setting.parameter]:
                 cause = f"the parameter {parameters[0]} overrides it"
-            else:
+            elif getattr(task, field):
                 name = next(name for name in FIELDS if FIELDS[name] == field)
                 cause = f'the client does not read "{name}"; set a parameter with the name that the app uses'
-            if field != "proximal_mu":
-                used = [setting.value for setting in read if isinstance(setting.value, int | float)]
-                warn_if_given(self._context, task, "steps" if field == "epochs" and task.steps else field, cause, used)
-            elif task.proximal_mu:
-                warn_of_ignored(self._context, field, f"training.proximalMu has no effect, because {cause}")
+            else:
+                continue
+            if field == "epochs" and task.steps:
+                warn_if_given(self._context, task, "steps", cause)
+            else:
+                warn_of_ignored(self._context, field, f"training.{to_camel(field)} has no effect, because {cause}")
+
+        # An earlier controller sends no `max_rounds` and no `explicit_settings`. It shows this warning only if the
+        # Federation sets one of the fields.
+        if replaced and not task.max_rounds:
+            message = (
+                f"the app's values replace defaults of spec.training: {', '.join(map(to_camel, replaced))}; to choose "
+                "values in the Federation, set learner.parameters with the names that the app uses"
+            )
+            self._context.warnings.add("AppSettingsUsed", message, settings=tuple(replaced))
 
     def _mark_as_asked(self, names: Iterable[str]) -> None:
         if isinstance(self._context.parameters, Parameters):
             self._context.parameters.asked.update(names)
 
 
-def _setting_named(name: str) -> str:
-    return field_named(name) or name.replace("_", "-")
+def _has_value(setting: Setting, value: float) -> bool:
+    return isinstance(setting.value, int | float) and is_same(setting.value, value)
 
 
 def _spellings(name: str, names: Iterable[str]) -> list[str]:
     """Return those of `names` that stand for the same setting as `name`, beginning with `name` itself."""
-    same = [other for other in names if _setting_named(other) == _setting_named(name)]
+    same = [other for other in names if setting_named(other) == setting_named(name)]
     return sorted(same, key=lambda other: other != name)
