@@ -97,6 +97,16 @@ def test_the_graph_of_a_table_takes_its_raw_columns(patients):
     assert np.flatnonzero(unknown).tolist() == [2]
 
 
+def test_the_graph_pools_rare_values_and_counts_them(patients):
+    declared = table(["0", "1"])
+    declared["columns"] = [each | {"other": "b"} if each["name"] == "ward" else each for each in declared["columns"]]
+    model = train_on_table(declared, 4)
+    expected = model(inputs(patients.assign(ward=["a", "a", "b", "b"] * 50)))[:, 0]
+    _, probabilities, unknown = served(age=patients.age, weight=patients.weight, ward=["a", "a ", "b", "c"] * 50)
+    np.testing.assert_allclose(probabilities[:, 1], expected, atol=1e-6)
+    assert unknown.tolist() == [0, 0, 0, 1] * 50
+
+
 def test_the_network_of_the_table_template_is_exported(patients):
     shutil.copy(TEMPLATES / "table/learner.py", project())
     torch.manual_seed(0)

@@ -22,7 +22,7 @@ _TEXT = (
 def note_other_units(table: Mapping[str, Any], files: Mapping[Path, TableRows], notes: Notes) -> None:
     """Add a note for each file and numeric column whose values lie far from those of the typical file.
 
-    The typical file has the middle mean, or of two such files the one with more values.
+    The typical file has the middle mean, or of two such files the one with more values, or else the earlier one.
     """
     for name in (column["name"] for column in table["columns"] if column["type"] == "Number"):
         present = {file: rows.columns[name][~np.isnan(rows.columns[name])] for file, rows in files.items()}
@@ -31,9 +31,9 @@ def note_other_units(table: Mapping[str, Any], files: Mapping[Path, TableRows], 
             continue
         by_mean = sorted(values, key=lambda file: values[file].mean())
         middle = by_mean[(len(by_mean) - 1) // 2 : len(by_mean) // 2 + 1]
-        typical = max(middle, key=lambda file: len(values[file]))
+        typical = max((file for file in values if file in middle), key=lambda file: len(values[file]))
         usual = Spread.of(values[typical])._replace(median=float(np.median(values[typical])))
         for file, own in values.items():
             if file != typical and has_other_unit(own, usual):
-                detail = f"it is {Spread.of(own)} in {file.name}, and {usual} in {typical.name}"
+                detail = f"it is {Spread.of(own)} in {file}, and {usual} in {typical}"
                 notes.add(Note(_TEXT, name, detail, names_files=True), file)

@@ -10,7 +10,7 @@ import math
 
 from metisfl.api.statistics import ColumnStatistics, StatisticsDocument
 from metisfl.spec.table import Scaling, TableSpec
-from metisfl.tables.preparation import NumberPreparation, Preparation
+from metisfl.tables.preparation import IGNORED, NumberPreparation, Preparation
 
 _MOST_SHIFT = 3
 """A column is scaled anew if its mean has moved by more deviations than this."""
@@ -35,7 +35,7 @@ def with_scaling_of(trained: Preparation, table: TableSpec, statistics: Statisti
 
 
 def _kept(column: ColumnStatistics, trained: NumberPreparation | None) -> ColumnStatistics:
-    if trained is None or column.mean is None:
+    if trained is None or trained == IGNORED or column.mean is None:
         return column
     scales = (column.deviation or trained.scale, trained.scale)
     shift = abs(column.mean - trained.offset)

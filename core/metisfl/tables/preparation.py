@@ -42,6 +42,10 @@ class NumberPreparation(BaseModel):
     """Replaces a missing x. None: no value may be missing."""
 
 
+IGNORED = NumberPreparation(scale=1e100, fill=0.0)
+"""Turns every number into a float32 of 0. As a mere scale, it needs no support from the programs that read a model."""
+
+
 class Preparation(BaseModel):
     """Numbers are filled and scaled. Categories are one-hot encoded, with all zeros for a missing value."""
 
@@ -116,6 +120,11 @@ class Preparation(BaseModel):
 
     def to_json(self) -> str:
         return self.model_dump_json(by_alias=True, exclude_none=True)
+
+    @property
+    def ignored(self) -> list[str]:
+        """The optional numbers that have no statistics, and therefore no effect on the model."""
+        return [name for name, number in self.numbers.items() if number == IGNORED]
 
     @property
     def classes(self) -> list[str]:
@@ -214,11 +223,13 @@ def _target_preparation(column: ColumnSpec | None, statistics: ColumnStatistics 
 def _input_preparation(column: ColumnSpec, table: TableSpec, statistics: ColumnStatistics | None) -> NumberPreparation:
     """Return the offset, scale and fill value of a numeric input.
 
-    Raises ValueError if standard scaling lacks statistics.
+    Raises ValueError if standard scaling lacks statistics of a column that is not optional.
     """
     mean = statistics.mean if statistics else None
     if table.scaling is Scaling.STANDARD:
         if statistics is None or mean is None:
+            if recipe_of(table).columns[column.name].optional:  # `table` itself does not keep this field.
+                return IGNORED
             raise ValueError(
                 f"column '{column.name}' cannot be scaled, because no learner has table.minCount ({table.min_count}) "
                 "training rows with a value in it or, with secure aggregation, fewer learners than minContributors; "

@@ -62,7 +62,10 @@ def moments_of(preparation: Preparation | None, statistics: StatisticsDocument |
     """
     moments = {}
     if preparation and preparation.table.scaling is Scaling.STANDARD and not preparation.table.is_private:
-        moments = {name: Moments(scaling.offset, scaling.scale) for name, scaling in preparation.numbers.items()}
+        ignored = set(preparation.ignored)
+        moments = {
+            name: Moments(own.offset, own.scale) for name, own in preparation.numbers.items() if name not in ignored
+        }
     columns = statistics.columns if statistics and statistics.count_error is None else []
     return moments | {each.name: Moments(each.mean, each.deviation or 1) for each in columns if each.mean is not None}
 

@@ -17,7 +17,7 @@ from numpy.typing import NDArray
 
 from metisfl.spec.derived import Recipe
 from metisfl.spec.table import ColumnSpec
-from metisfl.tables.preparation import Preparation
+from metisfl.tables.preparation import IGNORED, Preparation
 from metisfl_driver.prediction import PredictionError
 from metisfl_driver.prediction.image_recipe import recipe_of
 from metisfl_driver.prediction.models import ExampleModel, Model, TableModel, checked_outputs, explained
@@ -127,7 +127,8 @@ def _add_columns(graph: Graph, model: TableModel, preparation: Preparation) -> _
         special = [] if scaling.fill is None else [np.nan, *([] if is_derived else codes)]
         special += [float(bound) + step for bound, step in ((column.min, -0.1), (column.max, 0.1)) if bound]
         mean, deviation = model.reader.moments.get(column.name, (scaling.offset, scaling.scale))
-        values[column.name] = np.concatenate([special, random.normal(mean, deviation, _ROWS)])
+        usual = random.normal(mean, 1 if scaling == IGNORED else deviation, _ROWS)
+        values[column.name] = np.concatenate([special, (usual - own.offset) / own.factor])
     count = max(_ROWS, *map(len, values.values()))
     columns = {name: random.permutation(np.resize(each, count)) for name, each in values.items()}
 
@@ -154,7 +155,8 @@ def _spellings(column: ColumnSpec, options: FileOptions) -> dict[str, int]:
     index_of = matcher(declared, Notation(own=own, decimal=".", is_declared=False, shared=options.missing))
     texts = []
     for text in (*declared, *own.values, *own.missing, *options.missing, *MISSING):
-        texts += [text, text.lower(), text.upper(), text.capitalize(), f"{text}.0", text.lstrip("0")]
+        texts += [text, text.lower(), text.upper(), text.capitalize(), text.title(), f"{text} "]
+        texts += [f"{text}.0", text.lstrip("0")]
     return {text: index_of(text) for text in texts if index_of(text) != UNKNOWN}
 
 
@@ -208,7 +210,9 @@ def _describe(session: Any, model: Model) -> dict[str, Any]:
             if values := recipe.columns[name].values:
                 entry["values"] = values
             if name in model.reader.moments:
-                entry |= model.reader.moments[name]._asdict()
+                mean, deviation = model.reader.moments[name]
+                own = model.reader.file_options.of(name)  # The graph takes numbers before their conversion.
+                entry |= {"mean": (mean - own.offset) / own.factor, "deviation": deviation / abs(own.factor)}
             if name in recipe.formulas:
                 entry["derived"] = recipe.formulas[name].text
     return {"inputs": inputs, "outputs": outputs, "classes": list(model.labels)}

@@ -64,12 +64,16 @@ class Graph:
             domain=_ML_DOMAIN,
             keys_strings=list(spellings),
             values_int64s=list(spellings.values()),
-            default_int64=_UNKNOWN if column.other is None else (column.values or []).index(column.other),
+            default_int64=_UNKNOWN,
         )
         indices = self._node("Unsqueeze", indices, [1])
+        is_unknown = self._node("Equal", indices, _UNKNOWN)
+        if column.other is not None:
+            # These values still count as unknown, because the graph knows fewer spellings than `predict`.
+            indices = self._node("Where", is_unknown, (column.values or []).index(column.other), indices)
         one_hot = self._node("Equal", indices, list(range(len(column.values or ()))))
         self._features.append(self._node("Cast", one_hot, to=TensorProto.FLOAT))
-        self._unknown.append(self._node("Cast", self._node("Equal", indices, _UNKNOWN), to=TensorProto.INT64))
+        self._unknown.append(self._node("Cast", is_unknown, to=TensorProto.INT64))
 
     def around(self, network: Any, labels: Sequence[Any]) -> Any:
         """Return the whole `onnx.ModelProto`. `labels` has a classifier's classes, and is empty for other models."""

@@ -28,6 +28,9 @@ from metisfl_learner.tables.splitting import EVALUATE_ON
 _MANY_ROWS = 10
 """From this many rows on, a column without any value suggests a faulty export rather than single missing values."""
 
+_MANY_OTHERS = 200
+"""From this many rows on, a category with only its value `other` suggests codes that are written in another way."""
+
 
 @dataclass(frozen=True)
 class TableReader:
@@ -107,6 +110,7 @@ class TableReader:
         far = FarInputs({name: self.moments[name] for name in self.inputs if name in self.moments})
         invalid: list[str] = []
         empty, rows_read = [column.name for column in tolerant], 0
+        only_other = [column for column in tolerant if column.other is not None]
         if isinstance(source, Examples):
             source_name = source.name
             options = self._options_without_summaries
@@ -129,6 +133,7 @@ class TableReader:
                 clipped.update(counts)
                 unknown = {**piece.unknown, **unknown}
                 empty = [name for name in empty if name not in unknown and is_missing(rows.columns[name]).all()]
+                only_other = [column for column in only_other if _has_only_other(column, rows)]
                 rows_read += len(rows.numbers)
                 derivation = Derivation(rows, recipe, clips=True)
                 invalid = invalid or derivation.replaced(names)
@@ -139,6 +144,8 @@ class TableReader:
             advice = _advice_for_program(str(error)) if isinstance(source, Examples) else self._advice(str(error))
             raise PredictionError(f"{error}{advice}") from None
         changes = [_describe_change(recipe.columns[name], count, unknown.get(name)) for name, count in clipped.items()]
+        if rows_read >= _MANY_OTHERS:
+            changes += [_describe_only_other(column) for column in only_other if column.name not in empty]
         for finding in (*changes, *far.findings()):
             self.notify(f"warning: {source_name}: {finding}")
         if empty and rows_read >= _MANY_ROWS:
@@ -179,6 +186,18 @@ def _advice_for_program(message: str) -> str:
     if f"parameter {PREFIX}" in message.replace("'", ""):
         return "\nGive a parameter in the argument `parameters` of metisfl.load"
     return ""
+
+
+def _has_only_other(column: ColumnSpec, rows: TableRows) -> bool:
+    indices = rows.columns[column.name]
+    return bool((indices[indices >= 0] == (column.values or []).index(column.other or "")).all())
+
+
+def _describe_only_other(column: ColumnSpec) -> str:
+    return (
+        f"column '{column.name}' has only unknown categories, which are taken as {column.other!r}; the model knows "
+        f"{listed(map(shown, column.values or ()))}"
+    )
 
 
 def _describe_change(column: ColumnSpec, count: int, unknown: str | None) -> str:

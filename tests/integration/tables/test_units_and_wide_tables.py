@@ -34,9 +34,9 @@ def alike(number):
     return frame(number).assign(age=lambda rows: rows.age - 20 * number)
 
 
-async def warnings_of(folder, frames, gate=None, **spec):
+async def warnings_of(folder, frames, gate=None, table=TABLE, **spec):
     """Train on these rows, and return the messages of the warnings by their reasons. The first site has the gate."""
-    async with federation_of(folder, len(frames), TABLE, **spec) as (start, get):
+    async with federation_of(folder, len(frames), table, **spec) as (start, get):
         gates = [gate] + [None] * (len(frames) - 1)
         sites = [start(n, training_on(rows), gate=gates[n], share_errors=True) for n, rows in enumerate(frames)]
         await asyncio.gather(*sites)
@@ -58,6 +58,13 @@ async def test_the_policy_decides_who_hears_of_another_unit_under_masks(rules, i
 async def test_an_empty_column_causes_one_warning(tmp_path):
     warnings = await warnings_of(tmp_path, [alike(0).assign(dose=np.nan), alike(1)])
     assert [reason for reason in warnings if reason.startswith("Values")] == ["ValuesWithheld"]
+
+
+async def test_masks_train_without_a_number_that_too_few_sites_have(tmp_path):
+    table = {**TABLE, "columns": [*TABLE["columns"], {"name": "lactate", "optional": True}]}
+    frames = [alike(0), alike(1), alike(2).assign(lactate=lambda rows: rows.age / 9)]
+    warnings = await warnings_of(tmp_path, frames, table=table, **MASKS)
+    assert "the model ignores 'lactate'" in warnings["ValuesWithheld"]
 
 
 @pytest.mark.parametrize("spec", [pytest.param({}, marks=pytest.mark.slow), MASKS], ids=["clear", "masks"])

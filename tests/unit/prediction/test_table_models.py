@@ -106,6 +106,18 @@ def test_an_option_of_one_site_is_named_and_not_applied(patients):
     assert "the sites differ in table.separator" in result.stderr
 
 
+def test_a_category_with_only_unknown_values_is_named_although_they_are_pooled(patients):
+    declared = table(["no", "yes"])
+    declared["columns"] = [each | {"other": "b"} if each["name"] == "ward" else each for each in declared["columns"]]
+    project()
+    train(network(2), table=declared)
+    for wards, is_named in ((["a"] + ["c"] * 199, False), (["ward a", None] * 100, True)):
+        patients.assign(ward=wards).to_csv("new.csv", index=False)
+        result = command("predict", "run", "new.csv")
+        assert result.exit_code == 0, result.output
+        assert ("column 'ward' has only unknown categories" in result.stderr) == is_named
+
+
 def test_a_regression_is_scored_as_by_scikit_learn(regression, patients):
     y = regression(patients) + np.random.default_rng(1).normal(0, 3, 200)
     patients.assign(outcome=[None, *y[1:]]).to_csv("test.csv", index=False)

@@ -319,9 +319,10 @@ class Statistics(SumsHost[Question]):
         """Store the statistics, and use them from now on. Raises StateError."""
         if document == self.document:
             return
+        ignored: list[str] = []
         if self.table.statistics is not StatisticsMode.ONLY:
             try:
-                Preparation.of(self.table, document)
+                ignored = Preparation.of(self.table, document).ignored
             except ValueError as error:
                 self._fail(error)
                 return
@@ -331,7 +332,7 @@ class Statistics(SumsHost[Question]):
             _, pending_request = self._requested.popitem()
             pending_request.cancel()
 
-        self._warn_of_left_out(document)
+        self._warn_of_left_out(document, ignored)
         await self._committed.save_warnings()
         await self._committed.in_store(lambda: self._stored.commit(self._declaration, document.to_json()))
 
@@ -370,14 +371,17 @@ class Statistics(SumsHost[Question]):
         else:
             self._end_calls()
 
-    def _warn_of_left_out(self, document: StatisticsDocument) -> None:
-        """Warn of the columns whose statistics do not include all learners."""
-        incomplete_columns = [f"'{column.name}'" for column in document.columns if column.learners < document.learners]
+    def _warn_of_left_out(self, document: StatisticsDocument, ignored: list[str]) -> None:
+        """Warn of the columns whose statistics do not include all learners. The model cannot use the `ignored` ones."""
+        names = [column.name for column in document.columns if column.learners < document.learners]
+        incomplete_columns = [f"'{name}'" for name in dict.fromkeys([*names, *ignored])]
         if incomplete_columns and not self._plan().on_request:
             minimum = self._plan().min_contributors
             rule = (
                 f"; a column has no statistics unless minContributors ({minimum}) learners have it" if minimum else ""
             )
+            if ignored:
+                rule += f"; the model ignores {listed(map(repr, ignored))}, which cannot be scaled without statistics"
             self._committed.warnings.add(
                 WarningReason.VALUES_WITHHELD,
                 f"some learners have fewer than table.minCount ({self.table.min_count}) values in a column, and are "

@@ -9,11 +9,14 @@ import pytest
 import yaml
 from click.testing import CliRunner
 
+from metisfl.api.statistics import ColumnStatistics, StatisticsDocument
 from metisfl.federation.terms import required_capabilities
 from metisfl.sites.policy import PolicySpec
 from metisfl.spec import FederationSpec
 from metisfl.spec.derived import Recipe, read_table
 from metisfl.spec.table import TableSpec
+from metisfl.tables.kept_scaling import with_scaling_of
+from metisfl.tables.preparation import Preparation
 from metisfl.tables.units import Spread, has_other_unit
 from metisfl.wire.capabilities import LARGE_TABLES, announced, refusal
 from metisfl_cli.commands.new import new
@@ -50,6 +53,15 @@ def test_new_names_the_site_and_the_column_with_another_unit(tmp_path):
         "Note: c.csv: column 'heat'",
         "Note: d.csv: column 'y'",
     ]
+
+
+def test_new_converts_to_one_of_two_files_and_tells_them_apart_by_their_folders(tmp_path):
+    for name in ("north", "south"):
+        (tmp_path / name).mkdir()
+    other = site(1).assign(heat=lambda rows: (rows.heat - 32) / 1.8, y=lambda rows: rows.y * 24)
+    _, [note] = created(tmp_path, **{"north/export": site(0), "south/export": other})
+    assert note.startswith("Note: south/export.csv: each of the columns 'heat', 'y' may have another unit")
+    assert note.endswith(" in north/export.csv")
 
 
 @pytest.mark.parametrize(
@@ -254,3 +266,12 @@ def test_a_target_that_is_never_negative_gets_no_negative_prediction(lowest, tmp
     targets = torch.tensor([0.0, 0, 1, 2, 17])
     losses = {guess: model.loss(torch.full((5,), guess), targets).item() for guess in (1.0, 3.9, 4.0, 4.1)}
     assert min(losses, key=losses.get) == 4
+
+
+def test_an_optional_number_without_statistics_has_no_effect_until_it_has_some():
+    table = TableSpec.model_validate({"columns": [{"name": "dose", "optional": True}]})
+    preparation = Preparation.model_validate_json(Preparation.of(table, None).to_json())
+    assert preparation.inputs({"dose": np.array([-3, 1e15, np.nan])}, np.arange(3)).tolist() == [[0], [0], [0]]
+    dose = ColumnStatistics.model_construct(name="dose", mean=5.0, deviation=2.0)
+    later = with_scaling_of(preparation, table, StatisticsDocument.model_construct(columns=[dose]))
+    assert Preparation.of(table, later).inputs({"dose": np.array([9.0])}, np.arange(1)).tolist() == [[2]]
