@@ -499,8 +499,11 @@ class TrainingTask:
     """`termination.maxRounds`, for example for a schedule. It is 0 if the controller's release does not send it."""
 
     explicit_settings: tuple[str, ...] = field(default=(), kw_only=True, repr=False)
-    """The attributes, such as "epochs", that the Federation sets, even if only to their defaults. Kubernetes fills in
-    the defaults of `batchSize` and `learningRate`, so in a cluster these are listed only if they have other values."""
+    """The attributes, such as "epochs", that the Federation sets, even if only to their defaults."""
+
+    uncertain_settings: tuple[str, ...] = field(default=(), kw_only=True, repr=False)
+    """The attributes whose defaults Kubernetes fills in, if the federation runs in a cluster. The user may have chosen
+    their values even if they are not among `explicit_settings`."""
 
     @property
     def private_rng(self) -> PrivateRng:

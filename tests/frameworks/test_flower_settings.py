@@ -1,17 +1,26 @@
 """What a Flower client gets as its settings and as its node, and what the learner says about them."""
 
 import pickle
-from dataclasses import asdict, replace
+from dataclasses import asdict, fields, replace
+from unittest.mock import MagicMock, Mock
 
 import numpy as np
 import pytest
 import yaml
 
 import metisfl
+from metisfl.spec import parse_federation
+from metisfl_controller.conductor.learners.dispatcher import Dispatcher
+from metisfl_controller.conductor.specs import Specs
+from metisfl_controller.rounds.messages import Dispatch
+from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_learner import PartitionPlace, TrainingTask
 from metisfl_learner.checks.ignored_settings import ParameterCheck
 from metisfl_learner.context.parameters import Parameters
+from metisfl_learner.learner import Progress
+from metisfl_learner.tasks import execution
 from tests.conformance import rounds
+from tests.support.deployed import config_map_data, read_by_controller
 
 pytest.importorskip("flwr", reason="needs the extra flower, in an environment of its own")
 
@@ -83,6 +92,67 @@ def test_the_clients_fallback_wins_only_over_a_value_that_nobody_chose():
     assert trained(read, explicit_settings=("epochs",)) == (1, {})
 
 
+def in_cluster(training):
+    """Return the settings of the task that a controller in a pod sends."""
+    federation = federation_with(training=training)
+    return task_of(read_by_controller(config_map_data(federation)))
+
+
+def federation_with(**spec):
+    spec = {"learner": {"entrypoint": "a:B"}, "learnerGroups": [{"name": "site", "replicas": 2}], **spec}
+    document = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "a"}, "spec": spec}
+    return parse_federation(document)
+
+
+def task_of(configuration):
+    parts = {field.name: MagicMock() for field in fields(Dispatcher)} | {"specs": Specs(configuration)}
+    parts["privacy"].shared = None
+    Dispatcher(**parts).send_task(Dispatch(TaskId.parse("a/1/train/0/site-0/1"), 1))
+    _, message = parts["connections"].send.call_args.args
+    task = execution._training(Mock(description=Mock(train_examples=100)), message, Progress())
+    return {field.name: getattr(task, field.name) for field in fields(task)}
+
+
+@pytest.mark.parametrize(
+    ("name", "written", "default", "fallback"),
+    [
+        ("batch-size", {"batchSize": 32}, 32, 64),
+        ("lr", {"learningRate": "0.05"}, 0.05, 0.5),
+        ("proximal_mu", {"proximalMu": "0"}, 0, 0.5),
+    ],
+)
+def test_a_default_that_the_user_may_have_written_replaces_the_fallback_and_is_named(name, written, default, fallback):
+    def read(config, node):
+        return 1 + config.get(name, fallback)
+
+    for task in (in_cluster(written), {"max_rounds": 0}):  # An earlier controller sends no number of rounds.
+        value, warnings = trained(read, **task)
+        assert (value, list(warnings)) == (pytest.approx(1 + default), ["DefaultSettingUsed"])
+        assert f"{name} = {default}; set learner.parameters" in warnings["DefaultSettingUsed"]
+        assert trained(lambda config, node: 1 + config[name] if name in config else 7, **task)[0] == value
+        assert trained(lambda config, node: 1 + config.get(name, default), **task) == (value, {})
+    assert trained(read, site({name: str(fallback)}), **in_cluster(written)) == (1 + fallback, {})
+    assert trained(read, **task_of(Mock(federation=federation_with()))) == (1 + fallback, {})
+    assert trained(read, **task_of(Mock(federation=federation_with(training=written)))) == (value, {})
+
+
+def test_a_cluster_knows_whether_the_epochs_were_written():
+    def read(config, node):
+        return config.get("local-epochs", 4)
+
+    assert trained(read, **in_cluster({})) == (4, {})
+    assert trained(read, **in_cluster({"epochs": 1})) == (1, {})
+    assert trained(read, max_rounds=0)[0] == 1
+
+
+def test_a_moved_app_keeps_its_values_in_a_cluster_without_a_warning():
+    def read(config, node):
+        return config["lr"] + config.get("batch-size", 64) + node.run_config.get("batch-size", 100)
+
+    server = RecordedServer(train=RecordedMessages(configs={1: {"lr": 0.5}}), evaluate=None)
+    assert trained(read, site({"lr": "0.5"}), server=server, **in_cluster({})) == (164.5, {})
+
+
 @pytest.mark.parametrize("key", ["noise-scale", "noise_scale"])
 def test_a_parameter_arrives_with_its_own_spelling_and_with_underscores(key):
     assert trained(lambda config, node: config.get(key, 0.5), site({"noise-scale": "3"})) == (3, {})
@@ -120,10 +190,16 @@ def test_a_field_that_is_set_to_its_default_is_named_if_it_has_no_effect(field, 
 @pytest.mark.parametrize(
     "server", [None, RecordedServer(train=RecordedMessages(configs={1: {"local_epochs": 4}}), evaluate=None)]
 )
-def test_an_earlier_controller_is_told_which_defaults_the_app_has_replaced(server):
+def test_an_earlier_controller_is_told_which_defaults_the_app_has_replaced(server, tmp_path, monkeypatch):
+    (tmp_path / "pyproject.toml").write_text("[tool.flwr.app.config]\nlocal-epochs = 4\n")
+    monkeypatch.setitem(globals(), "__file__", str(tmp_path / "client.py"))
+
+    class Wrapper(FlowerLearner):
+        pass
+
     def reported(**task):
         context = site()
-        assert trained(lambda config, node: config.get("local_epochs", 4), context, server=server, **task)[0] == 4
+        assert trained(lambda config, node: config.get("local_epochs", 4), context, Wrapper, server, **task)[0] == 4
         return [(warning.reason, warning.settings) for warning in context.warnings.latest]
 
     assert reported(max_rounds=0) == [("AppSettingsUsed", ("epochs",))]
@@ -149,6 +225,24 @@ def test_parameters_win_in_the_node_config():
 
     assert trained(read, site(partition=PartitionPlace(1, 4))) == (0.25, {})
     assert trained(read, site({"partition-id": "6", "num-partitions": "10"})) == (0.6, {})
+
+
+def test_an_empty_partition_id_lets_a_client_read_its_own_data():
+    def read(config, node):
+        is_simulated = "partition-id" in node.node_config or "num-partitions" in node.node_config
+        return -1 if is_simulated else node.node_config["rows"]
+
+    assert trained(read, site({"partition-id": "", "rows": "7"})) == (7, {})
+
+
+@pytest.mark.parametrize(("parameter", "expected"), [("16", 16), ("128", 64)])
+def test_a_moved_apps_setting_reaches_the_node_config_if_it_was_changed(parameter, expected):
+    server = RecordedServer(train=RecordedMessages(configs={1: {"batch-size": 128}}), evaluate=None)
+    context = site({"batch-size": parameter})
+    assert trained(lambda config, node: node.node_config.get("batch-size", 64), context, server=server) == (
+        expected,
+        {},
+    )
 
 
 def test_each_site_has_its_own_node_id():

@@ -51,6 +51,7 @@ NOT_DRAWN = {
         "result",
         "maxRounds",
         "explicitSettings",
+        "uncertainSettings",
     },
     # The controller plays `masking`. The others belong to the call Sums.
     "SumTask": {"masking", "wait", "end", "following", "shares"},

@@ -49,10 +49,15 @@ def test_a_field_of_the_spec_reaches_learners_directly_and_behind_an_aggregator(
 
 def test_the_rounds_and_the_explicit_settings_reach_learners_behind_an_aggregator():
     training = training_of(TrainingSpec(), seed=1).message()
-    direct = received(pb.Task(round=3, training=training, max_rounds=6, explicit_settings=["epochs"]))
+    direct = received(
+        pb.Task(
+            round=3, training=training, max_rounds=6, explicit_settings=["epochs"], uncertain_settings=["batch_size"]
+        )
+    )
     task = pb.Task()
     RequestedRound(training_request("uid", {}, direct, 0.0, evaluate=False), deadline_at=0.0).fill(task)
     assert (received(task).max_rounds, received(task).explicit_settings) == (6, ("epochs",))
+    assert received(task).uncertain_settings == ("batch_size",)
 
 
 def federation_spec(*overrides, **learner):

@@ -200,7 +200,11 @@ def _report(app: MovedApp, parameters: dict[str, str], *, are_sites_chosen: bool
         )
     if server.app:
         carried.append("evaluate_fn, which the evaluator `server` runs")
-    left_out = [*app.left_out, "each node's --node-config; give the sites learner groups with these parameters"]
+    left_out = [
+        *app.left_out,
+        "each node's --node-config; give the sites learner groups with these parameters",
+        'nodes without a partition-id; if the client reads its own data only there, set the parameter partition-id: ""',
+    ]
     if not are_sites_chosen:
         left_out.append("the number of nodes, which the app does not give; choose it with --sites")
     sections = {

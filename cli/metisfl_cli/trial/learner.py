@@ -19,7 +19,6 @@ from metisfl.federation.shared_steps import shared_step
 from metisfl.federation.terms import required_capabilities, training_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import Federation, FederationSpec
-from metisfl.spec.training import TrainingSpec
 from metisfl.wire.capabilities import announced, refusal
 from metisfl.wire.layout import Buffer, Layout
 from metisfl_learner.context.devices import gpu_allocations, step_deviation
@@ -65,18 +64,19 @@ def metrics_of(learner: PreparedLearner, model: Buffer) -> dict[str, float]:
 
 
 def trained_on_one_batch(
-    learner: PreparedLearner, training: TrainingSpec, model: Buffer, paid: PaidTraining | None = None
+    learner: PreparedLearner, spec: FederationSpec, model: Buffer, paid: PaidTraining | None = None
 ) -> tuple[Buffer, pb.TrainingReport]:
     """Return `model` after training on one batch, as in a federation's first round, and the training's report.
 
     With differential privacy, `paid` has the steps of that round. Raises LearnerError.
     """
-    settings = replace(training_of(training, seed=0), steps=1).message()
+    settings = replace(training_of(spec.training, seed=0), steps=1).message()
     control = learner.encoder.downloads.control
     learner = without_codec(learner)
     received = ReceivedModel(model, None if control is None else control.layout.allocate())
 
-    task = pb.Task(task_id="check", round=1, training=settings)
+    task = pb.Task(task_id="check", round=1, training=settings, max_rounds=spec.termination.max_rounds)
+    task.explicit_settings.extend(spec.training.explicit_fields)
     if paid is not None:
         paid = replace(paid, privacy=replace(paid.privacy, steps=1))
     result = local_steps(task, learner).train(received, paid)
@@ -102,13 +102,12 @@ def compare_with_cpu(
     EntrypointError and LearnerError.
     """
     terms = replace(terms, differential_privacy=None)
-    training = federation.spec.training
 
     learner = prepare(federation, terms, parameters)
     layout = learner.description.layout
     cpu_scope = learner.context.placement.cpu_scope
     metrics = metrics_of(learner, initial)
-    trained, _ = trained_on_one_batch(learner, training, initial)
+    trained, _ = trained_on_one_batch(learner, federation.spec, initial)
     del learner
 
     allocations_before = gpu_allocations()
@@ -117,7 +116,7 @@ def compare_with_cpu(
         if not learner.context.placement.on_cpu:
             return None
         cpu_metrics = metrics_of(learner, initial)
-        cpu_trained, _ = trained_on_one_batch(learner, training, initial)
+        cpu_trained, _ = trained_on_one_batch(learner, federation.spec, initial)
     if gpu_allocations() > allocations_before:  # A learner without an adapter does not report its device.
         return None
 

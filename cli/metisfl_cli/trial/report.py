@@ -72,7 +72,7 @@ def _repeatability_lines(
     """Train a new instance on the same batch, and yield lines that say whether its result equals `trained`."""
     # A new instance, because a learner may keep state between tasks, or choose its data randomly when it starts.
     learner = trial.prepare(federation, terms, parameters)
-    trained_again, _ = trial.trained_on_one_batch(learner, federation.spec.training, initial)
+    trained_again, _ = trial.trained_on_one_batch(learner, federation.spec, initial)
     del learner  # Its memory is not needed for the comparison.
     difference = trial.largest_difference(layout, trained, trained_again)
     if difference is None:
@@ -122,7 +122,6 @@ def _try_first_learner(
 
     The generator returns the model's layout, the initial and the trained model, and the learner's placement.
     """
-    training = federation.spec.training
     learner, load_seconds = _timed(lambda: trial.prepare(federation, terms, parameters))
     yield from _model_lines(learner)
     if (paid := trial.first_charge(federation, terms, learner)) is not None:
@@ -130,9 +129,9 @@ def _try_first_learner(
 
     initial = trial.initial_model(learner)
     metrics_before = trial.metrics_of(learner, initial)
-    trained, report = trial.trained_on_one_batch(learner, training, initial, paid)
+    trained, report = trial.trained_on_one_batch(learner, federation.spec, initial, paid)
     # Time a second training, because the framework may compile the model in the first.
-    _, second_report = trial.trained_on_one_batch(learner, training, initial, paid)
+    _, second_report = trial.trained_on_one_batch(learner, federation.spec, initial, paid)
     metrics_after, evaluate_seconds = _timed(lambda: trial.metrics_of(learner, trained))
     yield from _metric_lines(metrics_before, metrics_after, report)
     yield from _predictor_lines(learner, trained, metrics_after)
@@ -170,7 +169,7 @@ def _try_further_learner(federation: Federation, terms: Terms, parameters: Mappi
         yield from (_row(name, _metric_text(metrics_before, name)) for name in metrics_before)
         return
     paid = trial.first_charge(federation, terms, learner)
-    trained, report = trial.trained_on_one_batch(learner, federation.spec.training, initial, paid)
+    trained, report = trial.trained_on_one_batch(learner, federation.spec, initial, paid)
     yield from _metric_lines(metrics_before, trial.metrics_of(learner, trained), report)
 
 

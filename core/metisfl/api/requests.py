@@ -48,6 +48,7 @@ class RoundRequest(_Document):
     seed: Annotated[int, Field(ge=0)] = 0
     max_rounds: Annotated[int, Field(ge=0, lt=2**32)] = 0
     explicit_settings: list[str] = []
+    uncertain_settings: list[str] = []
 
     planned_rounds: Annotated[int, Field(ge=0, lt=2**32)] | None = None
     divergences: Annotated[str, Field(max_length=4096, pattern=r"^([0-9a-f]{16})*$")] | None = None

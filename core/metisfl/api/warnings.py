@@ -310,8 +310,8 @@ class WarningReason(StrEnum):
     """Flower, if the site or the controller has release 0.8 or earlier: the Federation file sets a field of
     spec.training to its default value, and the app has another value. The app's value is used."""
     DEFAULT_SETTING_USED = "DefaultSettingUsed"
-    """Flower: the client reads a setting, such as lr, that neither the app nor the Federation gives. It gets the
-    default of spec.training, which may not be what the app's server sent."""
+    """Flower: the client reads a setting, such as lr, that neither the app nor the Federation is known to give. It
+    gets the default of spec.training, which may not be the app's value. A parameter of that name settles it."""
     METRICS_DROPPED = "MetricsDropped"
     """Flower: the client returns metrics that are texts or lists. Only numbers are reported."""
     TRAINED_OUTSIDE_MODEL = "TrainedOutsideModel"

@@ -44,6 +44,7 @@ def training_request(
         round=task.round,
         max_rounds=task.max_rounds,
         explicit_settings=list(task.explicit_settings),
+        uncertain_settings=list(task.uncertain_settings),
         planned_rounds=None if plan is None else plan.rounds,
         divergences=None if plan is None else np.array(plan.divergences, "<f8").tobytes().hex(),
         **settings.arguments(),

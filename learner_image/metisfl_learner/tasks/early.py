@@ -53,6 +53,7 @@ class EarlyTraining:
             training=task.next_training,
             max_rounds=task.max_rounds,
             explicit_settings=task.explicit_settings,
+            uncertain_settings=task.uncertain_settings,
             privacy=task.privacy if task.HasField("privacy") else None,
             local_baseline=task.local_baseline,
             frozen_sha256=task.frozen_sha256,

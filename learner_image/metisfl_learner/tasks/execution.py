@@ -575,6 +575,7 @@ def _training(
         usage=usage,
         max_rounds=task.max_rounds,
         explicit_settings=tuple(task.explicit_settings),
+        uncertain_settings=tuple(task.uncertain_settings),
         privacy_plan=task.privacy if task.HasField("privacy") else None,
         **settings.arguments(epochs=epochs, steps=settings.steps or None),
     )

@@ -8,7 +8,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_controller.clock import Clock
 from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.conductor.learners.member_examples import member_examples
-from metisfl_controller.conductor.learners.task_messages import task_message
+from metisfl_controller.conductor.learners.task_messages import task_message, uncertain_settings
 from metisfl_controller.conductor.privacy.spending import PrivacyAccount
 from metisfl_controller.conductor.requests.round_requests import RoundRequests
 from metisfl_controller.conductor.specs import Specs
@@ -38,6 +38,7 @@ class Dispatcher:
         message = task_message(command, self.specs.in_effect(), self.clock())
         message.uncommitted.extend(self.validator.uncommitted(task.learner))
         if task.kind is Kind.TRAIN:
+            message.uncertain_settings.extend(uncertain_settings(self.specs.configuration.federation))
             self._add_privacy_plan(message, task)
         if command.evaluate:
             self.privacy.evaluates(task.base_version, task.learner)

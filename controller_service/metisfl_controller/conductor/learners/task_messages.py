@@ -6,7 +6,8 @@ from dataclasses import replace
 
 from metisfl.federation.terms import training_of
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.spec.federation import FederationSpec
+from metisfl.spec.federation import Federation, FederationSpec
+from metisfl.spec.training import TrainingSpec
 from metisfl_controller.rounds.messages import Dispatch
 from metisfl_controller.rounds.plan import evaluates_unrounded
 from metisfl_controller.rounds.values.tasks import Kind
@@ -45,6 +46,15 @@ def task_message(dispatch: Dispatch, spec: FederationSpec, now: float) -> pb.Tas
         continues=dispatch.continues,
         unrounded=dispatch.may_be_final and evaluates_unrounded(spec),
     )
+
+
+def uncertain_settings(federation: Federation) -> list[str]:
+    """Return the fields of `spec.training` whose defaults cannot be told from values that the user has written.
+
+    Kubernetes fills in defaults, and the operator leaves them out again. It always gives the federation a namespace.
+    """
+    filled_in = TrainingSpec().model_dump(exclude_none=True)
+    return list(filled_in) if federation.metadata.namespace else []
 
 
 def stop_message(outcome: Outcome) -> pb.Task:

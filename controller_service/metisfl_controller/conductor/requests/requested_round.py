@@ -78,6 +78,7 @@ class RequestedRound:
         task.training.CopyFrom(TrainingSettings.of(self.asked).message())
         task.max_rounds = self.asked.max_rounds
         task.explicit_settings[:] = self.asked.explicit_settings
+        task.uncertain_settings[:] = self.asked.uncertain_settings
         if self.asked.planned_rounds is not None:
             task.privacy.rounds = self.asked.planned_rounds
             # The parent sends its divergences as hexadecimal float64 values. For each order, the larger one counts.

@@ -1780,6 +1780,7 @@ class Task(_message.Message):
     RESULT_FIELD_NUMBER: _builtins.int
     MAX_ROUNDS_FIELD_NUMBER: _builtins.int
     EXPLICIT_SETTINGS_FIELD_NUMBER: _builtins.int
+    UNCERTAIN_SETTINGS_FIELD_NUMBER: _builtins.int
     task_id: _builtins.str
     kind: Global___TaskKind.ValueType
     round: _builtins.int
@@ -1858,6 +1859,10 @@ class Task(_message.Message):
     def explicit_settings(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """TRAIN: the fields of Training that the Federation sets, even if only to their defaults."""
 
+    @_builtins.property
+    def uncertain_settings(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """TRAIN: the fields of Training that count as possibly set, because Kubernetes fills in their defaults."""
+
     def __init__(
         self,
         *,
@@ -1888,10 +1893,11 @@ class Task(_message.Message):
         result: Global___RunResult | None = ...,
         max_rounds: _builtins.int = ...,
         explicit_settings: _abc.Iterable[_builtins.str] | None = ...,
+        uncertain_settings: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["best", b"best", "masking", b"masking", "next_training", b"next_training", "privacy", b"privacy", "published", b"published", "result", b"result", "sum", b"sum", "training", b"training"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["best", b"best", "continues", b"continues", "counted", b"counted", "deadline_seconds", b"deadline_seconds", "download", b"download", "evaluate", b"evaluate", "explicit_settings", b"explicit_settings", "frozen_sha256", b"frozen_sha256", "granted", b"granted", "kind", b"kind", "local_baseline", b"local_baseline", "masking", b"masking", "max_rounds", b"max_rounds", "model_version", b"model_version", "next_training", b"next_training", "privacy", b"privacy", "published", b"published", "reason", b"reason", "result", b"result", "round", b"round", "sum", b"sum", "task_id", b"task_id", "training", b"training", "uncommitted", b"uncommitted", "unrounded", b"unrounded", "updates", b"updates", "without_ties", b"without_ties"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["best", b"best", "continues", b"continues", "counted", b"counted", "deadline_seconds", b"deadline_seconds", "download", b"download", "evaluate", b"evaluate", "explicit_settings", b"explicit_settings", "frozen_sha256", b"frozen_sha256", "granted", b"granted", "kind", b"kind", "local_baseline", b"local_baseline", "masking", b"masking", "max_rounds", b"max_rounds", "model_version", b"model_version", "next_training", b"next_training", "privacy", b"privacy", "published", b"published", "reason", b"reason", "result", b"result", "round", b"round", "sum", b"sum", "task_id", b"task_id", "training", b"training", "uncertain_settings", b"uncertain_settings", "uncommitted", b"uncommitted", "unrounded", b"unrounded", "updates", b"updates", "without_ties", b"without_ties"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -48,9 +48,9 @@ class FlowerLearner(Learner):
     names "RECORD.KEY". So `context.state["head"] = ArrayRecord(model.head.state_dict())` gives "head.weight".
 
     Each learner is a node with its own `node_id`. Its `context.node_config` has "partition-id" and "num-partitions",
-    as in Flower's simulations, and the learner's parameters, which override these two. For the training settings that
-    the client receives, see the method `config` below. `metisfl new --from` passes `server`, which has the settings
-    that the app's server sends. `not_trainable` is then taken as it is.
+    as in Flower's simulations, and the learner's parameters, which override these two. An empty "partition-id" removes
+    both. For the training settings that the client receives, see the method `config` below. `metisfl new --from` passes
+    `server`, which has the settings that the app's server sends. `not_trainable` is then taken as it is.
 
     The client trains for whole epochs, so `training.steps` is rounded to a whole number of epochs. The adapter does
     not add FedProx's proximal term. If the client adds that term itself, using the setting "proximal-mu", set
@@ -195,6 +195,7 @@ class FlowerLearner(Learner):
 
         A parameter overrides a field that the Federation sets, which overrides the app's value. If none of them gives
         a value, `config["lr"]` is the field's default and causes a warning, and `config.get("lr", 0.01)` is 0.01.
+        If the user may have set the field to its default, as in a cluster, that default replaces 0.01, with a warning.
 
         With the constructor's argument `server`, this method is only called if you override it. Its values then replace
         those that the server has sent.

@@ -109,12 +109,16 @@ class Node:
             "partition-id": Setting(partition.index, "federation"),
             "num-partitions": Setting(partition.count, "federation"),
         }
-        parameters = self.settings.added_parameters if self._server else self.settings.parameters
+        # A moved project repeats the app's settings as parameters, which Flower's nodes did not have.
+        parameters = self.settings.changed_parameters if self._server else self.settings.parameters
         for name, value in parameters.items():
             usual_name = name.replace("_", "-")
             config[name] = Setting(value, "parameter", name)
             if usual_name not in parameters:
                 config[usual_name] = config[name]
+        if config["partition-id"].value == "":  # Many clients read their own data only if they have no partition.
+            self.settings.note_read("partition-id", config.pop("partition-id"))
+            del config["num-partitions"]
         return observed_dict(config, self.settings)
 
     def _configure(self, kind: str, task: TrainingTask) -> ConfigRecord:

@@ -22,6 +22,7 @@ class _Observed(_Base):
     """Reports each key that is read. Copying the mapping reads all keys.
 
     A default that nobody has chosen does not count as present, so the fallback in `config.get(key, 4)` wins over it.
+    A default that the user may have chosen is present, and is reported as a default unless it equals the fallback.
     """
 
     _settings: Mapping[str, Setting] = MappingProxyType({})
@@ -54,7 +55,8 @@ class _Observed(_Base):
         self._settings = {key: each for key, each in self._settings.items() if key != name}
 
     def __contains__(self, name: Any) -> bool:
-        if name in self._settings and self._settings[name].source == "default":
+        setting = self._settings.get(name)
+        if setting and setting.source == "default" and not setting.is_uncertain:
             self._on_read(name, Setting(None, "app"))  # The client's fallback is not known.
             return False
         return super().__contains__(name)
@@ -64,6 +66,10 @@ class _Observed(_Base):
         return super().__iter__()
 
     def get(self, name: str, default: Any = None) -> Any:
+        setting = self._settings.get(name)
+        if setting and setting.is_uncertain and setting.has_value(default):
+            self._on_read(name, Setting(setting.value, "app"))
+            return setting.value
         return self[name] if name in self else default  # noqa: SIM401 - this is that method
 
     def items(self) -> Any:

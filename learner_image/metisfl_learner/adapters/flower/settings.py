@@ -34,14 +34,25 @@ class Setting:
     source: Literal["parameter", "federation", "app", "default"]
     parameter: str = ""
     """The name of the parameter, if that is the source."""
+    is_uncertain: bool = False
+    """Whether this is a default that the user may also have written in the Federation."""
+
+    def has_value(self, value: object) -> bool:
+        """Return whether the setting is this number, except for rounding."""
+        return isinstance(self.value, int | float) and isinstance(value, int | float) and is_same(self.value, value)
 
 
 def with_explicit_settings(task: TrainingTask) -> TrainingTask:
-    """Return the task with all that the Federation has set in `explicit_settings`. Earlier controllers list nothing."""
+    """Return the task with all that the Federation has set in `explicit_settings`.
+
+    An earlier controller sends no `max_rounds` and lists nothing, so all defaults are uncertain.
+    """
     explicit = {name for name, default in _DEFAULTS.items() if not is_same(getattr(task, name), default)}
     if task.steps:
         explicit.add("epochs")
-    return replace(task, explicit_settings=tuple(sorted(explicit.union(task.explicit_settings))))
+    explicit.update(task.explicit_settings)
+    uncertain = task.uncertain_settings if task.max_rounds else tuple(_DEFAULTS)
+    return replace(task, explicit_settings=tuple(sorted(explicit)), uncertain_settings=uncertain)
 
 
 class Settings:
@@ -56,13 +67,18 @@ class Settings:
         """The settings that the client has read, by the names that it used."""
 
         # A parameter that repeats the app's value loses nothing if only the app's server used it.
-        self._mark_as_asked(name for name, value in self.parameters.items() if app.get(name) == value)
+        self._mark_as_asked(self.parameters.keys() - self.changed_parameters.keys())
 
     @property
     def added_parameters(self) -> dict[str, Any]:
         """The parameters that are no settings of the app, under any spelling."""
         of_app = set(map(setting_named, self._app))
         return {name: value for name, value in self.parameters.items() if setting_named(name) not in of_app}
+
+    @property
+    def changed_parameters(self) -> dict[str, Any]:
+        """The parameters that do not just repeat a value of the app."""
+        return {name: value for name, value in self.parameters.items() if self._app.get(name) != value}
 
     @property
     def asked_parameters(self) -> dict[str, Any]:
@@ -83,7 +99,9 @@ class Settings:
             return Setting(task.max_rounds, "federation")
         if spellings := _spellings(name, own):
             return Setting(own[spellings[0]], "app")
-        return Setting(getattr(task, field), "default") if field else None
+        return (
+            Setting(getattr(task, field), "default", is_uncertain=field in task.uncertain_settings) if field else None
+        )
 
     def resolve_all(self, names: Iterable[str], task: TrainingTask, own: Mapping[str, Any]) -> dict[str, Setting]:
         """Return those of the named settings that have a value."""
@@ -117,13 +135,13 @@ class Settings:
         self.read = {name: setting for name, setting in self.read.items() if setting.source != "default"}
 
     def warn_of_defaults(self) -> None:
-        """Warn of the values that the client has read, and that nobody has chosen."""
+        """Warn of the values that the client has read, and that nobody is known to have chosen."""
         if defaults := [f"{name} = {each.value:g}" for name, each in self.read.items() if each.source == "default"]:
             self._context.warn(
                 "DefaultSettingUsed",
-                f"the client reads {', '.join(defaults)}, which neither the app's pyproject.toml nor the Federation "
-                "sets; set learner.parameters of these names to the values that the app's server sent, or move the "
-                "app with `metisfl new --from`",
+                f"the client gets defaults of spec.training, which may not be the app's values: {', '.join(defaults)}; "
+                "set learner.parameters of these names to the values that you want, or move the app with "
+                "`metisfl new --from`",
             )
 
     def warn_of_unread_fields(self, task: TrainingTask) -> None:
@@ -131,7 +149,7 @@ class Settings:
         replaced = []
         for field in _DEFAULTS:
             read = [setting for name, setting in self.read.items() if field_named(name) == field]
-            if any(each.source == "federation" or _has_value(each, getattr(task, field)) for each in read):
+            if any(each.source == "federation" or each.has_value(getattr(task, field)) for each in read):
                 continue
             if field not in task.explicit_settings:
                 replaced += [field] if read else []
@@ -160,10 +178,6 @@ class Settings:
     def _mark_as_asked(self, names: Iterable[str]) -> None:
         if isinstance(self._context.parameters, Parameters):
             self._context.parameters.asked.update(names)
-
-
-def _has_value(setting: Setting, value: float) -> bool:
-    return isinstance(setting.value, int | float) and is_same(setting.value, value)
 
 
 def _spellings(name: str, names: Iterable[str]) -> list[str]:
