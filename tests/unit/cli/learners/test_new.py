@@ -320,9 +320,11 @@ def test_each_table_becomes_a_site_and_the_declaration_fits_all() -> None:
         "stage": ["1", "2", "3", "3a"],
         "ward": ["A", "B"],
         "sex": ["f", "female", "m", "male"],
+        "dose": None,
         "diagnosis": ["asthma", "cold", "flu"],
     }
-    assert "column 'dose' is left out" in result.output
+    (note,) = (line for line in result.output.splitlines() if "column 'dose' is not there" in line)
+    assert "south/rows.csv" in note
     assert "column 'sex' has f, m in one file, and female, male in another" in result.output
     learners = learners_of(FederationFile.read(Path("mine/federation.yaml")).checked())
     tables = {each.learner_id: local_context(each, {}).table(each.parameters["data"], divide=True) for each in learners}
