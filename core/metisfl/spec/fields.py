@@ -93,11 +93,16 @@ _UNITS = {
 }
 
 
-def quantity_bytes(text: str) -> int:
-    """Bytes of a quantity such as '512Mi', '1.5G' or '1000', rounded down.
+def quantity(text: str) -> Decimal:
+    """The value of a quantity such as '512Mi', '1.5G' or '1000'.
 
     Also accepts the other forms in which API servers write quantities, such as '1e9' and '1074815565824m'.
     """
     number = text.rstrip("numkKMGTPEi")
     unit = text[len(number) :].replace("k", "K")
-    return int(Decimal(number) * _UNITS[unit])
+    return Decimal(number) * _UNITS[unit]
+
+
+def quantity_bytes(text: str) -> int:
+    """Bytes of a `quantity`, rounded down."""
+    return int(quantity(text))

@@ -1,7 +1,8 @@
 """Checks the pod settings that a Federation passes on unchanged, with the schema of Kubernetes.
 
 The CRD takes any content there, so that the fields of newer Kubernetes releases can be used. For the same reason, an
-unknown field is only an error if it is a misspelt or misplaced known one.
+unknown field is only an error if it is a misspelt or misplaced known one. The schema does not give the rules for
+resources, mounts and tolerations, so these are written here.
 
 `hack/pod-schema` writes `pod_schema.json`. There, a type is a name, `[TYPE]` for a list, or `{"*": TYPE}` for a map.
 """
@@ -11,20 +12,24 @@ from __future__ import annotations
 import difflib
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from decimal import Decimal
 from importlib.resources import files
 from typing import Any, NamedTuple
 
 from metisfl.spec.federation import FederationSpec
+from metisfl.spec.fields import quantity
 from metisfl.spec.problems import path_text, shown
 
 _Location = tuple[str | int, ...]
 
 _QUANTITY = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?\d+)?")
-_RESOURCE_NAME = re.compile(r"cpu|memory|ephemeral-storage|.+/.+")
+_RESOURCE_NAME = re.compile(r"cpu|memory|ephemeral-storage|hugepages-.+|.+/.+")
 _MIN_SIMILARITY = 0.88
 """No field that Kubernetes has added since 1.25 is this similar to an older one."""
+
+_TOLERATION_VALUES = {"operator": ("Equal", "Exists"), "effect": ("NoSchedule", "PreferNoSchedule", "NoExecute")}
 
 _SCALARS: dict[str, tuple[tuple[type, ...], str]] = {
     "string": ((str,), "text; put it in quotes"),
@@ -65,6 +70,7 @@ class PodSchema:
         for location, owner in owners.items():
             for name in filter(self.parts.__contains__, owner):
                 yield from self._check(owner[name], self.parts[name], (*location, name))
+            yield from _check_mounts(owner, location)
 
     def _check(self, value: Any, kind: Any, location: _Location) -> Iterator[Finding]:
         if value is None:
@@ -87,6 +93,10 @@ class PodSchema:
             for key in self.types[kind]["required"]:
                 if value.get(key) is None:
                     yield Finding(f"{path_text((*location, key))}: is required")
+            if kind == "ResourceRequirements":
+                yield from _check_resources(value, location)
+            elif kind == "Toleration":
+                yield from _check_toleration(value, location)
 
     def _wanted(self, value: Any, kind: Any) -> str:
         """Return what `value` should be, or nothing if it has the type `kind`. Its items are not checked."""
@@ -99,13 +109,13 @@ class PodSchema:
 
     def _unknown(self, key: str, value: Any, fields: Mapping[str, Any], path: str) -> Finding:
         """Judge a key that is none of the `fields` of its object."""
-        by_lower_case = {name.lower(): name for name in fields}
-        if similar := difflib.get_close_matches(key.lower(), by_lower_case, n=1, cutoff=_MIN_SIMILARITY):
-            return Finding(f"{path}: unknown field; did you mean '{by_lower_case[similar[0]]}'?")
+        if meant := _meant(key, fields):
+            return Finding(f"{path}: unknown field; did you mean '{meant}'?")
         if places := [name for name, inner in fields.items() if self._fits_below(inner, key, value)]:
             return Finding(f"{path}: unknown field here; put it below {' or '.join(places)}")
         return Finding(
-            f"{path}: Kubernetes {self.release} has no such field, so it needs a newer cluster", is_error=False
+            f"{path}: Kubernetes {self.release} has no such field; correct it, unless your cluster is newer",
+            is_error=False,
         )
 
     def _fits_below(self, kind: Any, key: str, value: Any) -> bool:
@@ -113,3 +123,47 @@ class PodSchema:
             return bool(_RESOURCE_NAME.fullmatch(key))
         fields = self.types[kind]["fields"] if isinstance(kind, str) and kind in self.types else {}
         return key in fields and not self._wanted(value, fields[key])
+
+
+def _meant(word: str, known: Iterable[str]) -> str:
+    """Return the known word that `word` is or misspells, or an empty string."""
+    by_lower_case = {name.lower(): name for name in known}
+    similar = difflib.get_close_matches(word.lower(), by_lower_case, n=1, cutoff=_MIN_SIMILARITY)
+    return by_lower_case[similar[0]] if similar else ""
+
+
+def _check_mounts(owner: Mapping[str, Any], location: _Location) -> Iterator[Finding]:
+    volumes = [volume.get("name") for volume in owner.get("volumes", ())]
+    for index, mount in enumerate(owner.get("volumeMounts", ())):
+        name = mount.get("name")
+        # The operator adds volumes with this prefix.
+        if isinstance(name, str) and name not in volumes and not name.startswith("metisfl-"):
+            yield Finding(f"{path_text((*location, 'volumeMounts', index, 'name'))}: volumes has no {shown(name)}")
+
+
+def _check_toleration(toleration: Mapping[str, Any], location: _Location) -> Iterator[Finding]:
+    for key, known in _TOLERATION_VALUES.items():
+        given = str(toleration.get(key))
+        if (meant := _meant(given, known)) not in ("", given):
+            yield Finding(f"{path_text((*location, key))}: {shown(given)} is unknown; did you mean '{meant}'?")
+
+
+def _check_resources(resources: Mapping[str, Any], location: _Location) -> Iterator[Finding]:
+    limits, requests = _amounts(resources.get("limits")), _amounts(resources.get("requests"))
+    for key, amounts in (("limits", limits), ("requests", requests)):
+        for name, amount in amounts.items():
+            path = path_text((*location, key, name))
+            if not _RESOURCE_NAME.fullmatch(name):
+                yield Finding(f"{path}: unknown resource; use cpu, memory, or a full name such as nvidia.com/gpu")
+            elif key == "limits" and name == "memory" and 0 < amount < 2**20:
+                yield Finding(f"{path}: is only {amount.normalize():f} bytes; use the unit Mi or Gi")
+            elif key == "requests" and amount > limits.get(name, amount):
+                yield Finding(f"{path}: is more than its limit")
+            elif name not in limits and "/" in name and "kubernetes.io/" not in name:
+                yield Finding(f"{path}: needs a limit of the same amount")
+
+
+def _amounts(given: Any) -> dict[str, Decimal]:
+    """Return the valid quantities of a mapping. The schema reports the others."""
+    texts = {name: str(value).strip() for name, value in given.items()} if isinstance(given, dict) else {}
+    return {name: quantity(text) for name, text in texts.items() if _QUANTITY.fullmatch(text)}

@@ -35,9 +35,20 @@ def validate(tmp_path):
         ({"resources": {"limit": {"memory": "1Gi"}}}, "resources.limit: unknown field; did you mean 'limits'?"),
         ({"resources": {"memory": "1Gi"}}, "resources.memory: unknown field here; put it below limits or requests"),
         ({"resources": {"limits": ["memory"]}}, "resources.limits: a list is not a mapping"),
+        ({"resources": {"limits": {"gpu": 1}}}, "resources.limits.gpu: unknown resource"),
+        ({"resources": {"limits": {"memory": "512m"}}}, "resources.limits.memory: is only 0.512 bytes"),
+        ({"resources": {"limits": {"memory": 16}}}, "resources.limits.memory: is only 16 bytes"),
+        (
+            {"resources": {"requests": {"cpu": 0.6, "memory": "1G"}, "limits": {"cpu": "500m", "memory": "1Gi"}}},
+            "resources.requests.cpu: is more than its limit",
+        ),
+        ({"tolerations": [{"operator": "Equals"}]}, "tolerations[0].operator: 'Equals' is unknown; did you mean 'Eq"),
+        ({"tolerations": [{"effect": "Noschedule"}]}, "tolerations[0].effect: 'Noschedule' is unknown"),
         ({"affinity": {"nodeAfinity": {}}}, "affinity.nodeAfinity: unknown field; did you mean 'nodeAffinity'?"),
         ({"volumes": [{"name": "d", "claimName": "c"}]}, "volumes[0].claimName: unknown field here; put it below pers"),
-        ({"volumeMounts": [{"name": "d"}]}, "volumeMounts[0].mountPath: is required"),
+        ({"volumes": [{"name": "d"}], "volumeMounts": [{"name": "d"}]}, "volumeMounts[0].mountPath: is required"),
+        ({"volumeMounts": [{"name": "d", "mountPath": "/d"}]}, "volumeMounts[0].name: volumes has no 'd'"),
+        ({"resources": {"requests": {"nvidia.com/gpu": 1}}}, "resources.requests.'nvidia.com/gpu': needs a limit"),
         ({"tolerations": [{"key": "spot", "value": True}]}, "tolerations[0].value: true is not text"),
         ({"securityContext": {"fsGroup": "2000"}}, "securityContext.fsGroup: '2000' is not a whole number"),
         (
@@ -63,7 +74,9 @@ def test_the_controllers_settings_are_checked(validate):
 def test_correct_settings_get_no_note(validate):
     settings = {
         "resources": {"limits": {"cpu": 0.5, "memory": "1.5Gi", "nvidia.com/gpu": 1}, "requests": {"memory": "1e9"}},
+        "tolerations": [{"operator": "Exists"}, {"key": "k", "operator": "Gt", "value": "1", "effect": "NoExecute"}],
         "volumes": [{"name": "d", "emptyDir": {}}, {"name": "e", "emptyDir": None}],
+        "volumeMounts": [{"name": "d", "mountPath": "/d"}, {"name": "metisfl-scratch", "mountPath": "/cache"}],
         "initContainers": [{"name": "get", "image": "busybox", "livenessProbe": {"tcpSocket": {"port": 80}}}],
     }
     status, (line,) = validate(settings)
