@@ -27,15 +27,17 @@ PATIENCE = timedelta(seconds=30)
 """How long a lost node may take to return. Kubernetes has already waited for 40 to 50 seconds."""
 
 _MANUAL = "docs/operations/alerts.md#a-node-is-lost"
+_NO_PERMISSION = "the operator lacks the permission to delete the pod"
 _VOLUMES_OF_THE_POD = {"emptyDir", "configMap", "secret", "projected", "downwardAPI", "image"}
 
 
-def replace_lost_learners(kube: Kube, situation: Situation) -> None:
+def replace_lost_learners(kube: Kube, situation: Situation) -> Situation:
     """Delete the pods that can be replaced. A learner that still reaches its controller keeps its pod."""
     document = situation.document
     if document is None:
-        return
+        return situation
     owner = situation.owner
+    undeleted = {}
     connected = {learner.id for learner in (*document.learners, *document.evaluators) if learner.connected}
     for pod in situation.observed.pods_of(names.LEARNER):
         lost_at = pods.node_lost_at(pod, situation.now)
@@ -49,8 +51,10 @@ def replace_lost_learners(kube: Kube, situation: Situation) -> None:
             kube.delete({**pod, "kind": "Pod"}, force=True)
         except KubeError as error:
             log.warning("%s: its node is lost, and it cannot be deleted: %s", where, error)
+            undeleted[pods.name_of(pod)] = _NO_PERMISSION if error.code == 403 else "the pod could not be deleted"
         else:
             log.info("%s: deleted, because node %s is lost", where, pod["spec"].get("nodeName"))
+    return replace(situation, undeleted=undeleted)
 
 
 def with_outlook(problem: Problem, pod: Manifest, situation: Situation) -> Problem:
@@ -58,7 +62,7 @@ def with_outlook(problem: Problem, pod: Manifest, situation: Situation) -> Probl
     if problem.reason is not Reason.NODE_LOST:
         return problem
     outlook = "the operator replaces the pod"
-    if obstacle := _obstacle(pod, situation):
+    if obstacle := _obstacle(pod, situation) or situation.undeleted.get(pods.name_of(pod)):
         outlook = f"{obstacle}, so it waits until the node returns or is declared to be off"
     return replace(problem, words=f"{problem.words}; {outlook}; see {_MANUAL}")
 

@@ -170,7 +170,7 @@ class Reconciler:
         situation = self._assign_partitions(situation)
         situation = wait_for_quota(self.kube, situation, self.settings)
         situation = self._apply_desired(situation)
-        replace_lost_learners(self.kube, situation)
+        situation = replace_lost_learners(self.kube, situation)
         self._report_pods(situation)
         return situation
 

@@ -58,6 +58,8 @@ class Situation:
     """Warnings about labels of Kueue."""
     workload_is_settled: bool = True
     """False if a write to the Workload has to be repeated."""
+    undeleted: dict[str, str] = field(default_factory=dict)
+    """Why pods on a lost node could not be deleted, by name."""
 
     def pod_settings(self, settings: Settings) -> Settings:
         """Return the operator's `settings` with those that this federation keeps through an upgrade."""

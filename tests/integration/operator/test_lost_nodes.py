@@ -7,6 +7,7 @@ import pytest
 from metisfl.api import FederationState
 from metisfl.api.pods import PodsReport
 from metisfl.api.transport import StatusError
+from metisfl_operator.api_server.kube import KubeError
 from metisfl_operator.watching.object_cache import ObjectCache
 from tests.integration.operator.world import LEARNERS
 
@@ -85,6 +86,19 @@ def test_any_other_learner_waits_and_the_reason_outlasts_its_eviction(world, spe
     assert after(world, timedelta(days=36_500).total_seconds()) == before
     assert (before[1], why in before[2], exists(world, uid)) == ("NodeLost", True, True)
     assert before[2].endswith("docs/operations/alerts.md#a-node-is-lost")
+
+
+def test_an_operator_that_may_not_delete_pods_does_not_promise_a_replacement(world, monkeypatch):
+    def refuse(*arguments, **options):
+        raise KubeError(403, "pods is forbidden")
+
+    world.start()
+    lose_node(world)
+    is_missed(world)
+    monkeypatch.setattr(type(world.reconciler.kube), "delete", refuse)
+    _, reason, message = after(world, 60)
+    assert reason == "NodeLost"
+    assert "the operator lacks the permission to delete the pod, so it waits until the node returns" in message
 
 
 def test_the_controller_waits_for_its_node(world):
