@@ -45,6 +45,8 @@ ADDED = {
     "context.learners_add_noise": "0.8.0",
     "context.report": "0.8.0",
     "metisfl_learner.script.report": "0.8.0",
+    "metisfl_learner.adapters.flower.RecordedMessages": "0.9.0",
+    "metisfl_learner.adapters.flower.RecordedServer": "0.9.0",
 }
 """The first release with each name that a learner's code may use. Descriptions exist since 0.4.0.
 

@@ -129,7 +129,7 @@ class Node:
         else:
             messages = self._server.train if kind == MessageType.TRAIN else self._server.evaluate
             assert messages is not None
-            recorded = messages.config(task.round)
+            recorded = messages.config_of(task.round)
             run_config = settings.resolve_all([*self._run_config, *settings.added_parameters], task, self._run_config)
             sent = settings.resolve_all([*recorded, *settings.added_parameters], task, recorded)
 

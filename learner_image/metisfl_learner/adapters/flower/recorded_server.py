@@ -17,7 +17,7 @@ class RecordedMessages:
     round_keys: Sequence[str] = ()
     """The further keys, whose value is the number of the round."""
 
-    def config(self, round: int) -> dict[str, Any]:
+    def config_of(self, round: int) -> dict[str, Any]:
         """Return the config of a round. The initial model is evaluated in round 0, with the settings of round 1."""
         latest_change = max(number for number in self.configs if number <= max(round, 1))
         return {**self.configs[latest_change], **dict.fromkeys(self.round_keys, round)}
@@ -54,4 +54,4 @@ class RecordedServer:
     @property
     def configs(self) -> list[dict[str, Any]]:
         """All configs that the server sends, once for each change."""
-        return [each.config(round) for each in (self.train, self.evaluate) if each for round in each.configs]
+        return [each.config_of(round) for each in (self.train, self.evaluate) if each for round in each.configs]
