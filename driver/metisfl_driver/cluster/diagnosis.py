@@ -83,7 +83,8 @@ ADVICE: Mapping[str, str] = {
     "docs/operations/cluster.md#namespaces-that-deny-all-traffic",
     "LearnerUnresponsive": "the learner's own code hangs; its log shows where: "
     "metisfl logs NAME -n NS --learner LEARNER --previous",
-    "LearnerLost": "read its log: metisfl logs NAME -n NS --learner LEARNER",
+    "LearnerLost": "check its node, whose loss Kubernetes notices after about a minute, and read its log: "
+    "metisfl logs NAME -n NS --learner LEARNER",
     "WaitingForSites": "give each site its bundle: metisfl bundle NAME -n NS --group GROUP",
     "WaitingForGateway": "if this lasts, check spec.controller.expose.gateway, and that the Gateway's controller runs "
     "and supports TLSRoutes: kubectl get gateways -A",

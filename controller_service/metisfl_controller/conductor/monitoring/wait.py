@@ -49,7 +49,7 @@ class Wait:
             "maxDurationSeconds": plan.max_duration,
             "maxActiveSeconds": plan.max_active,
         }
-        chosen = [f"termination.{name}" for name, seconds in limits.items() if seconds is not None]
+        chosen = [f"termination.{name} ({seconds:g} s)" for name, seconds in limits.items() if seconds is not None]
         end = f"unless {' or '.join(chosen)} ends it first" if chosen else "however long that takes"
         return f"; waiting for {names} since {since}; the run goes on when enough learners are there, {end}"
 

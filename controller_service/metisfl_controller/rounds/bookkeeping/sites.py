@@ -64,6 +64,10 @@ class Sites:
             return self._plan.is_site(learner)
         return self._plan.is_member(learner)
 
+    def has_sound_pod(self, learner: str) -> bool:
+        """Return whether an operator runs this learner or evaluator, and does not report that it fails by itself."""
+        return self._pods is not None and learner not in self._pods.failing
+
     def absent_of(self, learners: Iterable[str]) -> list[str]:
         """Return those of these learners that are sites, and are not connected or are held up."""
         held_up = self._held_up

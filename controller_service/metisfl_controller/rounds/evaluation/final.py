@@ -3,12 +3,13 @@ which they would download it. Evaluators get some time to report it."""
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field, replace
 from itertools import chain
 
 from metisfl.api.documents import LearnerActivity
 from metisfl.api.reasons import RunReason
+from metisfl.time_limits import DEADLINE_SECONDS
 from metisfl_controller.rounds.bookkeeping.learners import Learners
 from metisfl_controller.rounds.evaluation.evaluators import Evaluators
 from metisfl_controller.rounds.evaluation.request import EvaluationRequest
@@ -73,7 +74,8 @@ class LearnersPart:
 class EvaluatorsPart:
     """The evaluators' part of the final evaluation.
 
-    It waits for absent evaluators until `complete_at`, and for connected ones until `deadline`.
+    It waits for absent evaluators until `complete_at`, and for connected ones until `deadline`. A pod that has lost its
+    node takes longer to be replaced, so it has until `pods_until`.
     """
 
     evaluators: Evaluators
@@ -81,9 +83,16 @@ class EvaluatorsPart:
     expected: Collection[str]
     complete_at: float
     deadline: Deadline
+    has_sound_pod: Callable[[str], bool]
+    pods_until: float
 
     def done(self, now: float) -> bool:
         """Whether no evaluator is left to wait for, or the time is over."""
+        absent = set(self.missing).intersection(self.expected).difference(self.evaluators.connected)
+        if now < self.pods_until and any(map(self.has_sound_pod, absent)):
+            if self.deadline.waits_for_work:
+                self.deadline.at = self.pods_until
+            return False
         progress = self.evaluators.progress
         awaited = self.evaluators.still_expected(self.version)
         if self.deadline.waits_for_work:
@@ -127,17 +136,20 @@ class FinalEvaluation:
         was restarted, so that learners get some time to reconnect.
         """
         grace_ends_at = now + plan.gather_grace
+        is_urgent = conclusion is not None and conclusion.reason in _URGENT
+        pod_seconds = DEADLINE_SECONDS if plan.evaluator_wait is None else plan.evaluator_wait
         evaluators_part = EvaluatorsPart(
             evaluators,
             version,
             expected=plan.evaluators,
             complete_at=grace_ends_at,
             deadline=plan.evaluators_deadline(now),
+            has_sound_pod=learners.sites.has_sound_pod,
+            pods_until=now if is_urgent else now + pod_seconds,
         )
         if evaluation is None:
             return cls(conclusion, None, evaluators_part)
 
-        is_urgent = conclusion is not None and conclusion.reason in _URGENT
         learners_part = LearnersPart(
             EvaluationRequest(learners, evaluation, plan.deadline(now)),
             expected=plan.expected_learners,

@@ -17,7 +17,7 @@ def test_the_text_names_the_learners_their_reasons_the_start_and_the_limits():
         "the run goes on when enough learners are there, however long that takes"
     )
     limited = wait.text(["c-0"], replace(PLAN, too_few_learners=60), 600, is_restarted=False)
-    assert limited.endswith("unless termination.tooFewLearnersSeconds ends it first")
+    assert limited.endswith("unless termination.tooFewLearnersSeconds (60 s) ends it first")
 
 
 def test_a_restarted_controller_does_not_claim_to_know_when_the_wait_began():

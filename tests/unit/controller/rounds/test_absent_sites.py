@@ -205,3 +205,21 @@ def test_masked_metrics_start_with_all_sites_whatever_the_quorum(script):
 def test_the_status_does_not_ask_for_fewer_learners_than_are_there(present, text):
     document = federation(3, 1, selection={"minLearners": 2})
     assert Plan.of(parse_federation(document).spec).attendance(present) == f"{text} learners"
+
+
+@pytest.mark.parametrize(("failing", "returns"), [((), True), ((), False), (("e-0",), False)])
+def test_the_end_waits_ten_minutes_for_an_evaluator_whose_pod_does_not_fail_by_itself(script, failing, returns):
+    f = script(1, max_rounds=1, evaluators=("e-0",))
+    f.do(m.PodsReported(frozenset(failing), frozenset()))
+    f.started("a-0")
+    f.uploads("a-0")
+    f.committed(1)
+    f.evaluates(1, a_0=0.5)
+    f.after(300)
+    assert (f.end is not None) == bool(failing)
+    if returns:
+        assert f.evaluator_ready("e-0") + f.after(5) == ["e-0 evaluates 1"]
+        f.evaluator_reports(1, e_0=0.5)
+    else:
+        f.after(300)
+    assert ("evaluator e-0 did not evaluate" in f.end.message) == (not returns)
