@@ -35,7 +35,7 @@ FIELDS = {
     "Heartbeat": "activity taskId progress advanced",
     "DelayedHeartbeat": "heartbeat ageMilliseconds",
     "Evaluation": "taskId modelVersion examples metrics undefinedMetrics onlyForMeans localBaseline sums held",
-    "HeldMetrics": "sizes firstSites minCount",
+    "HeldMetrics": "sizes firstSites minCount scoredVersions earlierSites",
     "TaskFailure": "taskId message budgetSpent refusedUpdate",
     "MaskingReply": "taskId keys shares opened confirmed",
     "LearnerWarning": "reason message round member rounds withdrawn settings",

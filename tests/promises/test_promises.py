@@ -199,8 +199,10 @@ def policy_fields(model=PolicySpec, prefix=""):
 
 @pytest.mark.quick
 def test_each_field_of_the_policy_has_a_promise():
-    # A consent sets no limit that could be reached. tests/integration/tables checks results with and without it.
-    assert set(policy_fields()) - {"showOwnSums"} == set(oracle.PROMISES)
+    # A consent sets no limit that could be reached. tests/integration/tables and tests/unit/learner/tables check
+    # these with and without it.
+    consents = {"showOwnSums", "table.otherValues", "table.reportUnits"}
+    assert set(policy_fields()) - consents == set(oracle.PROMISES)
 
 
 def message_fields(descriptor):
