@@ -77,7 +77,7 @@ def test_analyses_say_how_many_learners_and_groups_they_do_not_name():
 
 def test_statistics_say_how_many_columns_they_do_not_name():
     services = services_of(spec := spec_of())
-    Statistics(spec.table, services, None)._warn_of_left_out(Mock(columns=COLUMNS, learners=2))
+    Statistics(spec.table, services, None)._warn_of_left_out(Mock(columns=COLUMNS, learners=2), ignored=[])
     assert warned(services.connections.committed).endswith("'x8', 'x9' and 2 more")
 
 
