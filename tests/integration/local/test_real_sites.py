@@ -145,7 +145,10 @@ def test_the_final_model_is_that_of_all_rows_and_the_account_is_true(study, dead
     for process in staying:
         process.terminate()
         process.wait(HANG_SECONDS)
-    for site in ROWS:
+    # The others would not wait for a site that has never joined.
+    join("east", code)
+    study.until(lambda: any(each["id"] == "east-0" and each["connected"] for each in study.document()["learners"]))
+    for site in FIRST_SITES:
         join(site, code)
     assert run.wait(HANG_SECONDS) == 0, study.log()
 
