@@ -112,7 +112,11 @@ def run_season(study):  # noqa: F811
         (list(ROWS), ["--resume"], corrected, LAST),
     ):
         run = study.run(sites, *options, code=text, termination={"maxRounds": rounds}, **spec)
-        joined = [study.join(site, code=text) for site in sites]
+        # The others would not wait for a site that has never joined.
+        joined = [study.join(site, code=text) for site in sites if site not in FIRST_SITES]
+        if joined:
+            study.until(lambda: any(learner["connected"] for learner in study.document()["learners"]))
+        joined += [study.join(site, code=text) for site in FIRST_SITES]
         assert [process.wait(400) for process in (run, *joined)] == [0] * (1 + len(sites)), study.log()
 
 
