@@ -296,8 +296,12 @@ class BestVersion(_Document):
     metric: str = Field(description="`votes` if the sites have voted for a version that has no masked total")
     source: str = Field(description="Learners or Evaluators")
     value: float
-    voters: int | None = Field(default=None, description="With `votes`: the number of sites that have voted")
-    remark: str | None = Field(default=None, description="How it was chosen, if not by the metrics of all versions")
+    voters: int | None = Field(
+        default=None, exclude_if=_is_unset, description="With `votes`: the number of sites that have voted"
+    )
+    remark: str | None = Field(
+        default=None, exclude_if=_is_unset, description="How it was chosen, if not by the metrics of all versions"
+    )
 
 
 class ResultDocument(_Document):

@@ -67,7 +67,12 @@ async def test_the_result_gets_its_total_when_all_sites_are_back(tmp_path, back_
 
     best = preferred([0, 1, 2], range(1, 9))
     assert metrics["loss"] == pytest.approx({v: loss(v, 0, 1, 2, 3) for v in (0, 1, best, *range(back_in, 13))})
-    assert [status["best"][field] for field in ("version", "metric", "voters", "remark")] == [best, "loss", None, None]
+    assert [status["best"].get(field) for field in ("version", "metric", "voters", "remark")] == [
+        best,
+        "loss",
+        None,
+        None,
+    ]
     assert status["best"]["value"] == pytest.approx(loss(best, 0, 1, 2, 3))
     assert {metric["name"] for metric in status["result"]["metrics"]} == {"loss", "auc"}
     assert {reason for reason, _ in warnings_of(status)} == {"PooledMetricsIncomplete"}
@@ -168,7 +173,7 @@ async def test_a_study_with_the_same_initial_model_only_lacks_the_total_of_that_
     end_study(tmp_path)
     status, metrics = await run(tmp_path, [VOTING] * 3, Slower, rounds=2, evaluation={"best": BY_LOSS})
     assert metrics["loss"] == pytest.approx({v: loss(v / 4, 0, 1, 2) for v in (1, 2)})
-    assert (status["warnings"], status["best"]["version"], status["best"]["remark"]) == ([], 2, None)
+    assert (status["warnings"], status["best"]["version"], status["best"].get("remark")) == ([], 2, None)
 
 
 @pytest.mark.slow
