@@ -102,7 +102,7 @@ async def create_conductor(
 
     committed = CommittedState(store, memory, transport, Weighing.of(spec))
     try:
-        await committed.keep_code(spec)
+        await committed.keep_spec(spec)
         for note in store.code_copies.notes:
             log.info("%s", note)
         resumed = await load(committed, spec.protocol)

@@ -355,7 +355,7 @@ class Conductor:
         # The plan also changes when a site leaves.
         if self.specs.federation is not latest.federation:
             self.log.info("the changed spec is now in effect", extra={"configuration": latest.digest})
-            self.background.start(self.committed.keep_code(latest.federation.spec))
+            self.background.start(self.committed.keep_spec(latest.federation.spec))
         self.specs.federation = latest.federation
 
         spec = latest.federation.spec

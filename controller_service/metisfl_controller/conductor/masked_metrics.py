@@ -22,7 +22,7 @@ from metisfl.result import is_untrained
 from metisfl.secure_aggregation.roster import alias_of
 from metisfl.text import listed, shortened
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS
-from metisfl.wire.masked_metrics import Measured, MetricsQuestion
+from metisfl.wire.masked_metrics import KEEPS_TO_EARLIER_SITES, TOTALLED_BEFORE, Measured, MetricsQuestion
 from metisfl.wire.sums import Shape, Summands
 from metisfl.wire.votes import VoteQuestion
 from metisfl_controller.conductor.background import Background
@@ -46,6 +46,14 @@ _NO_TOTAL = "versions that it did not evaluate have no metrics, because the othe
 _NO_TOTAL_EVER = (
     "no further version has metrics, because a site of the first total is not in this federation, and the others' "
     "total would show its own; that also holds for a study that starts from this one's model"
+)
+_TOTALLED_BEFORE = (
+    "version {} has no metrics, because an earlier study has a total of this model over other sites, and the "
+    "difference would show a site's own"
+)
+_NEEDS_EARLIER_SITES = (
+    "versions have no metrics unless all sites of the study that has trained the initial model take part, because "
+    "the difference from its totals would show a site's own; invite those sites, or start from another model"
 )
 _VOTES = "the sites that are present vote on the best version instead"
 _NO_VOTES = (
@@ -75,6 +83,8 @@ class _Failures:
 
     refusing: set[str] = field(default_factory=set)
     problem: str = ""
+    earlier_studies: dict[str, str] = field(default_factory=dict)
+    """The sites that have refused the last attempt because of an earlier study, each with its refusal."""
 
 
 class _TaskStreams(SumStreams):
@@ -171,8 +181,8 @@ class MaskedMetrics:
     ) -> tuple[TotalChoice, dict[str, Measured]]:
         """Choose a total, and return it with its metrics. The choice has no question if no total was opened."""
         plan = self._machine.plan
-        untrained = is_untrained(version, initial_model_is_given=plan.initial_model_is_given)
         failures = _Failures()
+        earlier_sites: Set[str] = frozenset()
         for _ in range(_MAX_ATTEMPTS):
             present = await self._present(held, failures)
             choice = choose_total(
@@ -181,12 +191,23 @@ class MaskedMetrics:
                 plan.names_by_alias,
                 least=self._least,
                 needed=plan.criteria.values(),
-                is_untrained=untrained,
+                earlier_sites=earlier_sites,
             )
             if choice.question is None:
                 break
             if (metrics := await self._add_up(version, choice.sites, choice.question, failures)) is not None:
                 return choice, metrics
+            if refusals := failures.earlier_studies:
+                # The sites do not name that study's sites, but the ones that remember it may be all of them.
+                refusing = {site for site in refusals if refusals[site] == KEEPS_TO_EARLIER_SITES}
+                if not earlier_sites and self._least <= len(refusing) < len(choice.sites):
+                    earlier_sites = refusing
+                    continue
+                if refusing:
+                    choice.gaps = {"": _NEEDS_EARLIER_SITES}
+                elif not is_untrained(version, initial_model_is_given=plan.initial_model_is_given):
+                    choice.gaps[""] = _TOTALLED_BEFORE.format(version)
+                return replace(choice, question=None), {}
 
         if failures.problem and (failures.refusing or not choice.absent):  # An absence has its own warning.
             choice.gaps[""] = f"the masked metrics of version {version} could not be added up: {failures.problem}"
@@ -219,6 +240,10 @@ class MaskedMetrics:
         try:
             return question.read(await attempt.total_of_all())
         except ValueError as error:
+            earlier = (KEEPS_TO_EARLIER_SITES, TOTALLED_BEFORE)
+            failures.earlier_studies = {site: cause for site, cause in attempt.problems.items() if cause in earlier}
+            if failures.earlier_studies:
+                return None
             causes = [f"{site}: {cause}" for site, cause in attempt.problems.items()]
             failures.problem = "; ".join(shortened(causes, 3)) or str(error)
             self._connections.log.warning("the metrics of version %d were not added up: %s", version, failures.problem)

@@ -32,9 +32,9 @@ class Specs:
         return Plan.of(self.latest(), self.configuration.plan.room, committed.members.departed, self.invited(committed))
 
     def invited(self, committed: CommittedState) -> frozenset[str]:
-        """Return the external groups from which nobody has joined, once there is a model to train."""
+        """Return the external groups that were added after the training had begun, and from which nobody has joined."""
         external = frozenset(group.name for group in self.latest().training_groups if group.external)
         # No members are recorded if the participants are secret.
         if not (external and committed.latest and committed.members.known):
             return frozenset()
-        return external.difference(map(group_of, committed.members.known))
+        return external.difference(committed.first_groups, map(group_of, committed.members.known))

@@ -152,6 +152,9 @@ class Plan:
     departed: frozenset[str] = frozenset()
     """Learners whose sites have left for good. Nothing waits for them, unless they join again."""
 
+    invited: frozenset[str] = frozenset()
+    """Groups that were added during the run, and do not count for the quorum until a learner of theirs joins."""
+
     gather_grace: float = 15.0
     """How long the first start waits for further learners after `min_learners` are ready, so that version 0 does not
     depend on which pod starts first."""
@@ -232,6 +235,7 @@ class Plan:
             # The first site to join would otherwise create all versions alone.
             starts_with_all_sites=prefers_all_sites and spec.selection.min_learners is None,
             departed=departed,
+            invited=invited,
             max_duration=termination.max_duration_seconds,
             max_active=termination.max_active_seconds,
             target=_target(termination.target_metric),

@@ -96,6 +96,8 @@ class CommittedState:
         self.learners: dict[str, History] = {}
         """The history of each learner in committed rounds."""
         self.members = Members()
+        self.first_groups: frozenset[str] = frozenset()
+        """The groups with which the training has begun, or will begin."""
         self.data_sizes = DataSizes()
         self.weights = ModelWeights(weighing or Weighing())
         """The learners' shares in the newest version or, after the end, in the published one."""
@@ -123,9 +125,11 @@ class CommittedState:
         with disk_errors(self.store.directory, DiskFailedError):
             return await asyncio.get_running_loop().run_in_executor(self._thread, run)
 
-    async def keep_code(self, spec: FederationSpec) -> None:
-        """Record the code and the parameters with which the coming rounds train. Raises StateError."""
+    async def keep_spec(self, spec: FederationSpec) -> None:
+        """Record the code, the parameters and the groups with which the coming rounds train. Raises StateError."""
         await self.in_store(lambda: self.store.code_copies.record(spec))
+        groups = [group.name for group in spec.training_groups]
+        self.first_groups = await self.in_store(lambda: self.store.record_first_groups(groups))
 
     async def load(self) -> Snapshot:
         """Load the state of an earlier controller. Raises StateError."""

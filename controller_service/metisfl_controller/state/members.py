@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import sqlite3
 import time
 from collections.abc import Iterable, Mapping
@@ -77,6 +78,15 @@ def with_absences(database: sqlite3.Connection, members: Mapping[str, Member]) -
     """Add `away_since`, whose table the history of an earlier release lacks until a controller has opened it."""
     since = dict(database.execute("SELECT learner, since FROM absences"))
     return {name: each._replace(away_since=since.get(name, 0.0) * each.is_away) for name, each in members.items()}
+
+
+def keep_first_groups(database: sqlite3.Connection, names: Iterable[str]) -> frozenset[str]:
+    """Record the federation's groups, unless it has begun to train with others. Return the recorded ones."""
+    has_begun = database.execute("SELECT 1 FROM versions").fetchone() is not None
+    action = "IGNORE" if has_begun else "REPLACE"
+    database.execute(f"INSERT OR {action} INTO first_groups SELECT uid, ? FROM federation", (json.dumps(list(names)),))
+    (recorded,) = database.execute("SELECT names FROM first_groups JOIN federation USING (uid)").fetchone()
+    return frozenset(json.loads(recorded))
 
 
 def write_members(database: sqlite3.Connection, members: Mapping[str, Member]) -> None:

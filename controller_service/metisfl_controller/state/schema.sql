@@ -112,6 +112,12 @@ CREATE TABLE IF NOT EXISTS members (
   has_left      INTEGER NOT NULL
 );
 
+-- The groups with which a federation began to train, as a JSON list. Later ones are invited.
+CREATE TABLE IF NOT EXISTS first_groups (
+  uid   TEXT PRIMARY KEY,
+  names TEXT NOT NULL
+);
+
 -- Since when a member is away, in seconds since the epoch, or 0.
 CREATE TABLE IF NOT EXISTS absences (
   learner TEXT PRIMARY KEY,

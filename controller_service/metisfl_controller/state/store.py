@@ -40,7 +40,7 @@ from metisfl_controller.state.history import HistoryReader
 from metisfl_controller.state.history_writing import delete_metrics, insert_metrics, insert_reports, insert_round
 from metisfl_controller.state.inspection import RESTORE
 from metisfl_controller.state.learner_code import LearnerCode, write_learner_code
-from metisfl_controller.state.members import Member, write_members
+from metisfl_controller.state.members import Member, keep_first_groups, write_members
 from metisfl_controller.state.models import Allocate, read_model, write_model
 from metisfl_controller.state.opening import Start, open_state
 from metisfl_controller.state.panels import read_panels, write_panel
@@ -376,6 +376,10 @@ class Store:
     def record_members(self, changed: Mapping[str, Member]) -> None:
         with transaction(self._database):
             write_members(self._database, changed)
+
+    def record_first_groups(self, names: Sequence[str]) -> frozenset[str]:
+        with transaction(self._database):
+            return keep_first_groups(self._database, names)
 
     def record_data_sizes(self, sizes: Mapping[str, ReportedSize]) -> None:
         with transaction(self._database):

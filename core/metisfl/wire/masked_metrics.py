@@ -22,6 +22,12 @@ from metisfl.wire.sums import PIECE_BITS, Shape, Summands
 MEAN = 0
 """The size of a metric that is a mean, and so has no sums."""
 
+TOTALLED_BEFORE = "an earlier study has opened a total of this model for other sites"
+"""A site's refusal of one version's total. It does not name those sites, because the controller may not know them."""
+
+KEEPS_TO_EARLIER_SITES = "an earlier study has trained this study's initial model, and has totals for other sites"
+"""A site's refusal of every total whose sites are not those of that study."""
+
 _ONE = 1 << 150
 """The wide number that stands for 1."""
 

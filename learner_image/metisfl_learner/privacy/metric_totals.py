@@ -27,7 +27,7 @@ from metisfl.sites.budget_file import RecordError
 from metisfl.sites.record import Record
 from metisfl.sites.totalled_models import TotalledModel, add_models, read_models
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS
-from metisfl.wire.masked_metrics import Measured, MetricsQuestion
+from metisfl.wire.masked_metrics import KEEPS_TO_EARLIER_SITES, TOTALLED_BEFORE, Measured, MetricsQuestion
 from metisfl.wire.votes import VoteQuestion
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.privacy.ledger import Ledger
@@ -47,6 +47,11 @@ class _Record:
     first_sites: list[str] = field(default_factory=list)
     opened: dict[str, str] = field(default_factory=dict)
     """The scope for which each of `_Sum.subjects` was opened."""
+
+    @property
+    def own_sites(self) -> list[str]:
+        """The sites of this federation's totals. Until it has one, `first_sites` can be another federation's."""
+        return self.first_sites if "metrics" in self.opened else []
 
 
 @dataclass
@@ -123,10 +128,8 @@ class MetricTotals:
         sizes = {name: metrics[name].size for name in sorted(metrics)}
         version = evaluation.model_version
         with fatal_if_unusable():
-            earlier_sites = self._remember_model(model_digest, version)
-        held = pb.HeldMetrics(sizes=sizes, first_sites=self._record.first_sites, min_count=min_count)
-        if earlier_sites != self._record.first_sites:
-            held.earlier_sites.extend(earlier_sites)
+            self._remember_model(model_digest, version)
+        held = pb.HeldMetrics(sizes=sizes, first_sites=self._record.own_sites, min_count=min_count)
         if self._may_vote and sizes:
             self._scores.add(evaluation)
             held.scored_versions.extend(self._scores.comparable(version))
@@ -194,6 +197,7 @@ class MetricTotals:
             words = question.answer(self._scores.of(question.version), self._scores.of(question.rival)).words()
             self._ledger.vote(question)
         else:
+            self._check_earlier_federations(question, model_digest)
             words = question.answer(metrics).words()
             self._ledger.total(question)
         statement = f"{model_digest} {task.question}"
@@ -216,8 +220,6 @@ class MetricTotals:
             for subject, scope in current.subjects(digest).items():
                 if self._record.opened.get(subject, scope) != scope:
                     raise ValueError(f"a total of {subject} was already opened for other sites or examples")
-            if isinstance(current.question, MetricsQuestion):
-                self._check_earlier_federations(current)
             current.sites_digest = digest
         elif step.HasField("contributors"):
             if not current.sites_digest or len(set(step.contributors.positions)) != len(sites):
@@ -225,20 +227,24 @@ class MetricTotals:
             self._record_opening(current)
         return current
 
-    def _check_earlier_federations(self, current: _Sum) -> None:
+    def _check_earlier_federations(self, question: MetricsQuestion, model_digest: str) -> None:
         """Raise ValueError if another federation's total of this model, or of one that it descends from, has other
         sites. That federation may be running at the same time."""
         try:
-            model_sites = self._remember_model(current.model_digest, current.question.version)
+            model_sites = self._remember_model(model_digest, question.version)
         except RecordError as error:
             raise ValueError("the record of the data set cannot be used") from error
-        if any(sites and sites != current.question.sites for sites in (model_sites, self._record.first_sites)):
-            raise ValueError("an earlier study has opened a total of this model for other sites")
+        # `_check_step` compares the sites with those of this federation's own totals.
+        permitted = ([], question.sites, self._record.own_sites)
+        if self._record.first_sites not in permitted:
+            raise ValueError(KEEPS_TO_EARLIER_SITES)
+        if model_sites not in permitted:
+            raise ValueError(TOTALLED_BEFORE)
 
     def _record_opening(self, current: _Sum) -> None:
         if isinstance(current.question, MetricsQuestion):
             self._record.first_sites = self._record.first_sites or list(current.question.sites)
-            self._check_earlier_federations(current)
+            self._check_earlier_federations(current.question, current.model_digest)
         self._record.opened |= current.subjects(current.sites_digest)
         self._save()
 

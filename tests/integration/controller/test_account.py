@@ -170,6 +170,30 @@ async def test_an_invited_site_counts_for_the_quorum_from_the_time_when_it_joins
         await stop(*learners)
 
 
+@pytest.mark.slow
+async def test_a_first_group_that_has_not_joined_still_counts_for_the_quorum(tmp_path):
+    groups = [{"name": name, "external": True, "maxLearners": 1} for name in "abcd"]
+    half = {"synchronous": {"quorumPercent": 50}}
+
+    async def status_when(addresses, condition):
+        async with asyncio.timeout(HANG_SECONDS):
+            while not condition(status := (await get(addresses, "/v1/federation")).json()):
+                await asyncio.sleep(0.05)
+        return status
+
+    async with controller(tmp_path, federation(4, 100_000, learnerGroups=groups, protocol=half)) as addresses:
+        learners = [asyncio.create_task(learn(addresses["grpc"], 0, site(0), tmp_path / g, group=g)) for g in "ab"]
+        await status_when(addresses, lambda status: status["committedRounds"] > 0)
+        learners[1].cancel()
+        await status_when(addresses, lambda status: "b-0" in status["awaited"])
+        learners[0].cancel()
+        await asyncio.wait(learners)
+
+    with closing(sqlite3.connect(tmp_path / "state" / "history.sqlite")) as history:
+        sizes = history.execute("SELECT count(*) FROM participants WHERE standing = 'contributed' GROUP BY round")
+        assert [size for (size,) in sizes][:-1].count(1) == 0, "only the round that was open may lack the lost site"
+
+
 async def test_the_account_describes_the_best_version(tmp_path):
     # Each round adds 1 to the entry of its only participant.
     class FirstIsBest(Learner):

@@ -10,8 +10,10 @@ from safetensors.numpy import save_file
 from sklearn.datasets import make_classification
 from sklearn.metrics import log_loss
 
+from metisfl.secure_aggregation.roster import alias_of
 from metisfl_controller.conductor.tables.sums.attempt import MaskedAttempt
 from metisfl_learner import Evaluation, Learner, TrainingResult
+from metisfl_learner.privacy.metric_totals import MetricTotals
 from tests.support.masked_runs import ALLOWING, BY_LOSS, Steepening, loss, run, warnings_of
 from tests.support.site_policies import entries
 
@@ -139,12 +141,12 @@ def end_study(folder):
         file.unlink()
 
 
-async def second_study(folder, sites, weight):
+async def second_study(folder, sites, weight, policy=VOTING):
     """Run another federation on the same data sets, from a given model."""
     end_study(folder)
     save_file({"w": np.float32([weight])}, folder / "given.safetensors")
     given = {"from": "File", "file": str(folder / "given.safetensors")}
-    return await run(folder, [VOTING] * sites, rounds=6, evaluation={"best": BY_LOSS}, initialModel=given)
+    return await run(folder, [policy] * sites, rounds=6, evaluation={"best": BY_LOSS}, initialModel=given)
 
 
 @pytest.mark.parametrize(("first", "second", "version"), [(4, 3, 3), (3, 4, 1)])
@@ -158,9 +160,23 @@ async def test_two_studies_of_one_model_reveal_no_score_of_a_site(tmp_path, open
     if second < first:
         assert not metrics
         assert status["best"]["version"] == preferred(range(second), range(version, version + 7)) - version
-        assert warnings_of(status).keys() == {("PooledMetricsIncomplete", "a removed site")}
+        ((key, message),) = warnings_of(status).items()
+        assert (key, "invite those sites" in message) == (("PooledMetricsIncomplete", ""), True)
     else:
         assert metrics["loss"] == pytest.approx({v: loss(v + version, *range(first)) for v in range(7)})
+
+
+async def test_a_site_does_not_name_the_sites_of_an_earlier_study(tmp_path, monkeypatch):
+    await run(tmp_path, [ALLOWING] * 4, rounds=2)
+    sent, hold = [], MetricTotals.hold
+    monkeypatch.setattr(MetricTotals, "hold", lambda *arguments: sent.append(hold(*arguments)) or sent[-1])
+    totals = len(entries(tmp_path / "0", "total"))
+
+    _, metrics = await second_study(tmp_path, 3, weight=1, policy=ALLOWING)
+    assert not metrics
+    assert sent
+    assert not any(alias_of("site-3") in str(message) for message in sent)
+    assert len(entries(tmp_path / "0", "total")) == totals > 0
 
 
 async def test_a_study_with_the_same_initial_model_only_lacks_the_total_of_that_model(tmp_path):

@@ -19,7 +19,6 @@ def evaluation_report(evaluation: pb.Evaluation) -> EvaluationReport:
             first_sites=frozenset(message.first_sites),
             min_count=message.min_count,
             scored_versions=frozenset(message.scored_versions),
-            earlier_sites=frozenset(message.earlier_sites),
         )
     return EvaluationReport(
         examples=evaluation.examples,

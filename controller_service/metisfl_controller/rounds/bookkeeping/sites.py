@@ -11,7 +11,7 @@ from collections.abc import Iterable
 
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.plan import Plan
-from metisfl_controller.rounds.values.names import by_number
+from metisfl_controller.rounds.values.names import by_number, group_of
 
 
 class Sites:
@@ -75,8 +75,12 @@ class Sites:
         return by_number(filter(self.includes, away))
 
     def awaited(self) -> list[str]:
-        """Return the absent sites that may return. A group whose site has never joined is listed as `<group>-0`."""
+        """Return the absent sites that may return. A group whose site has never joined is listed as `<group>-0`.
+
+        An invited site is only listed if no other one is absent, because its joining would raise the quorum.
+        """
         if not self.exist:
             return []
         expected = self._plan.unjoined_sites(self._known)
-        return self.absent_of((self._known | expected) - self._plan.departed)
+        absent = self.absent_of((self._known | expected) - self._plan.departed)
+        return [site for site in absent if group_of(site) not in self._plan.invited] or absent

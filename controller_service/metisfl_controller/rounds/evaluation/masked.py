@@ -24,10 +24,6 @@ _LATE = (
     "study whose model this one starts from; without selection.minLearners, the first evaluation waits for all groups"
 )
 _WITHHELD = "its held-out examples are not in the masked metrics; see maskedMetrics and minExamples in its policy"
-_TOTALLED_BEFORE = (
-    "version {} has no metrics, because an earlier study has a total of this model over other sites, and the "
-    "difference would show a site's own"
-)
 
 
 class TotalWait:
@@ -72,12 +68,12 @@ def choose_total(
     *,
     least: int,
     needed: Collection[str],
-    is_untrained: bool = False,
+    earlier_sites: Set[str] = frozenset(),
 ) -> TotalChoice:
     """Choose the sites and the metrics of a version's total, from what the present learners hold.
 
     `least` is minContributors, and `needed` are the metrics of the run's criteria. `names` has the learners' names
-    by their aliases. `is_untrained` says that nobody will miss the metrics of this version.
+    by their aliases. `earlier_sites` have refused a first total with others, because of an earlier study.
     """
     willing = {site for site in held if held[site].sizes}
     with_needed = {site for site in willing if held[site].sizes.keys() >= set(needed)}
@@ -87,7 +83,7 @@ def choose_total(
     # The sites remember the first total, so it also holds for a controller that was restored from a backup.
     remembered = Counter(metrics.first_sites for metrics in held.values() if metrics.first_sites)
     aliases = {site: alias_of(site) for site in willing}
-    first_sites = remembered.most_common(1)[0][0] if remembered else frozenset(aliases.values())
+    first_sites = remembered.most_common(1)[0][0] if remembered else frozenset(map(alias_of, earlier_sites or willing))
     absent = {names.get(alias, REMOVED_SITE) for alias in first_sites.difference(aliases.values())}
     sites = {site for site in willing if aliases[site] in first_sites}
 
@@ -97,10 +93,6 @@ def choose_total(
         return choice
     if len(sites) < least:
         choice.gaps[""] = f"{plural(len(sites), 'site')} could add to the masked metrics, and {least} are needed"
-        return choice
-    if any(held[site].earlier_sites not in (frozenset(), first_sites) for site in sites):
-        if not is_untrained:
-            choice.gaps[""] = _TOTALLED_BEFORE.format(version)
         return choice
 
     holders = Counter(metric for site in sites for metric in held[site].sizes.items())

@@ -21,7 +21,6 @@ class HeldMetrics:
     first_sites: frozenset[str] = frozenset()
     min_count: int = 1
     scored_versions: frozenset[int] = frozenset()
-    earlier_sites: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True)

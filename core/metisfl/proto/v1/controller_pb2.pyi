@@ -1650,7 +1650,6 @@ class HeldMetrics(_message.Message):
     FIRST_SITES_FIELD_NUMBER: _builtins.int
     MIN_COUNT_FIELD_NUMBER: _builtins.int
     SCORED_VERSIONS_FIELD_NUMBER: _builtins.int
-    EARLIER_SITES_FIELD_NUMBER: _builtins.int
     min_count: _builtins.int
     """The smallest count that the results of a total may show."""
     @_builtins.property
@@ -1665,10 +1664,6 @@ class HeldMetrics(_message.Message):
     def scored_versions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The versions that this learner can compare in a vote (metisfl.wire.votes); empty if it does not vote."""
 
-    @_builtins.property
-    def earlier_sites(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The aliases of the learners with which an earlier federation has added up this model's metrics, if one has."""
-
     def __init__(
         self,
         *,
@@ -1676,11 +1671,10 @@ class HeldMetrics(_message.Message):
         first_sites: _abc.Iterable[_builtins.str] | None = ...,
         min_count: _builtins.int = ...,
         scored_versions: _abc.Iterable[_builtins.int] | None = ...,
-        earlier_sites: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["earlier_sites", b"earlier_sites", "first_sites", b"first_sites", "min_count", b"min_count", "scored_versions", b"scored_versions", "sizes", b"sizes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_sites", b"first_sites", "min_count", b"min_count", "scored_versions", b"scored_versions", "sizes", b"sizes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
