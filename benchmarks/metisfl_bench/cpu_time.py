@@ -8,15 +8,22 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Self
+from typing import Self, TypeAlias
 
 import numpy as np
 
 SAMPLE_SECONDS = 0.05
 
+Runner: TypeAlias = int | str
+"""The id of a process, or the result of `main_thread`."""
 
-def cpu_seconds(process: int) -> float:
-    """Return the user and system time of a process. See proc(5) for the fields."""
+
+def main_thread(process: int) -> Runner:
+    return f"{process}/task/{process}"
+
+
+def cpu_seconds(process: Runner) -> float:
+    """Return the user and system time of a process or a thread. See proc(5) for the fields."""
     fields = Path(f"/proc/{process}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
@@ -24,8 +31,8 @@ def cpu_seconds(process: int) -> float:
 class CpuLog:
     """Samples the CPU time of processes during its block, because the times of rounds are only known afterwards."""
 
-    def __init__(self, processes: Sequence[int]) -> None:
-        self._samples: dict[int, list[tuple[float, float]]] = {process: [] for process in processes}
+    def __init__(self, processes: Sequence[Runner]) -> None:
+        self._samples: dict[Runner, list[tuple[float, float]]] = {process: [] for process in processes}
         self._ended = threading.Event()
         self._thread = threading.Thread(target=self._run)
 
@@ -39,7 +46,7 @@ class CpuLog:
         self._thread.join()
         self._sample()
 
-    def between(self, processes: Sequence[int], start: float, end: float) -> float:
+    def between(self, processes: Sequence[Runner], start: float, end: float) -> float:
         """The CPU seconds of these processes together between two values of `time.time`."""
         total = 0.0
         for process in processes:

@@ -16,7 +16,7 @@ from typing import Any
 
 from metisfl.wire.codecs import Codec, Encoding
 from metisfl_bench.certificates import environment, for_references, prepared
-from metisfl_bench.cpu_time import CpuLog
+from metisfl_bench.cpu_time import CpuLog, main_thread
 from metisfl_bench.isolation import memory_cgroup, network
 from metisfl_bench.layouts import LAYOUTS
 from metisfl_bench.load import GROUP, Load
@@ -64,6 +64,7 @@ def run(bench: RoundBench, tell: Progress) -> dict[str, Any]:
         seconds = statistics.median(timed)
         last = measured.documents[-1]
         bytes_moved = last["bytesSent"] + last["bytesReceived"]
+        loop_seconds = measured.loop_seconds / len(timed)
         result: dict[str, Any] = {
             **{name: value for name, value in asdict(bench).items() if name != "timeout_seconds"},
             "parameters": layout.parameters,
@@ -80,6 +81,9 @@ def run(bench: RoundBench, tell: Progress) -> dict[str, Any]:
             "controller_peak_rss_mb": measured.peak_bytes / 1e6,
             "controller_anonymous_mb": measured.anonymous_bytes / 1e6,
             "state": measured.state,
+            "event_loop_seconds_per_learner": loop_seconds / bench.learners,
+            "event_loop_seconds_per_gigabyte": loop_seconds / bytes_moved * 1e9,
+            "event_loop_share": measured.loop_seconds / measured.cpu_seconds if measured.cpu_seconds else None,
         }
         if clear:
             result |= {**clear, "tls_ratio": seconds / clear["clear_text_seconds_median"]}
@@ -128,6 +132,8 @@ class _Measured:
     state: str
     cpu_seconds: float
     """The controller's CPU time in all rounds after the first."""
+    loop_seconds: float
+    """The part of it in the event loop's thread, which further cores cannot take over."""
     dispatch_seconds: list[float]
     """For each round, the time from its start until the last learner had the model."""
 
@@ -155,8 +161,8 @@ def _rounds(bench: RoundBench, directory: Path, tell: Progress) -> _Measured:
             stack.enter_context(process(["-m", "metisfl_bench.load", load.to_json()], directory))
             for load in _loads(bench, running.grpc, tls_dir, directory)
         ]
-        processes = [running.process.popen.pid]
-        with CpuLog(processes) as cpu:
+        pid = running.process.popen.pid
+        with CpuLog([pid, main_thread(pid)]) as cpu:
             anonymous = wait_for_rounds(running, loads, setup.rounds, bench.timeout_seconds, tell)
         documents = running.rounds()
         state = running.get("/v1/federation")["state"]
@@ -164,7 +170,6 @@ def _rounds(bench: RoundBench, directory: Path, tell: Progress) -> _Measured:
             raise BenchError(f"{len(documents)} of {setup.rounds} rounds were committed; the federation is {state}")
         kernel_seconds = running.metric("metisfl_aggregation_seconds_sum")
         _, start, *_, end = borders(documents)
-        cpu_seconds = cpu.between(processes, start.timestamp(), end.timestamp())
         dispatch = _dispatch_seconds(documents, directory)
         return _Measured(
             documents=documents,
@@ -172,7 +177,8 @@ def _rounds(bench: RoundBench, directory: Path, tell: Progress) -> _Measured:
             peak_bytes=running.memory("VmHWM"),
             anonymous_bytes=anonymous,
             state=state,
-            cpu_seconds=cpu_seconds,
+            cpu_seconds=cpu.between([pid], start.timestamp(), end.timestamp()),
+            loop_seconds=cpu.between([main_thread(pid)], start.timestamp(), end.timestamp()),
             dispatch_seconds=dispatch,
         )
 
