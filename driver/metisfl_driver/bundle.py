@@ -59,6 +59,9 @@ class BundleSpec(_Model):
     entrypoint: Entrypoint
     """The entrypoint in the federation's spec. A site may use a class of its own."""
 
+    environment: ObjectName | None = None
+    """The environment that the federation's spec names."""
+
     tls: BundleTls | None = None
 
 

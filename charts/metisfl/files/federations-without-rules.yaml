@@ -125,6 +125,14 @@ spec:
                     type: string
                     description: Name under which sites keep the data for this study. `metisfl offer` requires it, and other
                       learners do not use it.
+                  environment:
+                    maxLength: 63
+                    minLength: 1
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                    type: string
+                    description: 'Name of the environment, in each site''s site.yaml, in which the site''s service runs this
+                      study. By default, it uses its own Python. This applies only to external groups: pods use their image,
+                      and `metisfl run` and `metisfl join` use their own Python, and say so.'
                   partitions:
                     maximum: 100000
                     minimum: 1

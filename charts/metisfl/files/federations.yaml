@@ -125,6 +125,14 @@ spec:
                     type: string
                     description: Name under which sites keep the data for this study. `metisfl offer` requires it, and other
                       learners do not use it.
+                  environment:
+                    maxLength: 63
+                    minLength: 1
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                    type: string
+                    description: 'Name of the environment, in each site''s site.yaml, in which the site''s service runs this
+                      study. By default, it uses its own Python. This applies only to external groups: pods use their image,
+                      and `metisfl run` and `metisfl join` use their own Python, and say so.'
                   partitions:
                     maximum: 100000
                     minimum: 1
@@ -2972,6 +2980,10 @@ spec:
               message: 'an external learner group has no pods: remove replicas, image, storage, resources, env, envFrom, volumes,
                 volumeMounts, initContainers, nodeSelector, affinity, tolerations, topologySpreadConstraints, priorityClassName,
                 runtimeClassName, schedulerName, securityContext, serviceAccountName, imagePullSecrets, podLabels, podAnnotations'
+            - rule: '!has(self.learner) || !has(self.learner.environment) || self.learnerGroups.exists(g, has(g.external)
+                && g.external)'
+              message: 'learner.environment requires an external learner group: only sites have environments, and the software
+                of pods is their image'
             - rule: self.learnerGroups.all(g, g.name != 'controller')
               message: learnerGroups must not use the name 'controller', which is reserved for the controller
             - rule: self.learnerGroups.all(g, !has(g.aggregator) || ((!has(g.external) || !g.external) && (!has(g.role) ||

@@ -79,6 +79,8 @@ def check(
     federation = federation_of(target, overrides) if is_class else read_federation(context, Path(target), overrides)
     learners = [chosen_learner(federation, learner)] if learner else first_learners(federation)
 
+    if environment := federation.spec.learner.environment:
+        click.echo(f"sites use the environment {environment}, which --sites checks; this check uses this Python")
     failed = _try_learners(federation, learners, parameters)
     tried_groups = set(map(group_name, learners))
     untried_groups = [group.name for group in federation.spec.learner_groups if group.name not in tried_groups]

@@ -7,6 +7,7 @@ import signal
 import sys
 from contextlib import suppress
 from dataclasses import dataclass
+from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -61,6 +62,21 @@ class _Options:
     copy_columns: Path | None
     confinement: Path | None
     key_file: Path | None
+
+
+def _print_installation_and_exit(context: click.Context, _: click.Parameter, modules: str | None) -> None:
+    """Describe this installation and end the command, if --installation is given. This is a Click callback."""
+    if modules is not None:
+        from metisfl_cli.extras import require
+
+        require("learner", "threadpoolctl", "packaging")
+        from metisfl_site.installation import Installation
+
+        # An installation whose packages do not fit together fails here, as it would for a study.
+        for module in ("metisfl_site.confinement.supervisor", "metisfl_site.environment", "metisfl_learner.__main__"):
+            import_module(module)
+        click.echo(Installation.here(modules.split()).model_dump_json())
+        context.exit()
 
 
 @click.command(short_help="Join a federation from outside of its cluster.")
@@ -202,6 +218,14 @@ class _Options:
 @click.option(
     "--confinement", type=click.Path(path_type=Path), hidden=True, help="The file in which a site's service sets these."
 )
+@click.option(
+    "--installation",
+    hidden=True,
+    is_eager=True,
+    expose_value=False,
+    callback=_print_installation_and_exit,
+    help="Only tell a site's service what is installed, and which of these modules exist.",
+)
 @key_option("The model key, for federations whose models are encrypted. The learner then sends no update without it.")
 def join(**arguments: Any) -> None:
     """Run a learner on this machine that takes part in a federation until the federation ends.
@@ -245,6 +269,8 @@ def join(**arguments: Any) -> None:
     _warn_if_others_can_read(options.file, bundle)
     if warning := ignored_by_grpc(bundle.spec.endpoint, os.environ):
         click.echo(warning, err=True)
+    if bundle.spec.environment and not options.decline:
+        click.echo(f"the study names the environment {bundle.spec.environment}; it runs in {sys.prefix}", err=True)
 
     state_dir = _state_dir(options, bundle)
     record_variables = {} if policy is None else _prepare_record(policy, state_dir)

@@ -204,6 +204,7 @@ def _open_version(context: click.Context, request: _Request, federation: Federat
             "an export would run the study's code without the site's confinement; ask the coordinator for the export "
             f"or, if you trust the code, export from a copy of the folder without {confinement.name}"
         )
+    result.provenance.note_other_python(_notify)
     click.echo(f"exporting {result.name}" if is_archive or is_so_far else "\n".join(version_lines(run)))
     return result
 

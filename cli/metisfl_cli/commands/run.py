@@ -141,8 +141,9 @@ def run(
         folder = RunFolder((output or definition_for_folder.new_output()).absolute(), given=definition.file)
         resume_command = _resume_command(file, overrides, folder, key_file, mock=mock)
         if mock:
+            environment = definition.federation.spec.learner.environment
             definition = definition.as_mock(folder.root)
-            _announce_mock(definition.federation)
+            _announce_mock(definition.federation, environment)
 
         outcome = definition.run(
             folder,
@@ -168,10 +169,12 @@ def run(
     context.exit(outcome.exit_code)
 
 
-def _announce_mock(federation: Federation) -> None:
+def _announce_mock(federation: Federation, environment: str | None) -> None:
     from metisfl_driver.local.inputs.mock import NOTICE, named_files
 
     click.echo(NOTICE, err=True)
+    if environment:
+        click.echo(f"sites use the environment {environment}; a mock run uses this Python", err=True)
     if names := named_files(federation):
         click.echo(
             f"warning: only the parameter data is replaced, and these name files too: {', '.join(names)}", err=True

@@ -306,6 +306,7 @@ def approve(folder: SiteFolder, study: str, digest: str, allow_similar_rows: boo
     offered_study = folder.find(study, digest)
     conflicts = review.conflicts(folder, settings, offered_study.offer, started=offered_study.has_started)
     conflicts += [problem.detail for problem in review.unbound_columns(folder, settings, offered_study.offer)]
+    conflicts += [problem.detail for problem in review.unusable_environment(folder, settings, offered_study.offer)]
     if conflicts:
         raise OfferError(f"{study} conflicts with the site's policy: {'; '.join(conflicts)}")
 

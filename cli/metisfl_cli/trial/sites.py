@@ -5,10 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from importlib.metadata import PackageNotFoundError
 from pathlib import Path
-
-from packaging.utils import canonicalize_name
 
 from metisfl import __version__
 from metisfl.schemes import Scheme
@@ -107,7 +104,7 @@ def verdict(terms: StudyTerms, code: OfferedCode, description: Description) -> V
         _compare_table(terms, dataset, dataset.table, result)
     elif terms.table is not None:
         result.doubts.append("its description has no columns to compare with spec.table")
-    result.refusals += (f"it lacks {package}" for package in _missing_packages(terms, code, description))
+    result.refusals += _software_gaps(terms, code, description)
     return result
 
 
@@ -242,21 +239,22 @@ def _is_number(text: str) -> bool:
     return True
 
 
-def _missing_packages(terms: StudyTerms, code: OfferedCode, description: Description) -> Iterator[str]:
-    """Yield the packages and modules that the study needs, and that the site's description does not list."""
+def _software_gaps(terms: StudyTerms, code: OfferedCode, description: Description) -> Iterator[str]:
+    """Yield a line for the environment, and for each package and module, that the study needs and the site lacks."""
+    environments = description.spec.environments
+    if terms.environment and terms.environment not in environments:
+        yield f"it has no environment {terms.environment}; it has: {listed(environments) or 'none'}"
+        return
 
-    def version(name: str) -> str:
-        if (installed_version := description.spec.packages.get(canonicalize_name(name))) is None:
-            raise PackageNotFoundError(name)
-        return installed_version
-
+    packages, modules = description.spec.software(terms.environment)
+    subject = f"its environment {terms.environment}" if terms.environment else "it"
     for requirement in code.requirements:
-        if unmet := review.unmet_requirement(requirement, version):
-            yield unmet
-    available = {*description.spec.modules.split(), *sys.stdlib_module_names}
+        if unmet := review.unmet_requirement(requirement, packages):
+            yield f"{subject} lacks {unmet}"
+    available = {*modules, *sys.stdlib_module_names}
     for module in review.needed_modules(terms, files_of(code.archive), optional=False):
         if module not in available:
-            yield f"module {module}"
+            yield f"{subject} lacks module {module}"
 
 
 def lines(found: Mapping[str, Verdict | None], folder: Path) -> Iterator[str]:

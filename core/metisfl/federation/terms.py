@@ -21,6 +21,7 @@ from metisfl.wire.capabilities import (
     ANALYSES,
     CONTROL_VARIATES,
     DATE_PARTS,
+    ENVIRONMENTS,
     EXPRESSIONS,
     FURTHER_MODELS,
     KNOWN,
@@ -225,6 +226,9 @@ def required_capabilities(spec: FederationSpec) -> tuple[Need, ...]:
 def _training_needs(spec: FederationSpec) -> Iterator[Need]:
     if spec.analyses is not None:
         yield Need(ANALYSES, "spec.analyses is set", _LEAVE_OUT)
+    if spec.learner.environment is not None:
+        # An earlier site refuses the offer, but would go on in its own Python with one that it has approved before.
+        yield Need(ENVIRONMENTS, f"learner.environment is {spec.learner.environment}", "remove it")
     if float(spec.training.proximal_mu):
         yield Need(PROXIMAL_TERM, f"training.proximalMu is {spec.training.proximal_mu}", "set proximalMu to 0")
     if spec.protocol.synchronous_or_default.overlap:

@@ -13,7 +13,11 @@ OUTCOME_FILE = "outcome.json"
 """The file that says how `metisfl join` has ended. The command removes it when it starts, and writes it at its end."""
 
 LEAVING_FILE = "leaving"
-"""A file that contains Paused or Left. A learner that is stopped by a signal tells the controller that reason."""
+"""A file that contains Paused or Left. A learner that is stopped by a signal tells the controller that reason.
+
+For `metisfl join --decline`, it can also contain Declined or Refused, and then an error for the controller in a second
+line.
+"""
 
 MODEL_FILE = "model.safetensors"
 """The final model, in the folder of `metisfl join --output`."""
@@ -29,6 +33,9 @@ CODE_FILE = "kept-code.json"
 
 CONFINEMENT_FILE = "model-confinement.json"
 """The confinement of that training, if it had one. `metisfl predict` confines the code in the same way."""
+
+PYTHON_FILE = "model-python.txt"
+"""The path of that training's interpreter, if the study has named an environment. `metisfl predict` uses it too."""
 
 UNREACHABLE_FILE = "unreachable"
 """A file that exists from when the controller stops answering until the learner has joined again."""

@@ -63,6 +63,7 @@ class StudyTerms(SpecModel):
 
     federation_uid: Annotated[str, StringConstraints(pattern=r"^[0-9A-Za-z-]{1,64}$")]
     dataset: ObjectName
+    environment: ObjectName | None = None
     entrypoint: Entrypoint
     script: Script | None = None
     parameters: Annotated[dict[ParameterKey, ParameterValue], Field(max_length=128)]
@@ -108,6 +109,7 @@ class StudyTerms(SpecModel):
             study=federation.metadata.name,
             federation_uid=uid,
             dataset=spec.learner.dataset or "",
+            environment=spec.learner.environment,
             entrypoint=spec.learner.entrypoint,
             script=Script.of(spec.learner.command or ()),
             parameters={**spec.learner.parameters, **group.parameters},

@@ -93,6 +93,7 @@ ROWS: tuple[Row, ...] = (
     Row("learner.command", NOTHING, NOT_AT_SITES, "a script keeps the state of one learner, so use `metisfl run`"),
     Row("learner.sourceRef", NOTHING, NOT_AT_SITES, SIMULATED),
     Row("learner.dataset", NOTHING, OWN, IGNORED),
+    Row("learner.environment", NOTHING, OWN, "clients run in this Python, so remove it"),
     Row("learner.parameters", NOTHING, OWN, SIMULATED),
     Row("learner.partitions", VALUE, OWN, SIMULATED),
     *_rows("learner", "sameCode withholdModel", NOTHING, OWN, IGNORED),

@@ -203,6 +203,11 @@ def _external_groups_have_no_pods(spec: Json) -> bool:
     return True
 
 
+def _environment_has_sites(spec: Json) -> bool:
+    has_sites = any(group.get("external", False) for group in spec["learnerGroups"])
+    return has_sites or "environment" not in spec["learner"]
+
+
 def _group_names_differ(spec: Json) -> bool:
     names = [group["name"] for group in spec["learnerGroups"]]
     return len(names) == len(set(names))
@@ -279,6 +284,13 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         message="an external learner group has no pods: remove replicas, " + ", ".join(_POD_FIELDS),
         holds=_external_groups_have_no_pods,
         cel=f"self.learnerGroups.all(g, !({_EXTERNAL}) || ((!has(g.replicas) || g.replicas == 1) && {_NO_POD_FIELDS}))",
+    ),
+    Constraint(
+        path=("spec",),
+        message="learner.environment requires an external learner group: only sites have environments, and the "
+        "software of pods is their image",
+        holds=_environment_has_sites,
+        cel=f"!has(self.learner) || !has(self.learner.environment) || self.learnerGroups.exists(g, {_EXTERNAL})",
     ),
     Constraint(
         path=("spec",),

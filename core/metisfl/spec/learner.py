@@ -45,6 +45,11 @@ class LearnerSpec(SpecModel):
     """Name under which sites keep the data for this study. `metisfl offer` requires it, and other learners do not use
     it."""
 
+    environment: ObjectName | None = None
+    """Name of the environment, in each site's site.yaml, in which the site's service runs this study. By default, it
+    uses its own Python. This applies only to external groups: pods use their image, and `metisfl run` and `metisfl
+    join` use their own Python, and say so."""
+
     partitions: Annotated[int, Field(ge=1, le=100_000)] | None = None
     """Number of partitions that a data set is divided into. Each learner uses one. Fixed when the federation is
     created; by default the sum of replicas and maxLearners at that time, over all groups that train. Set a higher

@@ -253,6 +253,12 @@ OVERLAP = ProtocolCapability(
     since="0.3.0",
     meaning="train during the transfers",
 )
+ENVIRONMENTS = ProtocolCapability(
+    pb.CAPABILITY_ENVIRONMENTS,
+    name="Environments",
+    since="0.9.0",
+    meaning="run a study in a named environment",
+)
 KNOWN = (
     PROXIMAL_TERM,
     CONTROL_VARIATES,
@@ -279,6 +285,7 @@ KNOWN = (
     DATE_PARTS,
     LARGE_TABLES,
     PRIVATE_TRAINING,
+    ENVIRONMENTS,
     OVERLAP,
     PERSONS,
     SHARED_NOISE,

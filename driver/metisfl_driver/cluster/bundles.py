@@ -47,6 +47,7 @@ def bundle_of(cluster: Cluster, name: str, group_name: str | None, endpoint: str
             max_learners=group.max_learners,
             endpoint=endpoint or _endpoint(resource, name),
             entrypoint=spec.learner.entrypoint,
+            environment=spec.learner.environment,
             tls=_read_tls(cluster, name, group.name, tls.server_name(resource["metadata"]["uid"]))
             if tls.enabled
             else None,

@@ -132,13 +132,19 @@ def table(federations: Iterable[Json], now: datetime, namespaces: bool) -> list[
     return [*in_columns(rows), *notes]
 
 
-def details(federation: Json) -> list[str]:
-    """Return the lines that describe one federation: its main condition, its facts and its warnings."""
+def details(federation: Json, absent: str = "") -> list[str]:
+    """Return the lines that describe one federation: its main condition, its facts and its warnings.
+
+    `absent` names the sites that are away.
+    """
     status = federation.get("status", {})
+    environment = federation["spec"].get("learner", {}).get("environment", "")
     privacy = status.get("privacy") or {}
     facts = {
         "round": rounds(federation),
         "learners": f"{learners(federation)} connected",
+        "absent": absent,
+        "software": environment and f"sites use the environment {environment}, and pods their image",
         **_result_facts(federation),
         "epsilon": _epsilon_text(privacy),
         "privacy": privacy.get("scope", ""),

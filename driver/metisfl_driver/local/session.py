@@ -177,6 +177,11 @@ class Session:
         if bundles and self._federation.spec.learner.dataset:
             command = ["metisfl", "offer", shown_path(self._folder.root)]
             self._display.note(f"or offer the study: {shlex.join(command)} --sites DIR --sign KEY --to INBOX")
+        spec = self._federation.spec
+        if spec.learner.environment and any(group.pods for group in spec.learner_groups):
+            self._display.note(
+                f"only sites use the environment {spec.learner.environment}; learners here use this Python"
+            )
 
     def _start_learners(self, launches: Iterable[Launch]) -> None:
         for launch in launches:

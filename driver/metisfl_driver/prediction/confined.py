@@ -30,11 +30,11 @@ def confined_request(request: ModelRequest) -> ModelRequest:
     return replace(request, result=replace(request.result, project=Path(os.devnull)))
 
 
-def sandbox_request(load: Load, confinement: Path, data: Sequence[Path], command: Sequence[str]) -> str:
-    """Return the line with which `metisfl_site.confinement` runs `command` so that it can read the model and `data`."""
+def sandbox_request(load: Load, confinement: Path, data: Sequence[Path], arguments: Sequence[str]) -> str:
+    """Return the line with which `metisfl_site.confinement` runs Python so that it can read the model and `data`."""
     result = load.request.result
     assert result.model is not None
     readable = [load.folder / result.model, *filter(Path.exists, data)]
     if load.request.is_current:
         readable.append(load.folder / result.project)
-    return json.dumps({"confinement": confinement, "readable": readable, "command": command}, default=str)
+    return json.dumps({"confinement": confinement, "readable": readable, "arguments": arguments}, default=str)

@@ -21,7 +21,6 @@ import numpy as np
 from metisfl.display.formatting import printable
 from metisfl_driver.prediction import PredictionError, PredictionWarning
 from metisfl_driver.prediction.answers import Answers, Predictions
-from metisfl_driver.prediction.confined import confinement_of
 from metisfl_driver.prediction.given_data import GivenData, given_data, paths_of
 from metisfl_driver.prediction.models import Description, ModelRequest, opened_request, prediction_headings
 from metisfl_driver.prediction.process import Launch, Listener, ModelProcess, SharedProcess, load_here
@@ -78,9 +77,8 @@ class LoadedModel:
     def __init__(self, request: ModelRequest) -> None:
         result = request.result
         self._load = load_here(request)
+        self._launch = Launch.of(result)
         self._weights = _private_copy(result.model) if result.model else None
-        confinement = confinement_of(result.model)
-        self._launch = Launch(confinement=confinement) if confinement else Launch.like_this_program()
         self._process = SharedProcess()
         self._is_closed = False
 

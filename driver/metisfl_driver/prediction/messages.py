@@ -8,6 +8,9 @@ the program inherits neither a half-written message nor the lock of a buffer.
 from __future__ import annotations
 
 import base64
+import copyreg
+import io
+import pickle
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -45,6 +48,20 @@ class Predict:
 @dataclass(frozen=True)
 class Unload:
     """Asks the child to forget the model and its code."""
+
+
+def pickled(request: object) -> bytes:
+    """Pickle a request so that the Python of a site's environment can read it, even if that has another version."""
+    buffer = io.BytesIO()
+    pickler = pickle.Pickler(buffer)
+    # The class of paths is in another module in Python 3.13.
+    pickler.dispatch_table = {**copyreg.dispatch_table, type(Path()): lambda path: (_path, (str(path),))}
+    pickler.dump(request)
+    return buffer.getvalue()
+
+
+def _path(text: str) -> Path:
+    return Path(text)
 
 
 def send(pipe: IO[bytes], message: bytes) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import pickle
 import subprocess
 import sys
 import threading
@@ -17,13 +16,16 @@ from tempfile import TemporaryFile
 from typing import IO, Any
 
 from metisfl.display.formatting import printable
+from metisfl.sites.outcome import PYTHON_FILE
 from metisfl_driver.prediction import Notify, PredictionError
-from metisfl_driver.prediction.confined import confined_request, sandbox_request
+from metisfl_driver.prediction.confined import confined_request, confinement_of, sandbox_request
 from metisfl_driver.prediction.given_data import GivenData
-from metisfl_driver.prediction.messages import Load, Predict, Unload, decode_batch, receive, send, take_text
+from metisfl_driver.prediction.messages import Load, Predict, Unload, decode_batch, pickled, receive, send, take_text
 from metisfl_driver.prediction.models import Batch, Description, ModelRequest
+from metisfl_driver.prediction.stored import StoredResult
 
 _CHILD = "metisfl_driver.prediction.child"
+_CONFINED = "metisfl_site.confinement"
 _STOP_SECONDS = 5
 _SHOWN_LINES = 10
 
@@ -50,9 +52,18 @@ class Launch:
     data: Sequence[Path] = ()
     """The paths that a confined child may read."""
 
+    python: Path | None = None
+    """The interpreter of the site's environment in which the model was trained. By default, the program's is used."""
+
     @classmethod
-    def like_this_program(cls) -> Launch:
-        return cls([str(Path(entry).absolute()) for entry in sys.path])
+    def of(cls, result: StoredResult, data: Sequence[Path] = ()) -> Launch:
+        """Start a child as the site has started the training, or else like this program. Raises PredictionError."""
+        python = result.provenance.python
+        if python is not None and not python.is_file():
+            raise PredictionError(f"{python} has trained the model, and is gone; restore it, or edit {PYTHON_FILE}")
+        if confinement := confinement_of(result.model):
+            return cls(confinement=confinement, data=data, python=python)
+        return cls(python=python) if python else cls([str(Path(entry).absolute()) for entry in sys.path])
 
 
 class ModelProcess:
@@ -70,7 +81,7 @@ class ModelProcess:
         try:
             # In a session of its own, the child outlives a Ctrl-C that the program handles.
             self._child = subprocess.Popen(
-                _command("metisfl_site.confinement" if launch.confinement else _CHILD),
+                [launch.python or _own_python(), "-P", "-m", _CONFINED if launch.confinement else _CHILD],
                 bufsize=0,
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
@@ -93,7 +104,7 @@ class ModelProcess:
             load = Load(confined_request(load.request), load.folder, environment=None)
             with suppress(OSError):  # The next request shows why the child has ended.
                 assert self._child.stdin is not None
-                sandbox = sandbox_request(load, self.launch.confinement, self.launch.data, _command(_CHILD))
+                sandbox = sandbox_request(load, self.launch.confinement, self.launch.data, ["-P", "-m", _CHILD])
                 self._child.stdin.write(f"{sandbox}\n".encode())
         (fields,) = self._ask(load, listener)
         self.description = Description(**fields)
@@ -110,7 +121,7 @@ class ModelProcess:
     def _ask(self, request: object, listener: Listener) -> Iterator[Any]:
         """Send a request, and yield the content of its answers."""
         assert self._child.stdin is not None
-        message = pickle.dumps(request)
+        message = pickled(request)
         kind = content = None
         try:
             with suppress(OSError):  # Reading shows that the child has ended.
@@ -180,10 +191,10 @@ def load_here(request: ModelRequest) -> Load:
     return Load(request, Path.cwd(), dict(os.environ))
 
 
-def _command(module: str) -> list[str]:
+def _own_python() -> Path:
     # A server that embeds Python, such as uWSGI, names its own program as the executable.
     is_python = Path(sys.executable).name.lower().startswith("python")
-    return [sys.executable if is_python else str(Path(sys.exec_prefix, "bin", "python3")), "-P", "-m", module]
+    return Path(sys.executable) if is_python else Path(sys.exec_prefix, "bin", "python3")
 
 
 def _stop(child: subprocess.Popen[bytes], printed: IO[bytes], owner: int) -> None:

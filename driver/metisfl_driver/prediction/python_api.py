@@ -102,6 +102,7 @@ def open_model(run: str | os.PathLike[str], *, current_code: bool = False) -> It
     with _model_file(Path(run), notify) as (file, provenance):
         if confinement_of(file):
             notify("warning: this program runs the study's code without the site's confinement")
+        provenance.note_other_python(notify)
         entrypoint = provenance.entrypoint or SCRIPT  # Unknown code cannot be compared, as that of a script cannot.
         code = code_for_program(provenance, entrypoint, notify, is_current=current_code, option="current_code=True")
         with _open_model_lock, code:
@@ -160,8 +161,9 @@ def _answers(request: ModelRequest, data: GivenData, *, labelled: bool, owns_pro
     if labelled and request.coverage_note:
         notify(request.coverage_note)
 
-    confinement = confinement_of(request.result.model)
-    if owns_process and confinement is None:
+    launch = Launch.of(request.result, paths_of(data))
+    confinement = launch.confinement
+    if owns_process and confinement is None and launch.python is None:
         with load_model(request, FileReads(notify, data=set(map(absolute_path, paths_of(data))))) as model:
             yield Answers(model.description, model.batches, notify)
         return
@@ -169,7 +171,6 @@ def _answers(request: ModelRequest, data: GivenData, *, labelled: bool, owns_pro
     # Confined code must not add lines to the predictions on standard output.
     to_stderr = partial(print, end="", file=sys.stderr)
     listener = Listener(notify, stdout=to_stderr if confinement else partial(print, end=""), stderr=to_stderr)
-    launch = Launch(confinement=confinement, data=paths_of(data)) if confinement else Launch.like_this_program()
     with _process.reserved(launch) as process:
         try:
             description = process.load(load_here(request), listener)

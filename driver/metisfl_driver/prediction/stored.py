@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+import sys
 import tarfile
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager, suppress
@@ -22,7 +23,7 @@ from metisfl.encryption.files import is_encrypted
 from metisfl.encryption.keys import ModelKey, ModelKeyError
 from metisfl.host.downloads import DownloadError
 from metisfl.result import is_untrained
-from metisfl.sites.outcome import BEST_FILE, CODE_FILE, CONFINEMENT_FILE, MODEL_FILE, OUTCOME_FILE
+from metisfl.sites.outcome import BEST_FILE, CODE_FILE, CONFINEMENT_FILE, MODEL_FILE, OUTCOME_FILE, PYTHON_FILE
 from metisfl.spec import SpecError, load_federation
 from metisfl.user_code.kept_code import CodeCopy, CodeFiles, CodeHistory
 from metisfl.wire.model_files import PERSONAL_FILE, PUBLISHED_FOLDER, find_model, read_version
@@ -31,7 +32,7 @@ from metisfl_driver.local.folder.marker import RunIdentity
 from metisfl_driver.local.folder.origin import Origin
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
 from metisfl_driver.local.results.record import RunRecord
-from metisfl_driver.prediction import PredictionError
+from metisfl_driver.prediction import Notify, PredictionError
 from metisfl_driver.runs import NoStatisticsError, RunAccessError
 from metisfl_driver.runs.files import ArchiveRun, ResultsFile
 from metisfl_driver.runs.folder import FolderRun
@@ -116,6 +117,19 @@ class Provenance:
         if self.folder is None or not self.folder.federation.is_file():
             return None
         return _settings_in(self.folder).entrypoint
+
+    @property
+    def python(self) -> Path | None:
+        """The interpreter of the environment in which a site has trained, if the study has named one."""
+        # A folder that confined code can write is not a run's, so that code cannot choose a program.
+        if self.folder is None or not (file := self.folder.root / PYTHON_FILE).is_file():
+            return None
+        return Path(file.read_text(encoding="utf-8-sig", errors="replace").strip())
+
+    def note_other_python(self, notify: Notify) -> None:
+        """Say so if this process, which is about to run the model's code, is not in the model's environment."""
+        if self.python is not None and self.python.parent != Path(sys.executable).parent:
+            notify(f"note: the model was trained with {self.python}, but its code now runs with {sys.executable}")
 
     @property
     def project(self) -> Path | None:

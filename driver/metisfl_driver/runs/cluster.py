@@ -24,7 +24,7 @@ from metisfl_driver.cluster import controller, federations, formatting
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
 from metisfl_driver.cluster.diagnosis import ClusterFindings, diagnosis
 from metisfl_driver.cluster.logs import located, read_log, readable
-from metisfl_driver.cluster.sites import site_states
+from metisfl_driver.cluster.sites import absences, site_states
 from metisfl_driver.cluster.waking import with_controller
 from metisfl_driver.cluster.watching import ClusterSource, Watch
 from metisfl_driver.display.choice import display_for
@@ -62,7 +62,18 @@ class ClusterRun(Run):
         return federations.federation(self.cluster, self.name)
 
     def status_lines(self) -> list[str]:
-        return formatting.details(self.status_json())
+        resource = self.status_json()
+        return formatting.details(resource, self._absent_sites(resource))
+
+    def _absent_sites(self, resource: Json) -> str:
+        """Name the sites that are away, and since when. Only the controller knows that."""
+        has_sites = any(group.get("external") for group in resource["spec"].get("learnerGroups", ()))
+        if not has_sites or formatting.has_ended(resource) or not formatting.holds(resource, "ControllerAvailable"):
+            return ""
+        try:
+            return absences(controller.progress(self.cluster, self.name))
+        except ClusterError as error:
+            return f"not known: {error}"
 
     def sites(self) -> tuple[FederationDocument, Sequence[EvaluationDocument], list[str]]:
         with_controller(self.cluster, self.name)

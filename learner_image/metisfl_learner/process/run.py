@@ -154,10 +154,15 @@ def _keep_code(settings: Settings, terms: Terms, folder: Path, sha256: str, log:
 
 
 async def _decline(client: GrpcClient, settings: Settings) -> None:
-    """Tell the controller that the site declines or has left. Raises FatalError if it cannot be reached."""
-    has_left = _reason_for_leaving(settings) == pb.LEAVE_REASON_LEFT
-    reason = pb.LEAVE_REASON_LEFT if has_left else pb.LEAVE_REASON_DECLINED
-    if not await report(client, _report_request(settings), message="", reason=reason):
+    """Tell the controller that the site declines, refuses or has left. Raises FatalError if it cannot be reached."""
+    word, error = _leaving(settings)
+    request = _report_request(settings)
+    reason = pb.LEAVE_REASON_LEFT if word == "left" else pb.LEAVE_REASON_DECLINED
+    # A site that refuses may still return. The error is reported last, because a controller forgets it for a reason.
+    is_told = word == "refused" or await report(client, request, message="", reason=reason)
+    if is_told and error:
+        is_told = await report(client, request, error)
+    if not is_told:
         raise FatalError(ExitCode.UNREACHABLE, "the controller could not be told that this site declines")
 
 
@@ -242,11 +247,18 @@ def _note_contact(settings: Settings, reached: bool) -> None:
 
 def _reason_for_leaving(settings: Settings) -> pb.LeaveReason.ValueType:
     """Return the reason that the site has written to its state directory before stopping the learner, if any."""
-    word = ""
+    word, _ = _leaving(settings)
+    return _REASONS.get(word, pb.LEAVE_REASON_UNSPECIFIED)
+
+
+def _leaving(settings: Settings) -> tuple[str, str]:
+    """Return the word in LEAVING_FILE in lower case, and the error that follows it. Both can be empty."""
+    text = ""
     if settings.state_dir is not None:
         with suppress(OSError, TextError):
-            word = read_text(settings.state_dir / LEAVING_FILE).strip().lower()
-    return _REASONS.get(word, pb.LEAVE_REASON_UNSPECIFIED)
+            text = read_text(settings.state_dir / LEAVING_FILE)
+    word, _, error = text.strip().partition("\n")
+    return word.lower(), error
 
 
 def _report_request(settings: Settings) -> pb.JoinRequest:

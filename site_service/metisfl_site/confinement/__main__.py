@@ -1,7 +1,7 @@
-"""Runs a command in the confinement of a site's model. `metisfl_driver.prediction.process` starts this process.
+"""Runs Python in the confinement of a site's model. `metisfl_driver.prediction.process` starts this process.
 
 The first line of its standard input is a JSON object with the `confinement` file, the further `readable` paths and the
-`command`. The command reads the rest.
+`arguments` for this process's own interpreter, which reads the rest.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ def main() -> int | str:
         hidden = [path for path in stored.hidden if path.resolve() not in named]
         confinement = stored.model_copy(update={"readable": [*stored.readable, *named], "hidden": hidden})
         with TemporaryDirectory(prefix="metisfl-", ignore_cleanup_errors=True) as scratch:
-            return run_confined(confinement, Path(scratch), request["command"])
+            return run_confined(confinement, Path(scratch), [sys.executable, *request["arguments"]])
     except (ConfinementError, OSError, ValueError) as error:
         return f"the study's code cannot be confined as {request['confinement']} requires: {error}"
 

@@ -5,17 +5,16 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime
-from importlib.metadata import distributions, packages_distributions
 from itertools import islice
 from pathlib import Path
 from typing import Literal
 
-from packaging.utils import canonicalize_name
 from pydantic import AwareDatetime
 
 from metisfl.sites.policy import PolicySpec
 from metisfl.spec.fields import ObjectName, SpecModel
-from metisfl_site.offers import OfferError, limits, settings
+from metisfl_site.installation import ALL_MODULES, Installation
+from metisfl_site.offers import OfferError, environments, limits, settings
 from metisfl_site.offers.child import read_in_child
 from metisfl_site.offers.folder import SiteFolder
 from metisfl_site.offers.format.keys import SiteName
@@ -64,11 +63,27 @@ class DatasetDescription(SpecModel):
 
 
 class DescriptionSpec(SpecModel):
+    """Packages and modules of a named environment are listed as ENVIRONMENT/NAME, among those of the service's Python.
+
+    They have no field of their own, because coordinators of earlier releases refuse a description with an unknown one.
+    """
+
     written: AwareDatetime
     datasets: dict[ObjectName, DatasetDescription]
     packages: dict[str, str]
     modules: str
     """The top-level modules of the packages, separated by spaces."""
+
+    @property
+    def environments(self) -> list[str]:
+        return sorted({name.partition("/")[0] for name in self.packages if "/" in name})
+
+    def software(self, environment: str | None) -> tuple[dict[str, str], set[str]]:
+        """Return the packages and the modules of an environment, or else of the service's Python."""
+        # Other environments' entries keep their prefixes, and so match no name.
+        prefix = f"{environment}/" if environment else ""
+        packages = {name.removeprefix(prefix): self.packages[name] for name in self.packages if name.startswith(prefix)}
+        return packages, {name.removeprefix(prefix) for name in self.modules.split() if name.startswith(prefix)}
 
 
 class Description(SpecModel):
@@ -104,16 +119,23 @@ def describe(folder: SiteFolder, site: Site, note: Callable[[str], None]) -> Des
             has_model_key=dataset.model_key is not None,
         )
 
-    # In reverse, because the first of two installations is the one that is imported.
-    installed = reversed([package for package in distributions() if package.name])
-    packages = {str(canonicalize_name(package.name)): package.version for package in installed}
-    modules = {"metisfl", "metisfl_learner", *filter(str.isidentifier, packages_distributions())}
+    by_prefix = {"": Installation.here(ALL_MODULES)}
+    for name in sorted(site.spec.environments):
+        try:
+            by_prefix[f"{name}/"] = environments.installation(folder, site, name, modules=ALL_MODULES)
+        except environments.UnusableEnvironmentError as error:
+            note(f"the environment {name} is not described: {error}")
+    packages: dict[str, str] = {}
+    modules: list[str] = []
+    for prefix, installed in by_prefix.items():
+        packages |= {prefix + package: version for package, version in installed.packages.items()}
+        modules += [prefix + module for module in installed.modules]
 
     spec = DescriptionSpec(
         written=datetime.now(UTC).replace(microsecond=0),
         datasets=datasets,
-        packages=dict(sorted(packages.items())),
-        modules=" ".join(sorted(modules)),
+        packages=packages,
+        modules=" ".join(modules),
     )
     return Description(api_version=site.api_version, kind="SiteDescription", metadata=site.metadata, spec=spec)
 

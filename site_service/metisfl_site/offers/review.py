@@ -5,13 +5,13 @@ from __future__ import annotations
 import ast
 import os
 import warnings
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from importlib.metadata import PackageNotFoundError, version
+from collections.abc import Iterator, Mapping, Sequence
 from importlib.util import find_spec
 from pathlib import Path, PurePosixPath
 from typing import NamedTuple
 
 from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
 
 from metisfl.host.extras import CKKS, TABLES
 from metisfl.schemes import Scheme
@@ -21,7 +21,8 @@ from metisfl.sites.record import Record
 from metisfl.sites.row_history import notice_lines
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec.studies import analyses_json
-from metisfl_site.offers import OfferError, allowed_columns
+from metisfl_site.installation import Installation
+from metisfl_site.offers import OfferError, allowed_columns, environments
 from metisfl_site.offers.child import read_in_child
 from metisfl_site.offers.folder import SiteFolder
 from metisfl_site.offers.format.offer import Offer
@@ -101,6 +102,18 @@ def unbound_columns(folder: SiteFolder, site: Site, offer: Offer) -> list[Lack]:
     return []
 
 
+def unusable_environment(folder: SiteFolder, site: Site, offer: Offer) -> list[Lack]:
+    """Return a conflict if the study names an environment in which the service would refuse to start it."""
+    if (name := offer.terms.environment) is not None:
+        try:
+            environments.installation(folder, site, name)
+            if offer.terms.script is not None:
+                environments.script_launcher(folder, site, name)
+        except OfferError as error:
+            return [Lack(f"this site has no usable environment {name}", str(error))]
+    return []
+
+
 def lacking_data(folder: SiteFolder, site: Site, offer: Offer) -> list[Lack]:
     """Return why the study cannot use the site's data: its file is missing, or a learner would refuse the table.
 
@@ -140,6 +153,8 @@ def fits(folder: SiteFolder, site: Site, study: Study) -> bool:
     """Return whether the study fits the site's policy and data. Raises OfferError."""
     if conflicts(folder, site, study.offer, started=study.has_started):
         return False
+    if unusable_environment(folder, site, study.offer):
+        return False
     return not (unbound_columns(folder, site, study.offer) or lacking_data(folder, site, study.offer))
 
 
@@ -153,13 +168,15 @@ def similar_rows(folder: SiteFolder, site: Site, offer: Offer) -> list[str]:
         return [str(error)]
 
 
-def missing_packages(offer: Offer) -> list[str]:
-    """Requirements that this environment does not meet, and modules that the study needs and it lacks."""
-    missing = list(filter(None, map(unmet_requirement, offer.requirements)))
-    for name in needed_modules(offer.terms, offer.files):
-        if find_spec(name) is None:  # For a name without dots, find_spec imports nothing.
-            missing.append(f"module {name}")
-    return missing
+def missing_packages(folder: SiteFolder, site: Site, offer: Offer) -> list[str]:
+    """Requirements that the study's environment does not meet, and modules that it lacks. Raises OfferError."""
+    needed = needed_modules(offer.terms, offer.files)
+    if (name := offer.terms.environment) is None:
+        installed = Installation.here(needed)
+    else:
+        installed = environments.installation(folder, site, name, modules=needed)
+    unmet = (unmet_requirement(line, installed.packages) for line in offer.requirements)
+    return [*filter(None, unmet), *(f"module {module}" for module in needed if module not in installed.modules)]
 
 
 def needed_modules(terms: StudyTerms, files: Mapping[str, bytes], *, optional: bool = True) -> list[str]:
@@ -206,6 +223,7 @@ def is_known(offer: Offer, approved: Sequence[Offer]) -> bool:
         # The table's declaration counts for analyses, because an analysis that names no columns reads all of them.
         return (
             terms.dataset,
+            terms.environment,
             terms.entrypoint,
             terms.script,
             of.files,
@@ -219,19 +237,19 @@ def is_known(offer: Offer, approved: Sequence[Offer]) -> bool:
     return essence(offer) in map(essence, approved)
 
 
-def unmet_requirement(line: str, version: Callable[[str], str] = version) -> str | None:
+def unmet_requirement(line: str, packages: Mapping[str, str]) -> str | None:
     """Describe a requirement that is not met, or return None if it is.
 
-    `version` returns the version of an installed package, or raises PackageNotFoundError.
+    `packages` has the installed versions, by the canonical names of the packages.
     """
     try:
         requirement = Requirement(line)
         if requirement.marker is not None and not requirement.marker.evaluate():
             return None
-        installed = version(requirement.name)
+        installed = packages[canonicalize_name(requirement.name)]
         is_met = requirement.specifier.contains(installed, prereleases=True)
         return None if is_met else f"{line} (this site has {installed})"
-    except (PackageNotFoundError, ValueError):
+    except (KeyError, ValueError):
         return line
 
 

@@ -68,6 +68,16 @@ class Dataset(SpecModel):
     """Whether to send the counts and sums from which metrics over all sites are computed."""
 
 
+class Environment(SpecModel):
+    python: _Text
+    """The environment's interpreter, such as `/opt/envs/torch-2/bin/python`. A relative path begins in the site's
+    folder."""
+
+    script_launcher: Annotated[list[_Text], Field(max_length=200)] = []
+    """A command that starts scripts in this environment. By default, it is the site's `scriptLauncher`, whose program
+    must then be beside the interpreter."""
+
+
 class SiteSpec(SpecModel):
     inbox: _Text
     """The folder or HTTP(S) address where offers arrive."""
@@ -105,6 +115,10 @@ class SiteSpec(SpecModel):
 
     notify: Annotated[list[_Text], Field(max_length=200)] = []
     """A command that gets each event as JSON on its standard input."""
+
+    environments: Annotated[dict[ObjectName, Environment], Field(max_length=100)] = {}
+    """The site's Python environments, by the names that studies use in `learner.environment`. Each needs the service's
+    release of MetisFL or a later one, with the extra `learner`."""
 
     datasets: Annotated[dict[ObjectName, Dataset], Field(max_length=1000)] = {}
     """The site's data sets, by the names that studies use in `learner.dataset`. Files, and the parameter `data`, are

@@ -162,6 +162,9 @@ class Progress(SpecModel):
     confinements: list[str] | None = None
     """How its learners were confined, each way once. None if none was."""
 
+    untold: bool | None = None
+    """Whether the service has refused the study without starting a learner, and has yet to tell the controller."""
+
 
 @dataclass(frozen=True)
 class Study:
@@ -272,6 +275,8 @@ class Study:
             return None
         if self.state(now) in UNDER_WAY:
             return Work.LEARN
+        if (result := self.result) and result.untold and not self.received.withdrawn:
+            return Work.TELL if now < (result.since or result.decided) + TELLING else None
         return Work.TELL if self._is_untold and now < max(decision.at, self.offer.issued) + TELLING else None
 
     @property

@@ -83,7 +83,7 @@ RULES: Mapping[str, _IsWeaker] = {
     "notify": lambda _, new: not new,
     "confinement": _was("Required"),
     **dict.fromkeys(("acceptedGaps", "variables", "readable"), lambda old, new: old is not None and _adds(old, new)),
-    "scriptLauncher": _never,
+    **dict.fromkeys(("scriptLauncher", "environments"), _never),
     "approval": _was("EachStudy"),
     **dict.fromkeys(("shareErrors", "shareMetrics", "shareSums"), _was(False)),
     **{f"policy.{name}": _was(False) for name in ("showOwnSums", "sendInitialModel", "sendStatistics", "merge")},

@@ -691,6 +691,7 @@ INVALID_BY_RULE = {
     "nesterov for Adam": changed("spec.aggregation.serverOptimizer", {"type": "Adam", "nesterov": True}),
     "no entrypoint": changed("spec.learner.entrypoint", ...),
     "a class and a script": changed("spec.learner", {"entrypoint": "a:B", "command": ["python"]}),
+    "an environment without sites": changed("spec.learner.environment", "torch-2"),
     "a script with sameCode": changed("spec.learner", {"command": ["python"], "sameCode": True}),
     **{
         f"a script with {name}": {**MINIMAL, "spec": {**MINIMAL["spec"], "learner": {"command": ["python"]}, **fields}}

@@ -78,6 +78,18 @@ def test_status_of_one_says_how_it_stands(server: ApiServer, metisfl: Metisfl) -
     assert json.loads(metisfl("status", "digits", "--json").output)["metadata"]["name"] == "digits"
 
 
+def test_status_names_each_absent_site_and_the_environment(server: ApiServer, metisfl: Metisfl) -> None:
+    resource = federation(SERVING, TRAINING, learner={"entrypoint": "a:B", "environment": "torch-2"})
+    server.answers[OBJECT] = answer(resource)
+    assert "  absent    not known: " in metisfl("status", "digits").output
+
+    away = document(absent_since={"hospital-b-0": NOW}, not_joined=["hospital-c"])
+    server.answers[f"{PROXY}/federation"] = answer(away.model_dump(mode="json", by_alias=True))
+    output = metisfl("status", "digits").output
+    assert "  absent    hospital-b-0 since 2024-05-01 10:00 UTC, hospital-c (not yet joined)\n" in output
+    assert "sites use the environment torch-2, and pods their image" in output
+
+
 def test_an_empty_namespace_is_said_to_be_empty(server: ApiServer, metisfl: Metisfl) -> None:
     server.answers[COLLECTION] = answer({"items": []})
     assert metisfl("status").output == "no Federations in namespace 'lab' (context 'here')\n"

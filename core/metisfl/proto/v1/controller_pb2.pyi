@@ -101,6 +101,8 @@ class _CapabilityEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Capability
     """DifferentialPrivacy.private_evaluations."""
     CAPABILITY_MASKED_METRICS: _Capability.ValueType  # 128
     """SecureAggregation.masks_metrics."""
+    CAPABILITY_ENVIRONMENTS: _Capability.ValueType  # 215
+    """The learner's site does not run a study with `learner.environment` in another environment without saying so."""
 
 class Capability(_Capability, metaclass=_CapabilityEnumTypeWrapper):
     """Optional features, which `metisfl/wire/capabilities.py` describes. A peer that does not list a feature does not
@@ -180,6 +182,8 @@ CAPABILITY_PRIVATE_METRICS: Capability.ValueType  # 96
 """DifferentialPrivacy.private_evaluations."""
 CAPABILITY_MASKED_METRICS: Capability.ValueType  # 128
 """SecureAggregation.masks_metrics."""
+CAPABILITY_ENVIRONMENTS: Capability.ValueType  # 215
+"""The learner's site does not run a study with `learner.environment` in another environment without saying so."""
 Global___Capability: _TypeAlias = Capability  # noqa: Y015
 
 class _Activity:

@@ -27,6 +27,7 @@ def write_bundles(federation: Federation, folder: RunFolder, uid: str, endpoint:
             max_learners=group.max_learners,
             endpoint=endpoint,
             entrypoint=federation.spec.learner.entrypoint,
+            environment=federation.spec.learner.environment,
             tls=_tls(folder.certificates, group.name, tls.server_name(uid)) if tls.enabled else None,
         )
         file = folder.bundle(group.name)

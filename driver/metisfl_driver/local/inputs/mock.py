@@ -65,6 +65,7 @@ def mocked(federation: Federation, root: Path) -> Federation:
             weights["from"] = _with_mock_prefix(weights["from"], _MAX_ANALYSIS_NAME)
     _use_invented_tables(fields, root)
     _run_sites_here(fields["learnerGroups"], spec)
+    fields["learner"].pop("environment", None)
     return parse_federation(document)
 
 

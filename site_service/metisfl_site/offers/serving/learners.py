@@ -13,7 +13,7 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from metisfl.exits import LearnerExit
+from metisfl.exits import POLICY_REFUSAL, LearnerExit
 from metisfl.host.files import write_private, write_text
 from metisfl.sites.outcome import LEAVING_FILE, OUTCOME_FILE, TOLD, UNREACHABLE_FILE, JoinOutcome, read_outcome
 from metisfl.sites.study_terms import StudyTerms
@@ -23,7 +23,7 @@ from metisfl_driver.bundle import write_bundle
 from metisfl_driver.local.processes.group import Launch, ProcessGroup, last_lines
 from metisfl_driver.local.processes.restarts import signal_name
 from metisfl_site.confinement.ledger_server import protect_ledger
-from metisfl_site.offers import OfferError, allowed_columns, confining, working_folder
+from metisfl_site.offers import OfferError, allowed_columns, confining, environments, working_folder
 from metisfl_site.offers.folder import SiteFolder
 from metisfl_site.offers.format.offer import Offer
 from metisfl_site.offers.records import record_of
@@ -61,11 +61,14 @@ class Plan:
     reason: str | None = "Paused"
     """The reason that the controller is told if the learner is stopped without another one.
 
-    It is None if the site declines the study.
+    It is the content of LEAVING_FILE, and None if the site declines the study without saying why.
     """
 
     confinement: str | None = None
     """A `Confinement` as JSON."""
+
+    launcher: tuple[str, ...] = ()
+    """The beginning of the command that comes from `spec.launcher`."""
 
     @classmethod
     def to_join(cls, folder: SiteFolder, site: Site, study: Study) -> Plan:
@@ -98,20 +101,26 @@ class Plan:
         if terms.script is None:
             options.append(f"--entrypoint={terms.entrypoint}")
         else:
-            options += ["--", *_script_launcher(site), f"./{terms.script.file}", *terms.script.arguments]
+            script_launcher = environments.script_launcher(folder, site, terms.environment)
+            options += ["--", *script_launcher, f"./{terms.script.file}", *terms.script.arguments]
 
         # Put the site's launcher and the environment before the command.
         paths = {"{study}": str(workplace), "{records}": str(records), "{data}": parameters.get("data", "")}
         launcher = _launcher(site, paths, terms.dataset)
         # A launcher need not pass variables on, and a learner with other records would begin its limits anew.
         variables = ("env", f"{LearnerVariable.BUDGET_DIR}={records}", "PYTHONDONTWRITEBYTECODE=1")
-        command = (*launcher, *variables, *_join_command(workplace), *options)
-        return cls(command=command, policy=policy_file(folder, site, offer), records=records, confinement=confinement)
+        join = environments.join_command(folder, site, terms.environment)
+        return cls(
+            command=(*launcher, *variables, *join, *_join_arguments(workplace), *options),
+            policy=policy_file(folder, site, offer),
+            records=records,
+            confinement=confinement,
+            launcher=tuple(launcher),
+        )
 
     @classmethod
     def to_tell(cls, folder: SiteFolder, site: Site, study: Study) -> Plan:
         """Return the plan for a process that only tells the controller that the site takes no part."""
-        declines = study.decision is not None and study.decision.state is State.DECLINED
         place = folder.workplace(study.key)
         options = ["--decline"]
         confinement = None
@@ -119,12 +128,24 @@ class Plan:
             confinement = confining.without_data(folder, site).model_dump_json(by_alias=True)
             options.append(f"--confinement={place / _CONFINEMENT}")
         return cls(
-            command=(*_join_command(place), *options),
+            command=(sys.executable, *environments.JOIN, *_join_arguments(place), *options),
             policy=None,
             records=None,
-            reason=None if declines else "Left",
+            reason=_reason_to_tell(site, study),
             confinement=confinement,
         )
+
+
+def _reason_to_tell(site: Site, study: Study) -> str | None:
+    """Return `Plan.reason` for a site that takes no part. It has no details, because those name the site's files."""
+    assert study.decision is not None
+    environment = study.offer.terms.environment
+    error = f"{POLICY_REFUSAL}, spec.environments: this site has no usable environment {environment}"
+    if study.decision.state is State.APPROVED:
+        return f"Refused\n{error}"
+    if study.decision.state is not State.DECLINED:
+        return "Left"
+    return f"Declined\n{error}" if environment and environment not in site.spec.environments else None
 
 
 def _key_options(folder: SiteFolder, dataset: Dataset, terms: StudyTerms) -> list[str]:
@@ -159,15 +180,8 @@ def _launcher(site: Site, paths: dict[str, str], dataset: str) -> list[str]:
     return launcher
 
 
-def _script_launcher(site: Site) -> list[str]:
-    """Return `spec.scriptLauncher`. It prefers the service's own installation, as no environment is activated."""
-    program, *arguments = site.spec.script_launcher
-    return [shutil.which(program, path=Path(sys.executable).parent) or program, *arguments]
-
-
-def _join_command(place: Path) -> tuple[str, ...]:
-    # With -P, the study's files cannot replace modules of the command line.
-    return (sys.executable, "-P", "-m", "metisfl", "join", str(place / "bundle.yaml"), f"--state-dir={place / 'state'}")
+def _join_arguments(place: Path) -> tuple[str, ...]:
+    return (str(place / "bundle.yaml"), f"--state-dir={place / 'state'}")
 
 
 @dataclass(frozen=True)

@@ -2,20 +2,21 @@
 
 from __future__ import annotations
 
+from metisfl.host.files import write_private
 from metisfl.project.model_code import keep_code
-from metisfl.sites.outcome import CODE_FILE, CONFINEMENT_FILE, MODEL_FILE, has_model
+from metisfl.sites.outcome import CODE_FILE, CONFINEMENT_FILE, MODEL_FILE, PYTHON_FILE, has_model
 from metisfl.user_code.code_digest import digest_of
 from metisfl.user_code.kept_code import CodeFiles
-from metisfl_site.offers import confining
+from metisfl_site.offers import confining, environments
 from metisfl_site.offers.folder import SiteFolder
 from metisfl_site.offers.settings import Dataset, Site
 from metisfl_site.offers.studies import Study
 
 
 def prepare(folder: SiteFolder, site: Site, study: Study, *, has_new_model: bool) -> None:
-    """Store the approved code and the site's confinement beside a study's model. Raises OfferError and OSError.
+    """Store the approved code, its environment and its confinement beside a model. Raises OfferError and OSError.
 
-    Without `has_new_model`, only missing files are written, such as those of a study from an earlier release.
+    Without `has_new_model`, the code is written only if it is missing, as it is for a study of an earlier release.
     """
     if (folder.workplace(study.key) / MODEL_FILE).exists():
         _write(folder, site, study, replaces_code=has_new_model)
@@ -38,6 +39,10 @@ def _write(folder: SiteFolder, site: Site, study: Study, *, replaces_code: bool)
     dataset = site.spec.datasets.get(terms.dataset, Dataset())
     if site.spec.confines and not (place / CONFINEMENT_FILE).exists():
         confining.of_study(folder, site, dataset, place, has_copy=True).keep_for_model(place)
+    if terms.environment is None:
+        (place / PYTHON_FILE).unlink(missing_ok=True)
+    elif terms.environment in site.spec.environments:  # This follows an environment that was moved.
+        write_private(place / PYTHON_FILE, f"{environments.python_of(folder, site, terms.environment)}\n".encode())
     if replaces_code or not (place / CODE_FILE).exists():
         files = study.offer.files
         modules = {name: files[name] for name in files if name.endswith(".py")}

@@ -16,6 +16,7 @@ from metisfl_site.confinement.supervisor import NO_RANKS
 from metisfl_site.offers import OfferError, confining, journal, limits, records, review, row_sets, weakening
 from metisfl_site.offers.daemon.attempts import Attempts
 from metisfl_site.offers.daemon.problems import Problems
+from metisfl_site.offers.environments import UnusableEnvironmentError, installation
 from metisfl_site.offers.folder import SiteFolder
 from metisfl_site.offers.serving import changed_columns, model_use, notices
 from metisfl_site.offers.serving.data_watch import DataWatch
@@ -70,6 +71,8 @@ class Service:
         self._attempts = Attempts()
         self._reviewed: set[tuple[str, int]] = set()
         self._compared: object = None
+        self._inspected: Site | None = None
+        """The last settings whose environments were all usable."""
         self._usable: dict[str, Site] = {}
         """The settings with which each ended study's model was prepared for prediction."""
         file, fingerprint = folder.publish(self._site)
@@ -318,7 +321,9 @@ class Service:
                     )
                 self._report(study, State.APPROVED, uid="")
 
+            workplace.parent.mkdir(mode=0o700, exist_ok=True)
             if work is Work.LEARN:
+                self._check_environment(study, plan)
                 self._compare_settings()
                 if changed_columns.admit(folder, self._site, study):
                     self._data.tell(study)
@@ -327,7 +332,6 @@ class Service:
                 self._report(study, state, uid=study.offer.terms.federation_uid, confinement=applied)
             self._save(study.key)
 
-            workplace.parent.mkdir(mode=0o700, exist_ok=True)
             data_identity = self._data.identity(self._site, study)
             if work is Work.LEARN:
                 self._data.compare(self._site, study)
@@ -337,8 +341,19 @@ class Service:
             if work is Work.LEARN:
                 with self._problems.reporting(f"the model of {study.key}"):
                     model_use.prepare_in_advance(folder, self._site, study)
+        except UnusableEnvironmentError as error:
+            _log.info("%s", escaped(f"{study.key}: {error}"))
+            self._report(study, State.REFUSED, str(error))
+            self._unwritten[study.key] = self._unwritten[study.key].model_copy(update={"untold": True})
         except (OfferError, OSError) as error:
             self._ended(study, work, JoinEnding(State.FAILED, f"the learner cannot be started: {error}"))
+
+    def _check_environment(self, study: Study, plan: Plan) -> None:
+        """Check the environment at each start, because it can be changed at any time. Raises OfferError and OSError."""
+        if (name := study.offer.terms.environment) and plan.records:
+            for mounted_by_launcher in (self._folder.workplace(study.key), plan.records):
+                mounted_by_launcher.mkdir(mode=0o700, parents=True, exist_ok=True)
+            installation(self._folder, self._site, name, launcher=plan.launcher)
 
     def _collect(self, key: str) -> None:
         """Report how a study's learner has ended, if it has."""
@@ -381,6 +396,8 @@ class Service:
         _log.info("%s", escaped(f"{study.key}: {ending.message[:_MAX_MESSAGE]}"))
         if work is Work.LEARN:
             self._report(study, state or _idle_state(self._study(study.key)), ending.message)
+        elif state is not None and study.result and study.result.untold:
+            self._report(study, State.REFUSED, study.result.message)
         elif state is not None:
             self._report(study, state)
 
@@ -447,6 +464,11 @@ class Service:
     def attend(self) -> None:
         """Approve known code, and tell the steward what has happened. This may take minutes."""
         site = self._site
+        if self._inspected is not site:
+            with self._problems.reporting("spec.environments"):
+                for name in site.spec.environments:
+                    installation(self._folder, site, name)
+                self._inspected = site
         if site.spec.approval is ApprovalMode.KNOWN_CODE:
             for key in self._folder.names():
                 with self._problems.reporting(f"approval of {key}"):

@@ -66,7 +66,8 @@ class Reading:
         can_approve = "approve" in study.commands(now) and state not in UNDER_WAY
         refusals = review.conflicts(folder, site, offer, started=study.has_started)
         unbound_columns = review.unbound_columns(folder, site, offer)
-        conflicts = [*(review.Lack(refusal, refusal) for refusal in refusals), *unbound_columns]
+        unusable = review.unusable_environment(folder, site, offer)
+        conflicts = [*(review.Lack(refusal, refusal) for refusal in refusals), *unbound_columns, *unusable]
 
         # Describe what the study may do at this site.
         gaps = confining.gaps_of(site, offer.terms, folder) if site.spec.confines else None
@@ -89,7 +90,7 @@ class Reading:
             decisions=[entry for entry in decisions if entry.name == study.name or entry.code == code_digest],
             conflicts=conflicts,
             lacking=review.lacking_data(folder, site, offer),
-            packages=review.missing_packages(offer),
+            packages=["the whole environment"] if unusable else review.missing_packages(folder, site, offer),
             similar_rows=review.similar_rows(folder, site, offer),
             preview=row_sets.preview(folder, site, offer) if can_approve and not conflicts else row_sets.Preview(),
             rights=rights,

@@ -35,6 +35,8 @@ def asked(offer: Offer, own_parameters: Mapping[str, str]) -> Iterator[str]:
     """Yield the rows that describe what an offer asks for: its data, code, parameters, analyses and training."""
     terms = offer.terms
     yield row("data set", terms.dataset)
+    if terms.environment:
+        yield row("environment", terms.environment)
     if terms.script is None:
         yield row("class", terms.entrypoint)
     else:
