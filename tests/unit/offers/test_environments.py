@@ -86,6 +86,7 @@ def test_an_environment_that_breaks_is_refused_at_the_next_start_until_it_is_rep
     assert (stage.state(study), stage.learners) == (State.REFUSED, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("statement", "problem"),
     [
@@ -134,6 +135,7 @@ def test_a_script_is_not_started_by_a_program_of_another_environment(stage):
     assert launcher("metisfl", scriptLauncher=["mpirun", "python"]) == ["mpirun", "python"]
 
 
+@pytest.mark.slow
 def test_the_coordinator_finds_the_gaps_of_each_environment(stage):
     newer = build_environment(stage.root / "newer", tiny="2.0")
     more = {"two": {"python": str(newer)}, "gone": {"python": "nowhere/python"}}
