@@ -121,6 +121,14 @@ def validation(**spec: Any) -> dict[str, Any]:
 DIED = {"name": "died", "type": "Category", "values": ["no", "yes"]}
 
 VALID = {
+    "an environment at sites": {
+        **MINIMAL,
+        "spec": {
+            "learner": {"entrypoint": "a:B", "environment": "torch-2"},
+            "learnerGroups": [{"name": "site", "external": True, "maxLearners": 1}],
+            "termination": {"maxRounds": 1},
+        },
+    },
     "analyses": analysed(),
     "a model that is validated": analysed(ODDS | {"validation": {"coefficients": {"Intercept": "-2", "age": "3e-02"}}}),
     "a model with options": analysed(ODDS | {"sites": "Intercepts", "heterogeneity": True, "errors": "Robust"}),
