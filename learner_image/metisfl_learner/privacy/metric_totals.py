@@ -13,6 +13,7 @@ import hashlib
 import json
 import math
 import threading
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -235,7 +236,7 @@ class MetricTotals:
         except RecordError as error:
             raise ValueError("the record of the data set cannot be used") from error
         # `_check_step` compares the sites with those of this federation's own totals.
-        permitted = ([], question.sites, self._record.own_sites)
+        permitted: tuple[Sequence[str], ...] = ([], question.sites, self._record.own_sites)
         if self._record.first_sites not in permitted:
             raise ValueError(KEEPS_TO_EARLIER_SITES)
         if model_sites not in permitted:
