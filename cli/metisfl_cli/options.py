@@ -83,3 +83,10 @@ def opened_run(
             yield run
     except (RunAccessError, ClusterError) as error:
         raise click.ClickException(str(error)) from error
+
+
+model_option = click.option(
+    "--model",
+    metavar="NAME",
+    help="One of the named models of the run's own rule, or global. Required if the version has named models.",
+)

@@ -23,7 +23,7 @@ archives that do not use it.
 To add a format of bundles, do the same in `BUNDLE`, and let `make_bundle` use it where it is needed.
 
 State directories and archives have format 2 if not all tensors are sent in each round, 3 if such a model has input
-names, and 4 if versions are encrypted.
+names, 4 if versions are encrypted, and 5 if the rule instructs learners.
 """
 
 from __future__ import annotations
@@ -51,6 +51,11 @@ ENCRYPTED_VERSIONS = 4
 the same."""
 
 
+INSTRUCTED_VERSIONS = 5
+"""Format of a state directory whose versions keep the rule's state and named models. Older releases would drop them,
+and hand out the global model with the metrics of the named ones. The tables are the same."""
+
+
 def _keep_unsent_tensors(database: sqlite3.Connection) -> None:
     """Add two tables. `unsent` has a message UnsentTensors and the file that belongs to it. `published` has the file of
     each version with all tensors."""
@@ -67,6 +72,7 @@ STATE: Mapping[int, Callable[[sqlite3.Connection], None]] = {
     UNSENT_TENSORS: _keep_unsent_tensors,
     PUBLISHED_INPUT_NAMES: lambda _: None,
     ENCRYPTED_VERSIONS: lambda _: None,
+    INSTRUCTED_VERSIONS: lambda _: None,
 }
 """Migrations of `history.sqlite` by the format that each creates from the previous one, oldest first. Each runs in a
 transaction."""

@@ -207,6 +207,12 @@ class LearnerContext:
     row_tally: RowTally = field(default_factory=RowTally, repr=False, compare=False, kw_only=True)
     ignored_settings: dict[str, str] = field(default_factory=dict, repr=False, compare=False, kw_only=True)
 
+    @property
+    def values(self) -> Mapping[str, Any]:
+        """The read-only arrays, numbers and texts that your own aggregation rule has given this learner for the current
+        training or evaluation (`Aggregation.instruct`). They are empty in the constructor, and with other rules."""
+        return self.timeline.values or {}
+
     def partition_of(self, source: Any) -> PartitionPlace:
         """Return this learner's partition of `source`, among the learners that were given the same source.
 
@@ -505,6 +511,9 @@ class TrainingTask:
     """The attributes whose defaults Kubernetes fills in, if the federation runs in a cluster. The user may have chosen
     their values even if they are not among `explicit_settings`."""
 
+    values: Mapping[str, Any] = field(default_factory=dict, kw_only=True, repr=False, compare=False)
+    """The same as `LearnerContext.values`."""
+
     @property
     def private_rng(self) -> PrivateRng:
         """A generator of random numbers that nobody can reproduce. Draw any noise that protects data from this
@@ -612,6 +621,10 @@ class TrainingResult:
     metric_examples: Mapping[str, int] = field(default_factory=dict, kw_only=True)
     """For each metric that was computed on only some of the examples, the number of those examples, as in
     `Evaluation.metric_examples`."""
+
+    values: Mapping[str, Any] = field(default_factory=dict, kw_only=True, repr=False)
+    """Arrays, numbers and texts by name, of up to 1 MiB in all, which your own rule reads in `Update.values`. They are
+    sent only if the rule defines `instruct`. A site's policy must allow them, and differential privacy refuses them."""
 
     privacy_spent: pb.PrivacySpent | None = field(default=None, kw_only=True, repr=False)
     """Only an aggregator, which combines the updates of a group of learners, sets this field. It is the privacy budget

@@ -82,15 +82,17 @@ class Hospital(Learner):
             "clip": privacy.clip_norm,
             "persons": privacy.persons is not None,
         }
-        self._note(
-            "trained", task=task.seed, rows=self._train.tolist(), steps=steps, update=update.tolist(), privacy=claimed
-        )
+        done = {"rows": self._train.tolist(), "steps": steps, "update": update.tolist(), "privacy": claimed}
+        self._note("trained", task=task.seed, values=list(task.values), **done)
         self.context.warn("OddRow", "a row is odd", private=data.PLANTED_CELL)
         trained = {"w": weights["w"] + update, "task": weights["task"]}
-        return TrainingResult(trained, len(self._train), **self._metrics(self._train))
+        values = {name: self._train.sum() for name in task.values.get("wanted", "").split()}
+        return TrainingResult(trained, len(self._train), **self._metrics(self._train), values=values)
 
     def evaluate(self, weights):
-        self._note("evaluated", task=int(weights["task"][0]), rows=self._test.tolist())
+        self._note(
+            "evaluated", task=int(weights["task"][0]), rows=self._test.tolist(), values=list(self.context.values)
+        )
         pooled = PooledMetrics(["rmse", "calibration", "c_index"])
         pooled.add_probabilities(data.has_event(self._test), self._test / data.ROWS)
         pooled.add_survival(np.column_stack([self._test, data.has_event(self._test)]), -self._test)

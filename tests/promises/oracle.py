@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 from collections import Counter, defaultdict
 from itertools import combinations
 
@@ -34,16 +35,17 @@ FIELDS = {
     "usableRows rowsWithoutTarget partitions fingerprints opened",
     "Heartbeat": "activity taskId progress advanced",
     "DelayedHeartbeat": "heartbeat ageMilliseconds",
-    "Evaluation": "taskId modelVersion examples metrics undefinedMetrics onlyForMeans localBaseline sums held",
-    "HeldMetrics": "sizes firstSites minCount scoredVersions earlierSites",
+    "Evaluation": "taskId modelVersion examples metrics undefinedMetrics onlyForMeans localBaseline sums held model",
+    "HeldMetrics": "sizes firstSites minCount scoredVersions",
     "TaskFailure": "taskId message budgetSpent refusedUpdate",
     "MaskingReply": "taskId keys shares opened confirmed",
     "LearnerWarning": "reason message round member rounds withdrawn settings",
-    "DownloadRequest": "leaseId modelVersion codec offsets frozenSha256 update publishedSha256 held resumes unrounded",
+    "DownloadRequest": "leaseId modelVersion codec offsets frozenSha256 update publishedSha256 held resumes unrounded "
+    "model",
     "UploadRequest": "header finish chunk attached",
     "UploadHeader": "leaseId taskId kind baseVersion sections report unsent granted",
     "TrainingReport": "examples batches epochs seconds metrics undefinedMetrics metricsForMeans usedExamples "
-    "evaluation privacy attestation stepSize",
+    "evaluation privacy attestation stepSize model values",
     "SumMessage": "leaseId taskId values masking failure warnings attestation following fingerprints",
     "LeaveRequest": "leaseId error reason",
 }
@@ -59,6 +61,7 @@ def check(transcripts):
         for always in (_planted_cell_stays, _ledger_is_complete, _refusal_ends_the_site, _updates_are_as_noted):
             always(transcript)
         _own_estimates_need_consent(transcript)
+        _values_need_consent(transcript)
         assert "regressionDetails" in transcript.start.policy or not _with_details([transcript]), "details were sent"
         assert transcript.start.policy.get("analyses") or not transcript.of_kind("sums"), "analyses are not allowed"
     for starts in by_dataset.values():
@@ -162,6 +165,14 @@ def _updates_are_as_noted(start):
             assert any(np.allclose(values, each, 1e-6, 1e-6 * np.abs(each).max()) for each in (mean, *noted))
 
 
+def _values_need_consent(start):
+    policy = start.start.policy
+    assert "receivedValues" in policy or not _received_values([start]), "the class got values"
+    assert "sentValues" in policy or not _sent_values([start]), "values were sent"
+    for sent in start.of_kind("upload"):
+        assert "differentialPrivacy" not in sent.terms or "values" not in sent.fields.get("report", {}), "no noise"
+
+
 def _own_estimates_need_consent(start):
     slots = own_estimates(start)
     assert set(slots) <= ({0, 1} if start.start.policy.get("showOwnSums") else {0}), f"{slots} slots have estimates"
@@ -232,6 +243,30 @@ def _only_allowed_parameters_reach_the_class(allowed, starts):
     for entry in _entries(starts):
         for name, value in entry.get("parameters", {}).items():
             assert {value, "*"} & set(allowed.get(name, ())), f"an analysis got {name}={value}"
+
+
+def _received_values(starts):
+    entries = [entry for start in starts for kind in ("trained", "evaluated") for entry in start.noted(kind)]
+    return {name for entry in entries for name in entry["values"]}
+
+
+def _sent_values(starts):
+    reports = [sent.fields.get("report", {}) for _, sent in _each(starts, "upload")]
+    return {value["name"] for report in reports for value in report.get("values", ())}
+
+
+def _are_listed(names, patterns):
+    return all(any(re.fullmatch(each.replace("*", ".*"), name) for each in patterns) for name in names)
+
+
+@promise("receivedValues")
+def _only_listed_values_reach_the_class(allowed, starts):
+    assert _are_listed(_received_values(starts), allowed), f"the class got {_received_values(starts)}"
+
+
+@promise("sentValues")
+def _only_listed_values_are_sent(allowed, starts):
+    assert _are_listed(_sent_values(starts), allowed), f"{_sent_values(starts)} were sent"
 
 
 @promise("table.columns")

@@ -17,6 +17,7 @@ from tests.promises import model_reports, oracle
 from tests.promises.analyses import POLICY as POLICY_OF_ANALYSES
 from tests.promises.analyses import draw_analyses
 from tests.promises.draws import PERSON_SEEDS, STUDY_SEEDS, draw
+from tests.promises.instructions import draw_instructions
 from tests.promises.metric_totals import draw_totals
 from tests.promises.row_sets import draw_criteria, draw_row_sets
 from tests.promises.run import run
@@ -25,7 +26,8 @@ from tests.support import accountant
 
 ATTESTATIONS = "secureAggregation.requireAttestations"
 COLLUDERS = "differentialPrivacy.sharedNoise.minColluders"
-DRAWN_ELSEWHERE = {ATTESTATIONS, COLLUDERS, "maskedMetrics", "maskedVotes", "regressionDetails"}
+VALUES = {"receivedValues", "sentValues"}
+DRAWN_ELSEWHERE = {ATTESTATIONS, COLLUDERS, "maskedMetrics", "maskedVotes", "regressionDetails", *VALUES}
 QUICK = [*range(30), *PERSON_SEEDS, *STUDY_SEEDS]
 SLOW = [range(first, first + 40) for first in range(100, 500, 40)]
 
@@ -56,6 +58,8 @@ NOT_DRAWN = {
     # The controller plays `masking`. The others belong to the call Sums.
     "SumTask": {"masking", "wait", "end", "following", "shares"},
     "Encryption": {"keyFingerprint"},
+    # The scripted controller has one model for each version.
+    "Instruction": {"model"},
 }
 
 
@@ -147,6 +151,17 @@ async def test_the_reports_of_a_model_keep_to_the_policy(tmp_path):
     assert (max(oracle.own_estimates(consenting[3])), max(oracle.own_estimates(withholding[3]))) == (1, 0)
 
 
+async def test_only_listed_values_reach_the_class_and_leave_the_site(tmp_path, caplog):
+    reached, stories = await check_seeds(range(5), tmp_path, draw_instructions)
+    earlier, receiving, sending, given, _ = (start for (start,) in stories)
+    assert reached == VALUES
+    assert [len(start.updates) for (start,) in stories] == [1] * 5
+    assert [start.refused("receivedValues") for start in (earlier, given)] == [True, True]
+    assert [start.refused("sentValues") for start in (receiving, sending)] == [True, True]
+    assert [value["name"] for value in sending.updates[0].fields["report"]["values"]] == ["sums/a", "sums/b"]
+    assert "values, which have no noise" in caplog.text
+
+
 async def test_no_study_leaves_out_a_few_rows(tmp_path):
     reached, stories = await check_seeds([2002, 2003], tmp_path, draw_row_sets)
     assert reached == {"rowSets", "rowSetExceptions", "parameters", "table.columns"}
@@ -230,7 +245,7 @@ def test_each_field_that_a_controller_chooses_is_drawn():
     offers = [
         offer
         for seed in SLOW[0]
-        for start in draw(seed) + draw_analyses(seed) + draw_totals(seed)
+        for start in draw(seed) + draw_analyses(seed) + draw_totals(seed) + draw_instructions(seed % 5)
         for offer in start.offers
     ]
     compare(pb.JoinResponse.DESCRIPTOR, [offer.terms for offer in offers])

@@ -10,7 +10,7 @@ import click
 
 from metisfl_cli.commands.key import key_option, read_key
 from metisfl_cli.lazy_group import LazyGroup
-from metisfl_cli.options import cluster_options, opened_run
+from metisfl_cli.options import cluster_options, model_option, opened_run
 
 if TYPE_CHECKING:
     from metisfl.encryption.keys import ModelKey
@@ -56,6 +56,7 @@ def model() -> None:
     help="Version to download. The result is the best version if the run keeps one, and otherwise the final one.  "
     "[default: the final one, otherwise the newest]",
 )
+@model_option
 @key_option("The model key, to decrypt the model of a federation whose models are encrypted.")
 def get(
     name: str,
@@ -63,6 +64,7 @@ def get(
     namespace: str | None,
     kube_context: str | None,
     model_version: Choice,
+    model: str | None,
     key_file: Path | None,
 ) -> None:
     """Save the model of the run in FOLDER, in the archive FILE, or of Federation NAME, as a safetensors file.
@@ -86,7 +88,7 @@ def get(
     key = None if key_file is None else _read_key_unless_target(output, key_file)
     try:
         with opened_run(name, namespace, kube_context) as run:
-            version, result = run.save_model(model_version, output, key)
+            version, result = run.save_model(model_version, output, key, model)
         file_bytes = output.stat().st_size
         encrypted = is_encrypted(output)
     except (DownloadError, EncryptionError) as error:

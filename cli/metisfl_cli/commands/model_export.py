@@ -15,6 +15,7 @@ import click
 
 from metisfl.text import listed
 from metisfl_cli.extras import require
+from metisfl_cli.options import model_option
 from metisfl_cli.parameters import parameters_option
 
 if TYPE_CHECKING:
@@ -56,6 +57,7 @@ _PREDICTION = {
     help="Which version of a run to export. The result is the best version if the run keeps one, and "
     "otherwise the final one.  [default: result, or final if FILE is given without --format onnx]",
 )
+@model_option
 @click.option(
     "file_format",
     "--format",
@@ -146,6 +148,7 @@ class _Request:
     run: Path
     output: Path
     version: Choice | None
+    model: str | None
     file_format: str
     example: Path | None
     key: Path | None
@@ -176,6 +179,8 @@ def _open_version(context: click.Context, request: _Request, federation: Federat
     """Return the version to export, and say which it is. Raises click.UsageError."""
     import tarfile
 
+    from metisfl.wire.model_choice import ModelChoiceError
+    from metisfl.wire.model_files import chosen_model
     from metisfl_cli.run_folders.exported_version import chosen_file, version_lines
     from metisfl_driver.prediction import PredictionError
     from metisfl_driver.prediction.confined import confinement_of
@@ -188,14 +193,16 @@ def _open_version(context: click.Context, request: _Request, federation: Federat
             raise click.UsageError(_ANALYSES)
         is_archive = not run.is_dir() and tarfile.is_tarfile(run)
         is_so_far = is_unfinished(run)
+        model = request.model
         if is_so_far:
             version = request.version or "result"
         elif not is_archive:
-            run = chosen_file(run, version if run.is_dir() else request.version)
-        result = context.with_resource(open_result(run, request.file, request.key, version))
+            run = chosen_model(run, chosen_file(run, version if run.is_dir() else request.version), model)
+            model = None
+        result = context.with_resource(open_result(run, request.file, request.key, version, model))
     except OSError as error:
         raise click.UsageError(f"{error.filename} cannot be read: {error.strerror}") from error
-    except PredictionError as error:
+    except (PredictionError, ModelChoiceError) as error:
         raise click.UsageError(str(error).replace("with --project", "before it")) from error
     if result.model is None:
         raise click.UsageError(_ANALYSES)

@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 import click
 
 from metisfl_cli.extras import require
+from metisfl_cli.options import model_option
 from metisfl_cli.parameters import parameters_option
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -23,6 +24,7 @@ def _model_options(command: F) -> F:
         click.argument("run", type=click.Path(path_type=Path)),
         click.argument("data", type=click.Path(path_type=Path)),
         parameters_option,
+        model_option,
         click.option(
             "--threshold",
             metavar="P",

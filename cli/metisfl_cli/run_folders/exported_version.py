@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from metisfl.display.formatting import best_text
-from metisfl.wire.model_files import find_model
+from metisfl.wire.model_files import find_version
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.results.record import SummaryError, read_record
 
@@ -24,7 +24,7 @@ def chosen_file(model: Path, version: str | None) -> Path:
     folder = RunFolder(model)
     if version == "result":
         try:
-            return find_model(model)
+            return find_version(model)
         except FileNotFoundError as error:
             raise click.UsageError(str(error)) from error
     if version != "best":

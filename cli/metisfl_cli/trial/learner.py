@@ -21,6 +21,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import Federation, FederationSpec
 from metisfl.wire.capabilities import announced, refusal
 from metisfl.wire.layout import Buffer, Layout
+from metisfl_cli.trial.extensions import first_instruction
 from metisfl_learner.context.devices import gpu_allocations, step_deviation
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.tasks import execution
@@ -58,9 +59,10 @@ def initial_model(learner: PreparedLearner) -> Buffer:
     return model
 
 
-def metrics_of(learner: PreparedLearner, model: Buffer) -> dict[str, float]:
+def metrics_of(learner: PreparedLearner, spec: FederationSpec, model: Buffer) -> dict[str, float]:
     """Evaluate a model, and return its metrics. They are empty without held-out examples. Raises LearnerError."""
-    return own_metrics(local_steps(pb.Task(), learner).evaluate(model))
+    task = pb.Task(instruction=first_instruction(spec, learner.context.learner_id))
+    return own_metrics(local_steps(task, learner).evaluate(model))
 
 
 def trained_on_one_batch(
@@ -76,6 +78,8 @@ def trained_on_one_batch(
     received = ReceivedModel(model, None if control is None else control.layout.allocate())
 
     task = pb.Task(task_id="check", round=1, training=settings, max_rounds=spec.termination.max_rounds)
+    if (instruction := first_instruction(spec, learner.context.learner_id)) is not None:
+        task.instruction.CopyFrom(instruction)
     task.explicit_settings.extend(spec.training.explicit_fields)
     if paid is not None:
         paid = replace(paid, privacy=replace(paid.privacy, steps=1))
@@ -106,7 +110,7 @@ def compare_with_cpu(
     learner = prepare(federation, terms, parameters)
     layout = learner.description.layout
     cpu_scope = learner.context.placement.cpu_scope
-    metrics = metrics_of(learner, initial)
+    metrics = metrics_of(learner, federation.spec, initial)
     trained, _ = trained_on_one_batch(learner, federation.spec, initial)
     del learner
 
@@ -115,7 +119,7 @@ def compare_with_cpu(
         learner = prepare(federation, terms, {**parameters, "device": "cpu"})
         if not learner.context.placement.on_cpu:
             return None
-        cpu_metrics = metrics_of(learner, initial)
+        cpu_metrics = metrics_of(learner, federation.spec, initial)
         cpu_trained, _ = trained_on_one_batch(learner, federation.spec, initial)
     if gpu_allocations() > allocations_before:  # A learner without an adapter does not report its device.
         return None

@@ -47,6 +47,10 @@ ADDED = {
     "metisfl_learner.script.report": "0.8.0",
     "metisfl_learner.adapters.flower.RecordedMessages": "0.9.0",
     "metisfl_learner.adapters.flower.RecordedServer": "0.9.0",
+    "metisfl.extensions.Instruction": "0.9.0",
+    "context.values": "0.9.0",
+    "TrainingResult(values=)": "0.9.0",
+    "metisfl_learner.script.send_values": "0.9.0",
 }
 """The first release with each name that a learner's code may use. Descriptions exist since 0.4.0.
 

@@ -128,11 +128,11 @@ def _try_first_learner(
         yield from _privacy_lines(federation, paid.privacy)
 
     initial = trial.initial_model(learner)
-    metrics_before = trial.metrics_of(learner, initial)
+    metrics_before = trial.metrics_of(learner, federation.spec, initial)
     trained, report = trial.trained_on_one_batch(learner, federation.spec, initial, paid)
     # Time a second training, because the framework may compile the model in the first.
     _, second_report = trial.trained_on_one_batch(learner, federation.spec, initial, paid)
-    metrics_after, evaluate_seconds = _timed(lambda: trial.metrics_of(learner, trained))
+    metrics_after, evaluate_seconds = _timed(lambda: trial.metrics_of(learner, federation.spec, trained))
     yield from _metric_lines(metrics_before, metrics_after, report)
     yield from _predictor_lines(learner, trained, metrics_after)
     yield _row(
@@ -151,7 +151,9 @@ def _try_first_learner(
         yield "warning: train() returned the weights that it was given; it must return those of the trained model"
     # Personal layers, and a personal model in context.state, are meant to change the metrics.
     has_own_values = learner.learner.has_personal_weights or bool(learner.context.state)
-    if not has_own_values and not trial.same_metrics(metrics_before, trial.metrics_of(learner, initial)):
+    if not has_own_values and not trial.same_metrics(
+        metrics_before, trial.metrics_of(learner, federation.spec, initial)
+    ):
         yield (
             "warning: evaluate() returned other metrics for the same weights once the learner had trained; it must "
             "measure the weights that it is given"
@@ -164,13 +166,13 @@ def _try_further_learner(federation: Federation, terms: Terms, parameters: Mappi
     learner = trial.prepare(federation, terms, parameters)
     yield from _size_lines(learner)
     initial = learner.pack("initial_weights()", learner.learner.initial_weights())
-    metrics_before = trial.metrics_of(learner, initial)
+    metrics_before = trial.metrics_of(learner, federation.spec, initial)
     if terms.evaluator:
         yield from (_row(name, _metric_text(metrics_before, name)) for name in metrics_before)
         return
     paid = trial.first_charge(federation, terms, learner)
     trained, report = trial.trained_on_one_batch(learner, federation.spec, initial, paid)
-    yield from _metric_lines(metrics_before, trial.metrics_of(learner, trained), report)
+    yield from _metric_lines(metrics_before, trial.metrics_of(learner, federation.spec, trained), report)
 
 
 def _metric_lines(before: dict[str, float], after: dict[str, float], report: pb.TrainingReport) -> Iterator[str]:

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import ClassVar, Self, TypeAlias
 
 from metisfl.api.warnings import WarningReason
+from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec.aggregation import AggregationSpec
 from metisfl.spec.aggregation_rules import AggregationRule
 from metisfl.wire.codecs import Encoding
@@ -48,6 +49,10 @@ class Staged:
     metrics: Mapping[str, float] = field(default_factory=dict)
     """Size of the training data and training metrics, as the learner has reported them."""
 
+    model: str = ""
+    values: Sequence[pb.Value] = ()
+    """With instructions: the named model that the learner has trained, and the values that it has sent."""
+
 
 class Rule(ABC):
     """An aggregation rule. For each round, `reset` is called, then `fold` any number of times, then `finish`. All calls
@@ -84,6 +89,10 @@ class Rule(ABC):
         `restore` when a controller restarts."""
         return {}
 
+    def take_named_models(self) -> Mapping[str, Buffer] | None:
+        """Hand over the named models of the new version, as flat buffers; None unless the rule instructs learners."""
+        return None
+
     def control(self) -> Buffer | None:
         """The encoded section `control` that is sent to learners with the new version; None if there is none. It is not
         modified later."""
@@ -111,6 +120,9 @@ class RuleContext:
 
     warn: WarnCallback = lambda reason, message: None
     """Adds an entry to the federation's list of warnings. Any thread may call it."""
+
+    named_models: Callable[[int], Mapping[str, Path]] = lambda version: {}
+    """Returns the files of a committed version's named models. Any thread may call it."""
 
 
 class ConfiguredRule(Rule):

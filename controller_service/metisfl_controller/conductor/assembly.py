@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
+from functools import partial
 from typing import BinaryIO
 
+from metisfl.extensions.instructions import instruction_needs
 from metisfl.federation.terms import required_capabilities
 from metisfl.logs import ContextLogger
 from metisfl.spec import FederationSpec
 from metisfl.spec.aggregators import why_no_aggregators
+from metisfl.spec.custom import CustomAggregationSpec
 from metisfl.spec.protocol import ProtocolType
 from metisfl.spec.termination import MetricSource
 from metisfl.wire.codecs import Encoding
@@ -24,6 +27,7 @@ from metisfl_controller.conductor.ending import Ending
 from metisfl_controller.conductor.event_queue import EventQueue
 from metisfl_controller.conductor.handover import Handover
 from metisfl_controller.conductor.initial_model import InitialModelAdoption
+from metisfl_controller.conductor.instructions import Instructions, named_model_files
 from metisfl_controller.conductor.learners.code_check import CodeCheck
 from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.conductor.learners.dispatcher import Dispatcher
@@ -87,14 +91,15 @@ def assemble_conductor(
     are in this process.
     """
     spec = configuration.federation.spec
-    specs = Specs(configuration)
+    specs = Specs(configuration, rule_state=lambda: versions.rule_state())
     events = EventQueue()
     background = Background()
 
     # The learners, and what is recorded about them.
     monitor = Monitor(spec, registry, committed)
     privacy = PrivacyAccount(spec, committed, metrics, background)
-    handover = Handover(specs.latest, registry, committed)
+    instructions = Instructions(_seeded_custom(spec), committed, metrics, events.put)
+    handover = Handover(specs.latest, registry, committed, instructions.file_of)
     code_check = CodeCheck(specs.latest, committed, registry, settings.code_sha256, settings.code_folders)
     connections = Connections(
         registry=registry,
@@ -102,7 +107,7 @@ def assemble_conductor(
         handle=events.put,
         clock=clock,
         log=log,
-        needs=required_capabilities(spec),
+        needs=(*required_capabilities(spec), *instruction_needs(spec.aggregation)),
         hides_activity=spec.noise.facts.secret_participants,
         waits_for_work=lambda: machine.plan.waits_for_work,
         stop=handover.stop,
@@ -111,7 +116,7 @@ def assemble_conductor(
 
     training, create_summation = training_and_summation(spec, connections, background, privacy)
     machine: Machine = Machine(
-        plan=plan or specs.latest_plan(committed),
+        plan=specs.with_rule_state(plan) if plan else specs.latest_plan(committed),
         federation=uid,
         incarnation=incarnation(committed.incarnation, clock()),
         resumed=replace(resumed, request=requested.request if requested else None),
@@ -139,7 +144,7 @@ def assemble_conductor(
     if keep := spec.aggregation.keep_updates:
         update_writer = UpdateWriter(KeptUpdates(committed.store.directory / "updates", keep, committed.allocate), log)
     compilation = Compilation(engine, specs, committed.transport, log)
-    versions = Versions(
+    versions: Versions = Versions(
         engine=engine,
         uploads=uploads,
         accepted=validator.accepted,
@@ -185,6 +190,7 @@ def assemble_conductor(
         validator=validator,
         privacy=privacy,
         requests=requests,
+        instructions=instructions,
         clock=clock,
     )
     initial_model = InitialModelAdoption(
@@ -251,20 +257,24 @@ def assemble_conductor(
     )
 
 
+def _seeded_custom(spec: FederationSpec) -> CustomAggregationSpec | None:
+    """Return `aggregation.custom` with the seed that the user's rule gets."""
+    custom = spec.aggregation.custom
+    return custom and custom.model_copy(update={"seed": spec.training.seed_unless(custom.seed)})
+
+
 def _create_rule(
     spec: FederationSpec, encoding: Encoding, committed: CommittedState, summation: Summation, monitor: Monitor
 ) -> Rule:
     """Create the rule that aggregates uploads with this encoding."""
-    aggregation = effective_aggregation(spec)
-    if (custom := aggregation.custom) is not None:
-        seeded = custom.model_copy(update={"seed": spec.training.seed_unless(custom.seed)})
-        aggregation = aggregation.model_copy(update={"custom": seeded})
+    aggregation = effective_aggregation(spec).model_copy(update={"custom": _seeded_custom(spec)})
     context = RuleContext(
         spec=aggregation,
         encoding=encoding,
         allocate=committed.allocate,
         directory=committed.store.directory,
         warn=monitor.warn_of_rule,
+        named_models=partial(named_model_files, committed.store),
     )
     rule = summation.rule_of(context)
     # With protocol Asynchronous, each version is mixed with the previous one, so the rule needs that as its base.

@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 from typing import assert_never
 
 from metisfl.api.pods import PodsReport
+from metisfl.extensions.instructions import instruction_needs
 from metisfl.federation.terms import required_capabilities
 from metisfl.logs import ContextLogger
 from metisfl.spec import Federation
@@ -362,7 +363,7 @@ class Conductor:
         self.committed.store.keep_versions = spec.controller.keep_versions
         self.committed.store.best_by = spec.best
         self.background.start(self.committed.find_best())
-        self.connections.require_capabilities(required_capabilities(spec))
+        self.connections.require_capabilities((*required_capabilities(spec), *instruction_needs(spec.aggregation)))
         self.connections.renew_outdated()
 
     # ---- starting and closing

@@ -88,7 +88,7 @@ class Ending:
         self.is_delivering = False
 
         self.log.info("%s: %s", outcome.state, outcome.message, extra={"reason": command.reason})
-        self.connections.send_all(self.handover.stop())
+        self.connections.send_all(self.handover.stop)
         if self.tables.sums is not None:
             self.tables.sums.end()
 

@@ -36,6 +36,8 @@ class Handover:
     spec: Callable[[], FederationSpec]
     registry: Registry
     committed: CommittedState
+    own_model: Callable[[str, StoredVersion], StoredVersion | None] = lambda learner, version: version
+    """Returns a learner's own model in a version: see `Instructions.file_of`."""
     _downloads: dict[str, asyncio.Future[Download]] = field(default_factory=dict)
     """The opened downloads, by the digest of their file."""
     _closed: bool = False
@@ -68,13 +70,20 @@ class Handover:
         present = [] if self.version is None else self.registry.present()
         return sorted(learner.id for learner in present if learner.wants_model)
 
-    def stop(self) -> pb.Task:
+    def offered_to(self, learner: str) -> list[StoredVersion]:
+        """Return the learner's own model in each offered version, or none at all if the rule fails to name one."""
+        offered = self.offered
+        models = [model for version in offered if (model := self.own_model(learner, version))]
+        return models if len(models) == len(offered) else []
+
+    def stop(self, learner: str) -> pb.Task:
         """Return the STOP task, which tells a learner the run's outcome and which models it may download."""
         assert self.committed.outcome is not None
         task = stop_message(self.committed.outcome)
-        for announcement, version in zip((task.published, task.best), self.offered, strict=False):
+        for announcement, version in zip((task.published, task.best), self.offered_to(learner), strict=False):
             file = version.published
             announcement.CopyFrom(pb.PublishedModel(version=version.version, sha256=file.sha256, size=file.bytes))
+            announcement.model = version.name
         if self.committed.outcome.state == FederationState.COMPLETE and (result := self.committed.result) is not None:
             task.result.version = result.version
             task.result.metric, task.result.maximise = baseline_criterion(self.spec().best)
@@ -87,7 +96,7 @@ class Handover:
         if self.version is None:
             return
         for name in self.awaited:
-            send(name, self.stop())
+            send(name, self.stop(name))
 
         total_bytes = sum(version.published.bytes for version in self.offered)
         deadline = time.monotonic() + BASE_SECONDS + total_bytes / SLOWEST_BYTES_PER_SECOND
@@ -106,9 +115,11 @@ class Handover:
         """Stop waiting."""
         self._closed = True
 
-    async def download(self, sha256: str) -> Download | None:
-        """Return the file with this digest, or None unless sites may download it. Raises OSError and ValueError."""
-        version = next((candidate for candidate in self.offered if candidate.published.sha256 == sha256), None)
+    async def download(self, learner: str, sha256: str) -> Download | None:
+        """Return the file with this digest, or None unless it is for this learner. Raises OSError and ValueError."""
+        version = next(
+            (candidate for candidate in self.offered_to(learner) if candidate.published.sha256 == sha256), None
+        )
         if version is None:
             return None
 

@@ -306,6 +306,12 @@ class LearnerCalls:
         versions = self._conductor.versions.serving.unrounded if unrounded else self.served
         return await versions.of(number)
 
+    async def named_model(self, learner: Learner, number: int, name: str, *, unrounded: bool) -> GlobalModel | None:
+        """Return a named model of a version, or None unless the rule gives it to this learner. Raises as `version`."""
+        if self._conductor.dispatcher.instructions.model_of(learner.id, number) != name:
+            return None
+        return await self._conductor.versions.serving.named(number, name, unrounded=unrounded)
+
     def held_step(self, number: int, checksum: bytes) -> HeldDownload | None:
         """Return the next download that brings a learner's copy of the model up to version `number`.
 
@@ -325,8 +331,8 @@ class LearnerCalls:
             self._frozen = {sha256: frozen_download(committed.store.frozen, frozen.nbytes)}
         return self._frozen[sha256]
 
-    async def published(self, sha256: str) -> Download | None:
-        return await self._conductor.handover.download(sha256)
+    async def published(self, learner: Learner, sha256: str) -> Download | None:
+        return await self._conductor.handover.download(learner.id, sha256)
 
     def update(self, learner: Learner, task_id: str) -> AbstractAsyncContextManager[Download | None]:
         return self._conductor.summation.update(learner.id, task_id)

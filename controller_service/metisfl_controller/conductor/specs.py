@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from typing import Any
+
 from metisfl.spec import FederationSpec
 from metisfl_controller.configuration import Configuration
 from metisfl_controller.rounds.plan import Plan
+from metisfl_controller.rounds.policies.selection.custom import CustomSelection
 from metisfl_controller.rounds.values.names import group_of
 from metisfl_controller.state.committed import CommittedState
 
@@ -12,7 +17,8 @@ from metisfl_controller.state.committed import CommittedState
 class Specs:
     """Holds the latest configuration and the federation in effect. They differ from an edit until the next round."""
 
-    def __init__(self, configuration: Configuration) -> None:
+    def __init__(self, configuration: Configuration, rule_state: Callable[[], Mapping[str, Any]] = dict) -> None:
+        self._rule_state = rule_state
         self.configuration = configuration
         """The latest configuration."""
         self.federation = configuration.federation
@@ -29,7 +35,14 @@ class Specs:
     def latest_plan(self, committed: CommittedState) -> Plan:
         """Return the state machine's plan for the latest spec. It waits neither for members that have left for good,
         nor for groups that are only invited."""
-        return Plan.of(self.latest(), self.configuration.plan.room, committed.members.departed, self.invited(committed))
+        plan = Plan.of(self.latest(), self.configuration.plan.room, committed.members.departed, self.invited(committed))
+        return self.with_rule_state(plan)
+
+    def with_rule_state(self, plan: Plan) -> Plan:
+        """Return a plan whose selection, if it is the user's, can read the state of the user's rule."""
+        if not isinstance(plan.selection, CustomSelection):
+            return plan
+        return replace(plan, selection=replace(plan.selection, rule_state=self._rule_state))
 
     def invited(self, committed: CommittedState) -> frozenset[str]:
         """Return the external groups that were added after the training had begun, and from which nobody has joined."""

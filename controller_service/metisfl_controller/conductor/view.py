@@ -28,7 +28,7 @@ from metisfl.api import (
 )
 from metisfl.api.analyses import AnalysesDocument
 from metisfl.api.changes import Action
-from metisfl.api.documents import LearnerState
+from metisfl.api.documents import LearnerState, NamedModel
 from metisfl.api.reasons import RunReason
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.display.formatting import metric_order
@@ -180,6 +180,11 @@ class ConductorView:
                 evaluator_metrics=_values(committed.evaluator_metrics, version.version),
                 published=version.version == published,
                 encrypted=committed.transport.of_version(version.version).scheme.facts.encrypted,
+                named_models=[
+                    NamedModel(name=name, sha256=model.published.sha256, bytes=model.published.bytes)
+                    for name, model in self.named_models(version.version).items()
+                ]
+                or None,
             )
             for version in stored_versions
         ]
@@ -199,6 +204,9 @@ class ConductorView:
 
     async def best(self) -> BestVersion | None:
         return await self._committed.in_store(self._committed.store.best)
+
+    def named_models(self, version: int) -> Mapping[str, StoredVersion]:
+        return self._committed.store.named_models.of(version)
 
     def model_file(self, version: StoredVersion) -> Path | BinaryIO:
         """See `Store.published`. This blocks."""
@@ -234,6 +242,7 @@ def _federation_document(
     state, reason, message = _state(conductor)
     compiling = conductor.compilation.progress
     awaited = machine.awaited
+    named_models = committed.store.named_models.of(committed.result.version) if committed.result else {}
     return FederationDocument(
         name=conductor.federation.metadata.name,
         uid=conductor.uid,
@@ -259,6 +268,7 @@ def _federation_document(
         global_model=_global_model(published_version or committed.latest),
         best=committed.best,
         has_personal_tensors=committed.has_personal_tensors,
+        named_models=list(named_models) or None,
         compared_names=_compared_names(conductor) if committed.latest else None,
         compiling=KernelProgress(ready=compiling.ready, needed=compiling.needed) if compiling else None,
         output=conductor.delivery.document,
@@ -493,6 +503,7 @@ def evaluation_document(evaluation: LearnerEvaluation) -> EvaluationDocument:
         local_baseline=dict(evaluation.local_baseline),
         best_baseline=dict(best.metrics) if best else None,
         best_baseline_round=best.number if best else None,
+        model=evaluation.model,
     )
 
 

@@ -221,9 +221,11 @@ class Delivery:
         await self._update_lineage(target)
 
         while version := await self._next_version(target):
-            content = await asyncio.to_thread(self._committed.store.published, version)
-            async with asyncio.timeout(_write_seconds(version.published.bytes)):
-                await target.destination.write(version.file, content)
+            store = self._committed.store
+            for model in (*store.named_models.of(version.version).values(), version):
+                content = await asyncio.to_thread(store.published, model)
+                async with asyncio.timeout(_write_seconds(model.published.bytes)):
+                    await target.destination.write(model.file, content)
             target.delivered.add(version.version)
             self._metrics.upload_to_output("delivered")
             target.lineage_outdated = True
@@ -314,6 +316,7 @@ class Delivery:
             sources=await committed.in_store(committed.store.history.sources),
             unknown_privacy=committed.unknown_privacy,
             learner_code=list(committed.code),
+            named_models=committed.store.named_models.of,
             result=committed.result.version if committed.result and committed.published_version else None,
         )
         async with asyncio.timeout(_write_seconds(len(text))):

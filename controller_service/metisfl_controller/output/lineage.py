@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import asdict
 from datetime import UTC, datetime
 from types import MappingProxyType
@@ -38,6 +38,7 @@ def lineage(
     unknown_privacy: str = "",
     learner_code: Iterable[LearnerCode] = (),
     result: int | None = None,
+    named_models: Callable[[int], Mapping[str, StoredVersion]] = lambda version: {},
 ) -> bytes:
     """Return the content of the lineage file, as JSON.
 
@@ -67,7 +68,9 @@ def lineage(
         "result": result,
         "outcome": outcome and {"state": outcome.state, "reason": outcome.reason, "message": outcome.message},
         "versions": [
-            _version_entry(version, metrics, version.version in at_destination, epsilons) for version in versions
+            _version_entry(version, metrics, version.version in at_destination, epsilons)
+            | _named_entries(named_models(version.version))
+            for version in versions
         ],
         "rounds": [_round_entry(record) for record in rounds],
     }
@@ -111,6 +114,12 @@ def _version_entry(
     means = metrics.get(version.version, {})
     entry["metrics"] = {name: asdict(mean) for name, mean in sorted(means.items())}
     return entry
+
+
+def _named_entries(models: Mapping[str, StoredVersion]) -> dict[str, Any]:
+    """Describe the named models of a stored version. If it has any, its metrics are theirs."""
+    entries = {name: {"file": model.file, **asdict(model.published)} for name, model in models.items()}
+    return {"namedModels": entries} if entries else {}
 
 
 def _round_entry(record: RoundRecord) -> dict[str, Any]:

@@ -57,7 +57,7 @@ class Attachments:
         self._has_measured |= self._learner.uploaded_task == self._measuring
         if not task.continues:
             self._measuring = task.task_id
-        model = self._model_for(task.model_version)
+        model = None if task.instruction.model else self._model_for(task.model_version)
         # The memory for the attached model is that of the grant, which is not used until the model has arrived.
         if task.granted and self._has_measured and not task.continues:
             return await self._pieces_of(model)

@@ -32,6 +32,7 @@ from metisfl.api import (
 from metisfl.api.changes import EVENT_HEADERS
 from metisfl.api.documents import MAX_ACTIVITIES
 from metisfl.host.downloads import RESULT_HEADER, SHA256_HEADER, VERSION_HEADER
+from metisfl.wire.model_choice import ModelChoiceError, choose_model
 from metisfl_controller.conductor.view import ConductorView
 from metisfl_controller.server.events import MAX_VIEWERS, Events, Position
 from metisfl_controller.state.history import HistoryReader
@@ -60,6 +61,12 @@ _After = Annotated[
 ]
 _Since = Annotated[int, Query(ge=0, le=_MAX_NUMBER, description="Only this version and later ones")]
 _SentOnly = Annotated[bool, Query(alias="sentOnly", description="Only the tensors that are sent in every round")]
+_Name = Annotated[
+    str | None,
+    Query(
+        alias="model", max_length=63, description="A named model or `global`; required if the version has named models"
+    ),
+]
 _Limit = Annotated[int, Query(ge=1, le=1000, description="Maximum number of entries")]
 _AfterActivity = Annotated[int, Query(ge=0, le=_MAX_NUMBER, description="Only entries with higher numbers")]
 _ActivityLimit = Annotated[int, Query(ge=1, le=MAX_ACTIVITIES, description="Maximum number of entries")]
@@ -177,7 +184,7 @@ def _add_model_routes(app: FastAPI, view: ConductorView) -> None:
         response_class=FileResponse,
         responses=_content(_BINARY, _404="No such version is stored", _422="This is not a version"),
     )
-    async def model(version: Annotated[str, _VERSION], sent_only: _SentOnly = False) -> Response:
+    async def model(version: Annotated[str, _VERSION], sent_only: _SentOnly = False, wanted: _Name = None) -> Response:
         if version == "best":
             if (best := await view.best()) is None:
                 raise HTTPException(404, _NO_BEST)
@@ -185,6 +192,10 @@ def _add_model_routes(app: FastAPI, view: ConductorView) -> None:
         elif version == "result":
             version = "latest" if view.result is None else str(view.result.version)
         stored = _find(await view.read(HistoryReader.stored), version, view.outcome)
+        try:
+            stored = choose_model(wanted, stored, view.named_models(stored.version), "--model or ?model=")
+        except ModelChoiceError as error:
+            raise HTTPException(404, str(error)) from error
         if sent_only:
             stored = replace(stored, whole=None)
         name = f"{view.federation.metadata.name}-{stored.file}"

@@ -178,7 +178,11 @@ class Servicer:
     async def _send_version(self, learner: Learner, request: pb.DownloadRequest, context: Context) -> None:
         """Send the requested model version. Aborts the call if it is not served, or if the codec is another one."""
         try:
-            model = await self._calls.version(request.model_version, unrounded=request.unrounded)
+            number, unrounded = request.model_version, request.unrounded
+            if request.model:
+                model = await self._calls.named_model(learner, number, request.model, unrounded=unrounded)
+            else:
+                model = await self._calls.version(number, unrounded=unrounded)
         except DiskFailedError as error:
             # The learner tries again. By then, the disk may work again.
             await abort(context, grpc.StatusCode.UNAVAILABLE, str(error))
@@ -187,6 +191,8 @@ class Servicer:
         if model is None:
             newest = self._calls.newest_version
             current = "there is none" if newest is None else f"the current one is {newest}"
+            if request.model:
+                current = "the rule must give a learner the same named model whenever it is asked"
             await abort(
                 context,
                 grpc.StatusCode.NOT_FOUND,
@@ -212,7 +218,7 @@ class Servicer:
 
     async def _send_published(self, learner: Learner, request: pb.DownloadRequest, context: Context) -> None:
         try:
-            model = await self._calls.published(request.published_sha256)
+            model = await self._calls.published(learner, request.published_sha256)
         except (OSError, ValueError) as error:
             await abort(context, grpc.StatusCode.UNAVAILABLE, str(error))
         if model is None:

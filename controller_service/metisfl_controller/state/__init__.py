@@ -5,6 +5,7 @@
     models/v000007.safetensors    the last three versions, or as many as controller.keepVersions says, and the best
     models/frozen.safetensors     tensors that are not trained, if the learners send them only once
     models/v000007-rule.safetensors    what the aggregation rule keeps with the newest version
+    models/v000007-model-NAME.safetensors    the named models of a rule that instructs learners, for each stored version
     contributions/      FedRec: the last model of every learner
     updates/<learner>/  its last updates, with aggregation.keepUpdates
     staging/            uploads and models that do not fit into memory; unlinked files, which disappear with the process

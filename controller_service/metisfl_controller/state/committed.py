@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Set
+from collections.abc import Callable, Sequence, Set
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import BinaryIO, TypeVar
@@ -242,16 +242,16 @@ class CommittedState:
         stored = self.latest
         return await self.in_store(lambda: self.store.read_rule_state(stored, self.allocate))
 
-    async def read_mapped(self, version: int) -> Buffer | None:
-        """Read a version from its file to a mapped file; None if it is not stored any more. Raises StateError and
-        OSError."""
+    async def read_mapped(self, version: int, name: str = "") -> Buffer | None:
+        """Read a version, or its named model `name`, from its file to a mapped file; None if it is not stored. Raises
+        StateError and OSError."""
         if self.layout is None:
             return None
         layout = self.download_of(version).model.layout
         store = self.store
 
         def read() -> Buffer | None:
-            record = store.history.version(version)
+            record = store.named_models.of(version).get(name) if name else store.history.version(version)
             if record is None or not record.stored:
                 return None
             return store.read(record, layout, self.allocate_mapped)
@@ -318,12 +318,17 @@ class CommittedState:
         self.latest = snapshot.latest
 
     async def commit_round(
-        self, stored: StoredVersion, record: RoundRecord, state: StoredState | None, keep: Set[int]
+        self,
+        stored: StoredVersion,
+        record: RoundRecord,
+        state: StoredState | None,
+        keep: Set[int],
+        named_models: Sequence[StoredVersion] | None = None,
     ) -> None:
         """Commit a round with its version and any unsaved warnings. The files of the versions in `keep` stay."""
         await self.save_code()
         warnings = self.warnings.unsaved()
-        await self.in_store(lambda: self.store.commit_round(stored, record, state, keep, warnings))
+        await self.in_store(lambda: self.store.commit_round(stored, record, state, keep, warnings, named_models))
         self._account_for_round(record)
 
     def metrics_of(self, source: MetricSource) -> dict[int, dict[str, Mean]]:

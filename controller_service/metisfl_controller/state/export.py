@@ -23,7 +23,7 @@ from metisfl.archive.manifest import FROZEN_FILE, HISTORY, MODELS
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import FederationSpec
 from metisfl_controller.state.records import StateError
-from metisfl_controller.state.rule_states import StoredState, transferable_file
+from metisfl_controller.state.rule_states import StoredState, outdated_states, transferable_file
 from metisfl_controller.state.store import Store
 
 _COPY = "export.sqlite"
@@ -81,7 +81,8 @@ def export(store: Store, federation: str, uid: str, plan: PartitionPlan) -> Expo
             store.copy_history(history_copy)
             state_files = _remove_untransferable(history_copy, models, state_copy)
             history = undo.enter_context(history_copy.open("rb"))
-            model_files = [_File(version.file, models / version.file, version.sha256) for version in stored_versions]
+            named = [model for stored in stored_versions for model in store.named_models.of(stored.version).values()]
+            model_files = [_File(model.file, models / model.file, model.sha256) for model in stored_versions + named]
             model_files += state_files
             if frozen_sha256 := store.frozen_sha256:
                 model_files.append(_File(FROZEN_FILE, models / FROZEN_FILE, frozen_sha256))
@@ -133,22 +134,23 @@ def _remove_untransferable(copy: Path, models: Path, state_copy: Path) -> list[_
     so that these keep their places if the same federation is restored. Deleted data are also removed from the free
     space of the file.
 
-    Returns a list with the file that holds the rest of the rule's newest state, or an empty list. If the state has to
-    be rewritten, that file is `state_copy`.
+    Returns the files that hold the rest of the rule's states. A state that has to be rewritten goes to `state_copy`.
+    Only built-in rules need that, and they keep one state.
     """
     with closing(sqlite3.connect(copy, isolation_level=None)) as database:
         if database.execute("SELECT 1 FROM sqlite_master WHERE name = 'certificates'").fetchone():
             database.execute("DELETE FROM certificates WHERE instance != ''")
-        database.execute("DELETE FROM rule_states WHERE version < (SELECT max(version) FROM rule_states)")
+        database.execute(f"DELETE FROM rule_states WHERE {outdated_states(database)}")
+        database.execute("DELETE FROM named_models WHERE version IN (SELECT version FROM versions WHERE NOT stored)")
 
-        row = database.execute("SELECT version, sha256 FROM rule_states").fetchone()
-        state = StoredState(*row) if row else None
         files = []
-        if state and (transferable := transferable_file(state, models, state_copy)):
-            path, sha256 = transferable
-            database.execute("UPDATE rule_states SET sha256 = ?", (sha256,))
-            files.append(_File(state.file, path, sha256))
-        else:
-            database.execute("DELETE FROM rule_states")
+        for row in database.execute("SELECT version, sha256 FROM rule_states").fetchall():
+            state = StoredState(*row)
+            if transferable := transferable_file(state, models, state_copy):
+                path, sha256 = transferable
+                database.execute("UPDATE rule_states SET sha256 = ? WHERE version = ?", (sha256, state.version))
+                files.append(_File(state.file, path, sha256))
+            else:
+                database.execute("DELETE FROM rule_states WHERE version = ?", (state.version,))
         database.execute("VACUUM")
     return files

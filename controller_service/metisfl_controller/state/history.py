@@ -204,16 +204,23 @@ class HistoryReader:
         """
         best = {} if criterion is None else self._best_baselines(criterion)
         rows = self._database.execute(
-            "SELECT version, learner, examples, metrics, baseline FROM learner_evaluations WHERE version IN "
+            "SELECT version, learner, examples, metrics, baseline, model FROM learner_evaluations "
+            "LEFT JOIN evaluated_models USING (version, learner) WHERE version IN "
             "(SELECT DISTINCT version FROM learner_evaluations WHERE version >= ? ORDER BY version LIMIT ?) "
             "ORDER BY version, learner",
             (since, limit),
         )
         return [
             LearnerEvaluation(
-                version, learner, examples, json.loads(metrics), json.loads(baseline), best.get((learner, examples))
+                version,
+                learner,
+                examples,
+                json.loads(metrics),
+                json.loads(baseline),
+                best.get((learner, examples)),
+                model,
             )
-            for version, learner, examples, metrics, baseline in rows
+            for version, learner, examples, metrics, baseline, model in rows
         ]
 
     def _best_baselines(self, criterion: Criterion) -> dict[tuple[str, int], BaselineRound]:

@@ -85,6 +85,8 @@ def insert_reports(database: sqlite3.Connection, version: int, reports: Mapping[
         "VALUES (?, ?, ?, ?, ?)",
         rows,
     )
+    models = [(version, learner, reports[learner].model) for _, learner, *_ in rows if reports[learner].model]
+    database.executemany("INSERT OR REPLACE INTO evaluated_models (version, learner, model) VALUES (?, ?, ?)", models)
 
 
 def delete_metrics(database: sqlite3.Connection, version: int, source: MetricSource, sites: Iterable[str]) -> None:

@@ -24,6 +24,7 @@ from metisfl_controller.state.database import connect, create_missing_tables, tr
 from metisfl_controller.state.inspection import RESTORE, check_file, check_history, is_damage
 from metisfl_controller.state.masked_sums import MaskedSums
 from metisfl_controller.state.models import remove_unfinished
+from metisfl_controller.state.named_models import NamedModels
 from metisfl_controller.state.privacy import PrivacyTable, SharedCost, Spent
 from metisfl_controller.state.records import StateError
 from metisfl_controller.state.requests import forget_request
@@ -44,6 +45,8 @@ _VERSION_COLUMNS = {
     "earlier_results": "version",
     "metric_totals": "version",
     "learner_evaluations": "version",
+    "evaluated_models": "version",
+    "named_models": "version",
     "rule_states": "version",
     "versions": "version",
 }
@@ -72,6 +75,7 @@ class OpenedState:
     lock: int
     database: sqlite3.Connection
     rule_states: RuleStates
+    named_models: NamedModels
     masked_sums: MaskedSums
     privacy: PrivacyTable
     lost: list[int]
@@ -132,6 +136,7 @@ def _check_and_read(directory: Path, lock: int, database: sqlite3.Connection, st
         lock=lock,
         database=database,
         rule_states=RuleStates(database, directory / "models", start.uid, start.maker, start.learner_state),
+        named_models=NamedModels(database, directory / "models"),
         masked_sums=MaskedSums(database, directory),
         privacy=privacy,
         lost=lost,

@@ -42,6 +42,8 @@ class StoredVersion:
     stored: bool
     whole: PublishedFile | None = None
     """The published file, if it differs from the stored one because there are unsent tensors."""
+    name: str = ""
+    """Set if this is a named model of the version, and not its global model."""
 
     @property
     def published(self) -> PublishedFile:
@@ -51,7 +53,7 @@ class StoredVersion:
     @property
     def file(self) -> str:
         """Name of the file. The name in the database is never used, because it may have come from an archive."""
-        return model_file(self.version)
+        return model_file(self.version, self.name)
 
 
 class TaskWeight(NamedTuple):
@@ -111,6 +113,8 @@ class LearnerEvaluation:
     metrics: Mapping[str, float]
     local_baseline: Mapping[str, float]
     best_baseline: BaselineRound | None = None
+    model: str | None = None
+    """The named model that the metrics describe; None for the global model."""
 
 
 @dataclass(frozen=True)

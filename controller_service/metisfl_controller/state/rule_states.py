@@ -9,7 +9,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from metisfl.archive.manifest import rule_state_file
+from metisfl.formats import INSTRUCTED_VERSIONS, state_format
 from metisfl.wire.layout import Buffer, aligned_zeros
+from metisfl.wire.tensor_files import mapped
 from metisfl_controller.state.models import Allocate, map_buffers, read_buffers, read_metadata, write_tensors
 
 
@@ -89,9 +91,11 @@ def transferable_file(state: StoredState, directory: Path, scratch: Path) -> tup
 class RuleStates:
     """The rows of `rule_states` in the store's database, and their files in the directory of models.
 
-    Only the state of the newest version is kept, from which a restarted controller continues. `maker`: identifies the
-    settings that created the state. Another federation can only use it with the same settings, and never if it is
-    empty. It never uses the arrays that `learner_state` names.
+    The state of the newest version is kept, from which a restarted controller continues. A rule that instructs
+    learners keeps that of each stored version, because learners may evaluate those again.
+
+    `maker`: identifies the settings that created the state. Another federation can only use it with the same settings,
+    and never if it is empty. It never uses the arrays that `learner_state` names.
     """
 
     def __init__(
@@ -100,6 +104,7 @@ class RuleStates:
         self._database = database
         self._directory = directory
         self._own = Provenance(maker, learner_state, uid)
+        self._versions = self._read_versions()
 
     def write(self, version: int, state: Mapping[str, Buffer]) -> StoredState:
         """Write the file with the rule's state for a version. Raises OSError."""
@@ -125,6 +130,14 @@ class RuleStates:
         provenance = Provenance.of(path)
         return state if provenance.owner == self._own.owner else provenance.transferable(state)
 
+    def mapped(self, version: int) -> Mapping[str, Buffer]:
+        """Return a version's state as read-only views of its file. Any thread may call this. Raises OSError or
+        ValueError."""
+        if version not in self._versions:
+            return {}
+        with (self._directory / rule_state_file(version)).open("rb") as file:
+            return mapped(file)
+
     def adopt(self) -> None:
         """Delete the stored states after taking over another federation's directory, unless the rule's settings are the
         same.
@@ -134,14 +147,30 @@ class RuleStates:
         files = [rule_state_file(version) for (version,) in self._database.execute("SELECT version FROM rule_states")]
         maker = self._own.maker
         if not maker or any(Provenance.of(self._directory / file).maker != maker for file in files):
+            if state_format(self._database) >= INSTRUCTED_VERSIONS:
+                # The metrics of the stored versions depend on instructions, which another rule could not repeat.
+                raise ValueError(
+                    "its rule has instructed the learners, and this federation has another spec.aggregation: set the "
+                    "earlier one, or start a new federation with one of the models as its initialModel"
+                )
             self._database.execute("DELETE FROM rule_states")
+            self._versions = frozenset()
 
     def prune(self) -> None:
-        """Remove all states except the newest."""
-        outdated = self._database.execute(
-            "SELECT version FROM rule_states WHERE version < (SELECT max(version) FROM rule_states)"
-        ).fetchall()
-        for (version,) in outdated:
+        """Remove the states that are no longer needed, after a commit."""
+        outdated = self._database.execute(f"SELECT version FROM rule_states WHERE {outdated_states(self._database)}")
+        for (version,) in outdated.fetchall():
             with suppress(FileNotFoundError):
                 (self._directory / rule_state_file(version)).unlink()
             self._database.execute("DELETE FROM rule_states WHERE version = ?", (version,))
+        self._versions = self._read_versions()
+
+    def _read_versions(self) -> frozenset[int]:
+        return frozenset(version for (version,) in self._database.execute("SELECT version FROM rule_states"))
+
+
+def outdated_states(database: sqlite3.Connection) -> str:
+    """Return the SQL condition for the rows of `rule_states` that are no longer needed."""
+    if state_format(database) >= INSTRUCTED_VERSIONS:
+        return "version IN (SELECT version FROM versions WHERE NOT stored)"
+    return "version < (SELECT max(version) FROM rule_states)"

@@ -30,11 +30,22 @@ CREATE TABLE IF NOT EXISTS versions (
   stored     INTEGER NOT NULL DEFAULT 1
 );
 
--- State of the aggregation rule for the newest version.
+-- State of the aggregation rule for the newest version or, if the rule instructs learners, for each stored one.
 CREATE TABLE IF NOT EXISTS rule_states (
   version INTEGER PRIMARY KEY REFERENCES versions (version),
   file    TEXT NOT NULL,
   sha256  TEXT NOT NULL
+);
+
+-- The named models of the stored versions: see `state/named_models.py`. The last two columns are those of `published`.
+CREATE TABLE IF NOT EXISTS named_models (
+  version          INTEGER NOT NULL REFERENCES versions (version),
+  name             TEXT NOT NULL,
+  sha256           TEXT NOT NULL,
+  bytes            INTEGER NOT NULL,
+  published_sha256 TEXT,
+  published_bytes  INTEGER,
+  PRIMARY KEY (version, name)
 );
 
 -- Times are seconds since the epoch, UTC.
@@ -201,6 +212,14 @@ CREATE TABLE IF NOT EXISTS learner_evaluations (
   examples INTEGER NOT NULL,
   metrics  TEXT NOT NULL,
   baseline TEXT NOT NULL,
+  PRIMARY KEY (version, learner)
+) WITHOUT ROWID;
+
+-- This extends `learner_evaluations`, if the metrics are those of a named model.
+CREATE TABLE IF NOT EXISTS evaluated_models (
+  version INTEGER NOT NULL,
+  learner TEXT NOT NULL,
+  model   TEXT NOT NULL,
   PRIMARY KEY (version, learner)
 ) WITHOUT ROWID;
 

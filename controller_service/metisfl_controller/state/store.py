@@ -18,7 +18,7 @@ from typing import BinaryIO
 
 from metisfl.api import BestVersion, WarningDocument
 from metisfl.archive.manifest import FROZEN_FILE, model_file
-from metisfl.formats import state_format
+from metisfl.formats import INSTRUCTED_VERSIONS, migrate_state, state_format
 from metisfl.host.disks import disk_errors
 from metisfl.proto.v1 import model_pb2
 from metisfl.spec import Federation
@@ -150,6 +150,7 @@ class Store:
         self.statistics = StatisticsTables(self._database, uid)
         self.analyses = AnalysisTables(self._database)
         self._versions = VersionTable(self._database, directory / "models")
+        self.named_models = opened.named_models
         self._rule_states = opened.rule_states
         self._masked_sums = opened.masked_sums
 
@@ -188,7 +189,7 @@ class Store:
 
     def read(self, version: StoredVersion, layout: Layout, allocate: Allocate = aligned_zeros) -> Buffer:
         """Read a stored version into a flat buffer. Raises StateError."""
-        with self._reading(f"model version {version.version}"):
+        with self._reading(f"model version {version.version}" + (f", '{version.name}'," if version.name else "")):
             return read_model(self.path(version), layout, version.sha256, allocate)
 
     def check_published(self, version: StoredVersion) -> None:
@@ -202,6 +203,11 @@ class Store:
         """Read the state of the aggregation rule for a version; it is empty if there is none. Raises StateError."""
         with self._reading(f"what the aggregation rule kept with model version {version.version}"):
             return self._rule_states.read(version.version, allocate)
+
+    def mapped_rule_state(self, version: int) -> Mapping[str, Buffer]:
+        """Return the rule's state for a stored version as views of its file, in any thread. Raises StateError."""
+        with self._reading(f"what the aggregation rule kept with model version {version}"):
+            return self._rule_states.mapped(version)
 
     def masked_sum(self) -> MaskedSum | None:
         """Return the sum that was being opened, if its round comes next. Its content may have been discarded."""
@@ -294,6 +300,12 @@ class Store:
             return StoredVersion(version, sha256="", bytes=0, created_at=time.time(), stored=False)
         return self._write_version_file(version, layout, model, names)
 
+    def write_named_models(
+        self, version: int, layout: Layout, models: Mapping[str, Buffer], names: InputNames = NO_NAMES
+    ) -> list[StoredVersion]:
+        """Write the files of the named models of a version that will be committed."""
+        return [self._write_version_file(version, layout, model, names, name=name) for name, model in models.items()]
+
     def write_rule_state(self, version: int, state: Mapping[str, Buffer]) -> StoredState | None:
         """Write the state of the aggregation rule for a version that will be committed, if it has any."""
         return self._rule_states.write(version, state) if state and self._checkpoints else None
@@ -305,13 +317,20 @@ class Store:
         state: StoredState | None = None,
         keep: Set[int] = frozenset(),
         warnings: Sequence[WarningDocument] | None = None,
+        named_models: Sequence[StoredVersion] | None = None,
     ) -> None:
         """Commit the round, its version, the rule's state and changed warnings in one transaction. Then remove old
-        files, except those of the last versions, the possibly best ones, and versions in `keep`."""
+        files, except those of the last versions, the possibly best ones, and versions in `keep`.
+
+        `named_models` is None unless the rule instructs learners.
+        """
         with transaction(self._database):
             self._versions.insert(stored, encrypted=self.encryption is not None)
             if state is not None:
                 self._rule_states.insert(state)
+            if named_models is not None:
+                migrate_state(self._database, INSTRUCTED_VERSIONS)
+                self.named_models.insert(named_models)
             insert_round(self._database, record)
             if warnings is not None:
                 write_warnings(self._database, warnings)
@@ -399,25 +418,27 @@ class Store:
         )
 
     def _write_version_file(
-        self, version: int, layout: Layout, model: Buffer, names: InputNames, origin: str = ""
+        self, version: int, layout: Layout, model: Buffer, names: InputNames, origin: str = "", name: str = ""
     ) -> StoredVersion:
         """Write the model file of a version, and return the record with which the version can be committed."""
-        path = self.directory / "models" / model_file(version)
+        path = self.directory / "models" / model_file(version, name)
         metadata = version_metadata(version, layout, names, self.preparation, mock=self._is_mock, origin=origin)
         if self.encryption is not None:
             layout, encryption_metadata = self.encryption.file_of(version, layout, self._versions.ties)
             metadata |= encryption_metadata
         sha256, size = write_model(path, layout, model, metadata)
         return StoredVersion(
-            version, sha256, size, created_at=time.time(), stored=True, whole=self._versions.describe(path)
+            version, sha256, size, created_at=time.time(), stored=True, whole=self._versions.describe(path), name=name
         )
 
     def _prune(self, keep: Set[int]) -> None:
         """Delete outdated rule states, and all model files except the newest `keep_versions` and those in `keep`."""
-        self._rule_states.prune()
         stored_rows = self._database.execute("SELECT version FROM versions WHERE stored ORDER BY version").fetchall()
         for (version,) in stored_rows[: -self.keep_versions]:
             if version not in keep:
                 with suppress(FileNotFoundError):
                     (self.directory / "models" / model_file(version)).unlink()
                 self._database.execute("UPDATE versions SET stored = 0 WHERE version = ?", (version,))
+        self._rule_states.prune()
+        if self.format >= INSTRUCTED_VERSIONS:
+            self.named_models.prune()

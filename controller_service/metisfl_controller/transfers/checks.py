@@ -14,10 +14,11 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.wire.codecs import Codec, Encoding
 from metisfl.wire.layout import Layout, LayoutError
-from metisfl.wire.limits import MAX_COUNT, MAX_METRIC_NAME, MAX_METRICS, METRIC_NAME
+from metisfl.wire.limits import MAX_COUNT, MAX_METRIC_NAME, MAX_METRICS, METRIC_NAME, MODEL_NAME
 from metisfl.wire.sections import Sections
 from metisfl.wire.tensor_files import RESERVED_NAME
 from metisfl.wire.unsent import UnsentTensors
+from metisfl.wire.values import check_values
 from metisfl.wire.wrapped_names import with_names_of
 from metisfl_controller.rounds.values.tasks import Kind
 
@@ -90,6 +91,10 @@ def check_report(report: pb.TrainingReport, kind: Kind) -> None:
     if report.HasField("privacy"):
         _check_privacy(report.privacy)
     check_metrics([*report.metrics, *report.metrics_for_means], report.undefined_metrics)
+    try:
+        check_values(report.values)
+    except ValueError as error:
+        raise UploadError(f"in the report, {error}") from error
 
 
 def _check_privacy(spent: pb.PrivacySpent) -> None:
@@ -109,6 +114,8 @@ def check_evaluation(evaluation: pb.Evaluation) -> None:
     """Check that an evaluation's examples, metrics and sums can be used and displayed. Raises UploadError otherwise."""
     if evaluation.examples > MAX_COUNT:
         raise UploadError(f"{evaluation.examples} held-out examples, at most {MAX_COUNT} are allowed")
+    if evaluation.model and not re.fullmatch(MODEL_NAME, evaluation.model):
+        raise UploadError(f"{evaluation.model[:80]!r} is not the name of a model")
     check_metrics(evaluation.metrics, [*evaluation.undefined_metrics, *evaluation.held.sizes])
     if max(evaluation.held.sizes.values(), default=0) > MAX_SUMS:
         raise UploadError(f"a metric has more than {MAX_SUMS} sums")

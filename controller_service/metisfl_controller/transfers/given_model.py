@@ -17,7 +17,7 @@ from metisfl.host.downloads import RESULT_HEADER, SHA256_HEADER, VERSION_HEADER,
 from metisfl.host.urls import redacted
 from metisfl.logs import ContextLogger
 from metisfl.spec.initial_model import InitialModelSource, InitialModelSpec, InitialVersion
-from metisfl.wire.model_files import ModelOrigin, find_model, is_of_mock_run, is_trained_version, origin_in
+from metisfl.wire.model_files import ModelOrigin, find_version, is_of_mock_run, is_trained_version, origin_in
 from metisfl.wire.tensor_files import read_header
 
 _PIECE_BYTES = 1 << 20
@@ -106,7 +106,7 @@ def _other_result_beside(file: Path) -> Path | None:
     """Return the result of a run if `file` is the final version in that run's folder, and differs from the result."""
     if file.name != "model.safetensors":
         return None
-    result = find_model(file.parent)
+    result = find_version(file.parent)
     return None if result == file or filecmp.cmp(result, file, shallow=False) else result
 
 

@@ -86,19 +86,21 @@ class ControllerClient(Generic[R]):
     def models(self) -> list[ModelDocument]:
         return self._read(HttpRequest("GET", "/v1/models"), list[ModelDocument])
 
-    def open_model(self, version: Version | None = None, *, sent_only: bool = False) -> R:
+    def open_model(self, version: Version | None = None, *, sent_only: bool = False, model: str | None = None) -> R:
         """Request a model version as a safetensors file, and return the open response.
 
         The default is the final version, or the newest one if there is none yet. Set `sent_only` if only the tensors
-        that are sent in every round are needed.
+        that are sent in every round are needed. `model` chooses among the version's named models.
         """
         name = "latest" if version is None else version
         query = {"sentOnly": "true"} if sent_only else {}
+        if model is not None:
+            query["model"] = model
         return self._open(HttpRequest("GET", f"/v1/models/{name}", query))
 
-    def save_model(self, target: Path, version: Version | None = None) -> int:
+    def save_model(self, target: Path, version: Version | None = None, model: str | None = None) -> int:
         """Save a version as a file, and verify it. Returns its size in bytes. Also raises DownloadError and OSError."""
-        with self.open_model(version) as response:
+        with self.open_model(version, model=model) as response:
             return save(response.chunks(), target, response.headers.get(SHA256_HEADER))
 
     def open_archive(self) -> R:

@@ -403,6 +403,14 @@ class ComparedNames(_Document):
     unchecked_count: int = Field(default=0, description="Number of all such learners")
 
 
+class NamedModel(_Document):
+    """A model that a rule keeps with a version, beside the global one."""
+
+    name: str
+    sha256: str
+    bytes: int
+
+
 class FederationDocument(_Document):
     """The current state of the federation, as `GET /v1/federation` returns it."""
 
@@ -487,6 +495,13 @@ class FederationDocument(_Document):
         default={}, description="Learners of external groups that are away, whether or not the run waits for them"
     )
 
+    named_models: list[str] | None = Field(
+        default=None,
+        exclude_if=_is_unset,
+        description="The named models of the result so far, if it has any. Its metrics then describe the model that "
+        "the rule has given to each learner, and not the global one",
+    )
+
     @property
     def result_version(self) -> int | None:
         """The version that is the run's result so far; None if there is no model."""
@@ -550,6 +565,9 @@ class EvaluationDocument(_Document):
     best_baseline_round: int | None = Field(
         default=None, exclude_if=lambda value: value is None, description="That round"
     )
+    model: str | None = Field(
+        default=None, exclude_if=_is_unset, description="The named model that was evaluated, if not the global one"
+    )
 
 
 class RoundDocument(CommittedRound):
@@ -570,6 +588,11 @@ class ModelDocument(_Document):
     evaluator_metrics: list[MetricValue] = Field(default=[], description="Its metrics as measured by evaluators")
     published: bool = Field(default=False, description="Whether this is the final version of the federation")
     encrypted: bool = Field(default=False, description="Whether its file can only be read with the model key")
+    named_models: list[NamedModel] | None = Field(
+        default=None,
+        exclude_if=_is_unset,
+        description="The `name`, `sha256` and `bytes` of each of its named models, if it has any",
+    )
 
 
 class UpdateDocument(_Document):

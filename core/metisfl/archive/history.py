@@ -16,7 +16,7 @@ from metisfl.archive.manifest import (
     model_file,
     rule_state_file,
 )
-from metisfl.formats import UNSENT_TENSORS, state_format
+from metisfl.formats import INSTRUCTED_VERSIONS, UNSENT_TENSORS, state_format
 from metisfl.user_code.kept_code import CodeHistory
 
 
@@ -109,3 +109,9 @@ def _referenced_files(database: sqlite3.Connection) -> Iterator[tuple[str, str]]
     if state_format(database) >= UNSENT_TENSORS:
         for (sha256,) in database.execute("SELECT frozen_sha256 FROM unsent WHERE frozen_sha256 IS NOT NULL"):
             yield f"{MODELS}/{FROZEN_FILE}", sha256
+
+    if state_format(database) >= INSTRUCTED_VERSIONS:
+        for version, name, sha256 in database.execute("SELECT version, name, sha256 FROM named_models"):
+            if not isinstance(version, int) or not isinstance(name, str) or not name:
+                raise ArchiveError(f"{HISTORY} lists the model {name!r} for version {version!r}")
+            yield f"{MODELS}/{model_file(version, name)}", sha256

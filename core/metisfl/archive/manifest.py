@@ -9,6 +9,7 @@ from pydantic import BaseModel, ConfigDict, Field, StringConstraints, Validation
 
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.formats import FIRST_STATE, NewerFormatError, newest_state
+from metisfl.wire.limits import MODEL_NAME
 
 MANIFEST = "metisfl-archive.json"
 HISTORY = "history.sqlite"
@@ -22,17 +23,20 @@ FROZEN_FILE = "frozen.safetensors"
 """The file in `MODELS` with the tensors that never change, which all versions share."""
 
 _MemberName = Annotated[
-    str, StringConstraints(pattern=r"^(history\.sqlite|models/(v[0-9]{6,12}(-rule)?|frozen)\.safetensors)$")
+    str,
+    StringConstraints(
+        pattern=rf"^(history\.sqlite|models/(v[0-9]{{6,12}}(-rule|-model-{MODEL_NAME})?|frozen)\.safetensors)$"
+    ),
 ]
 _Text = Annotated[str, StringConstraints(min_length=1, max_length=253)]
 
 
-def model_file(version: int) -> str:
-    """Return the name of a version's file in `MODELS`.
+def model_file(version: int, name: str = "") -> str:
+    """Return the name of a version's file in `MODELS`, or that of its named model `name`.
 
     The name is built from the number instead of being read from the archive, so it cannot point to another folder.
     """
-    return f"v{version:06d}.safetensors"
+    return f"v{version:06d}-model-{name}.safetensors" if name else f"v{version:06d}.safetensors"
 
 
 def rule_state_file(version: int) -> str:

@@ -2,13 +2,14 @@
 docs/training/aggregation.md."""
 
 from metisfl.extensions.analysis import Analysis, AnalysisError, Question, Rows
-from metisfl.extensions.interfaces import Aggregation, Candidate, Selection, Update, Weights
+from metisfl.extensions.interfaces import Aggregation, Candidate, Instruction, Selection, Update, Weights
 
 __all__ = [
     "Aggregation",
     "Analysis",
     "AnalysisError",
     "Candidate",
+    "Instruction",
     "Question",
     "Rows",
     "Selection",

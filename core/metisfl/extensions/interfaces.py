@@ -21,8 +21,9 @@ class Update:
 
     learner: str
     change: Weights
-    """The learner's trained model minus the current global model. The tensors have the same names, shapes and dtypes as
-    in the argument `model` of `Aggregation.aggregate`. The arrays are read-only, and are decoded at each access."""
+    """The learner's trained model minus the current global model, or minus the named model `model`. The tensors have
+    the same names, shapes and dtypes as in the argument `model` of `Aggregation.aggregate`. The arrays are read-only,
+    and are decoded at each access."""
 
     weight: float = 1.0
     """The weight of this update according to `spec.aggregation.weighting`. It is above 0. The weights of a round do not
@@ -36,6 +37,24 @@ class Update:
 
     metrics: Mapping[str, float] = field(default_factory=dict)
     """What the learner's `train` has reported."""
+
+    model: str | None = field(default=None, kw_only=True)
+    """The key of `Aggregation.models` that the learner has trained, or None for the global model. It is also None for
+    a late update whose model the rule has removed since."""
+
+    values: Mapping[str, Any] = field(default_factory=dict, kw_only=True)
+    """The `values` of the learner's `TrainingResult`. Only a rule that defines `instruct` gets them."""
+
+
+@dataclass(frozen=True)
+class Instruction:
+    """What `Aggregation.instruct` tells one learner."""
+
+    model: str | None = None
+    """The key of `Aggregation.models` that the learner trains and evaluates, or None for the global model."""
+
+    values: Mapping[str, Any] = field(default_factory=dict)
+    """Arrays, numbers and texts by name, which the learner finds in `context.values`. They may take 1 MiB in all."""
 
 
 @dataclass(frozen=True)
@@ -93,6 +112,11 @@ class Aggregation(Extension, ABC):
         self.state: dict[str, Any] = {}
         """Arrays and numbers to keep for the next round. The controller stores them together with the model version.
         Numbers are restored as arrays with shape ()."""
+        # A rule that was written for an earlier release may have its own member of this name.
+        self.models: dict[str, Weights] = getattr(self, "models", {})
+        """Up to 256 named models for `instruct`, each with the tensors of `model`. `aggregate` may add, replace and
+        remove entries, and the controller stores them with the version. Names have lower-case letters, digits, - and _.
+        Tensors that rules do not get, such as running means, are averaged over the learners that get the model next."""
 
     @abstractmethod
     def aggregate(self, model: Weights, updates: Sequence[Update]) -> Weights:
@@ -105,6 +129,16 @@ class Aggregation(Extension, ABC):
         sorted by learner name.
         """
 
+    def instruct(self, learner: str) -> Instruction:
+        """Define this method to give each learner its own model and values, and to get `Update.values`.
+
+        It is called for each task of a learner or an evaluator, and for the model that a site gets at the end. It must
+        return quickly, and may depend only on `learner`, `parameters`, `random`, `round`, `state` and `models`. The
+        last two are read-only. They belong to the task's version, which is `round` - 1, and are empty for version 0.
+        """
+        del learner
+        return Instruction()
+
 
 class Selection(Extension, ABC):
     """Subclass this class to choose the learners of each round, with `spec.selection.type: Custom`.
@@ -112,6 +146,22 @@ class Selection(Extension, ABC):
     A Selection has the attributes `parameters`, `round` and `random`, as an `Aggregation` does. An exception in your
     code ends the federation with the reason `SelectionFailed`.
     """
+
+    def __init__(
+        self,
+        parameters: Mapping[str, str] | None = None,
+        round: int = 1,
+        seed: int = 0,
+        *,
+        state: Mapping[str, Any] | None = None,
+    ) -> None:
+        super().__init__(parameters, round, seed)
+        self.__state = MappingProxyType(state or {})
+
+    @property
+    def state(self) -> Mapping[str, Any]:
+        """The read-only `Aggregation.state` of the newest version. It is empty unless the rule is Custom."""
+        return self.__state
 
     @abstractmethod
     def select(self, candidates: Sequence[Candidate], count: int) -> Iterable[Candidate]:

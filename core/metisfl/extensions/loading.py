@@ -47,7 +47,7 @@ def call(instance: Extension, method: str, run: Callable[[], T]) -> T:
     except (Exception, SystemExit) as error:
         raise ExtensionError(f"{type(instance).__name__}.{method}() raised {explain(error)}") from error
     if added := sorted(vars(instance).keys() - attributes):
-        advice = "keep it in self.state" if isinstance(instance, Aggregation) else "a selection has no state"
+        advice = "keep it in self.state" if isinstance(instance, Aggregation) else "a selection has no state of its own"
         raise ExtensionError(
             f"{described(instance, method)} set self.{added[0]}, which would be lost after this round; {advice}"
         )

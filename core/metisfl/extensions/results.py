@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 import numpy as np
 
+from metisfl.extensions.instructions import check_model_names, instructs
 from metisfl.extensions.interfaces import Aggregation, Candidate, Selection, Update, Weights
 from metisfl.extensions.loading import ExtensionError, call, described
 from metisfl.wire.layout import is_float
@@ -26,6 +27,25 @@ def aggregate_into(out: Weights, rule: Aggregation, model: Weights, updates: Seq
         check_state(rule.state, "self.state")
     except ValueError as error:
         raise ExtensionError(f"{described(rule, 'aggregate')} {error}") from error
+
+
+def write_named_models(rule: Aggregation, model: Weights, create: Callable[[str], Weights]) -> None:
+    """Write each named model that `aggregate` has left to the arrays that `create` returns for its name.
+
+    Raises ExtensionError if a name or a model is invalid.
+    """
+    if hasattr(type(rule), "models") and not instructs(type(rule)):
+        return  # This member is the rule's own.
+    subject = described(rule, "aggregate")
+    try:
+        check_model_names(rule)
+    except ValueError as error:
+        raise ExtensionError(f"{subject} {error}") from error
+    for name, weights in rule.models.items():
+        try:
+            _check_and_write(weights, model, create(name))
+        except ValueError as error:
+            raise ExtensionError(f"{subject}, in self.models[{name!r}], {error}") from error
 
 
 def selected(policy: Selection, candidates: Sequence[Candidate], count: int) -> list[Candidate]:

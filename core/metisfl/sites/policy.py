@@ -40,6 +40,9 @@ _Count = Annotated[int, Field(ge=0, le=1_000_000_000)]
 _Values = Annotated[list[ParameterValue], Field(max_length=1000)]
 
 
+_ValueNames = Annotated[list[Annotated[str, Field(min_length=1, max_length=512)]], Field(max_length=1000)]
+
+
 def _below_one(text: str) -> str:
     if float(text) >= 1:
         raise ValueError("must be below 1")
@@ -127,7 +130,7 @@ class TablePolicy(SpecModel):
 
 class PolicySpec(SpecModel):
     """A field that is not set restricts nothing, except `analyses`, `regressionDetails`, `expressions`,
-    `maskedMetrics`, `maskedVotes`, `table.otherValues` and `table.reportUnits`."""
+    `maskedMetrics`, `maskedVotes`, `receivedValues`, `sentValues`, `table.otherValues` and `table.reportUnits`."""
 
     dataset: ObjectName | None = None
     """Name of the site's data. Learners with the same name share one record of what has been spent."""
@@ -153,6 +156,14 @@ class PolicySpec(SpecModel):
     """Whether the site votes on the best version while masked metrics have no total, because a site is absent. A vote
     is masked, and says which of two versions is better here by a metric that may be in a total. Without this field, the
     site does not vote."""
+
+    received_values: _ValueNames | None = None
+    """Names of the values that the federation's own rule may give to the learner's code, where `*` stands for any
+    characters. Like parameters, they can change what the code does. Without this field, the rule may give none."""
+
+    sent_values: _ValueNames | None = None
+    """Names of the values that the learner's code may send with an update, where `*` stands for any characters. They
+    have neither masks nor noise, and can hold anything. Without this field, none may leave."""
 
     min_examples: _Count = 0
     """Minimum number of distinct examples behind an update, a metric or statistics. A learner with fewer held-out

@@ -259,6 +259,13 @@ ENVIRONMENTS = ProtocolCapability(
     since="0.9.0",
     meaning="run a study in a named environment",
 )
+INSTRUCTIONS = ProtocolCapability(
+    pb.CAPABILITY_INSTRUCTIONS,
+    name="Instructions",
+    since="0.9.0",
+    meaning="follow a rule's instructions",
+)
+
 KNOWN = (
     PROXIMAL_TERM,
     CONTROL_VARIATES,
@@ -295,6 +302,7 @@ KNOWN = (
     SWARM,
     CKKS,
     VALIDATION,
+    INSTRUCTIONS,
 )
 
 

@@ -24,6 +24,17 @@ MAX_NAME_LISTS = 256
 MAX_NAME_LIST_BYTES = 256 << 10
 """Longer lists of columns or classes are compared by their digests only."""
 
+MAX_VALUES_BYTES = 1 << 20
+"""Maximum size of the values in an instruction or an update, with their names. They travel in one message."""
+
+MAX_VALUES = 4096
+MAX_NAMED_MODELS = 256
+MODEL_NAME = r"[a-z0-9][a-z0-9_-]{0,62}"
+"""The name of a named model. It becomes part of file names, which some file systems compare without case."""
+
+GLOBAL_MODEL = "global"
+"""The name by which users choose the global model of a version that also has named models."""
+
 MAX_METRICS = 64
 MAX_METRIC_NAME = 63
 METRIC_NAME = r"[A-Za-z_][A-Za-z0-9_]*"

@@ -15,6 +15,7 @@ from metisfl.result import choose_result
 from metisfl.wire.encrypted import METADATA_KEY, require_clear
 from metisfl.wire.input_names import NO_NAMES, InputNames
 from metisfl.wire.layout import Layout
+from metisfl.wire.model_choice import ModelChoiceError, choose_model
 from metisfl.wire.tensor_files import mapped, read_header, widest_first
 
 _VERSION = "metisfl.version"
@@ -38,6 +39,10 @@ PUBLISHED_FOLDER = "published"
 """The folder in a learner's state directory that gets its final models, unless the site has chosen another."""
 
 
+NAMED_FOLDER = "named-models"
+"""The folder of a run with a subfolder for each named model. That has the same model files as the run's own folder."""
+
+
 class ModelOrigin(StrEnum):
     """Where version 0 comes from. Later versions, and files of releases up to 0.7.0, state no origin."""
 
@@ -52,11 +57,36 @@ class Model(dict[str, NDArray[Any]]):
     """The columns, classes and vocabularies that it was trained with."""
 
 
-def find_model(path: str | os.PathLike[str]) -> Path:
+def find_model(path: str | os.PathLike[str], model: str | None = None) -> Path:
     """Return the file of the model to predict with. If `path` is the output folder of a run, this is the run's
     result: the best version if the run has kept one and no tensors are personal, and otherwise the last version. If
-    `path` is a file, it is returned as it is. Raises FileNotFoundError if there is no model."""
-    path = Path(path)
+    `path` is a file, it is returned as it is. Raises FileNotFoundError if there is no model.
+
+    If the run's rule has named models, `model` must be one of their names, or "global". Otherwise, this raises
+    ValueError.
+    """
+    return chosen_model(Path(path), find_version(Path(path)), model, "the argument `model`")
+
+
+def chosen_model(path: Path, file: Path, model: str | None, option: str = "--model") -> Path:
+    """Return the file of the model that a user has chosen. Raises ModelChoiceError.
+
+    `path` is what the user has named: a model's file, or the folder of a run in which `file` has a global model.
+    """
+    if path.is_dir():
+        return choose_model(model, file, named_files(file), option)
+    if model is not None:
+        raise ModelChoiceError(f"{path} is a single model; leave out {option}, or name the folder of its run")
+    return file
+
+
+def named_files(file: Path) -> dict[str, Path]:
+    """Return the named models of the version whose global model is `file`, in the folder of a run."""
+    return {named.parent.name: named for named in sorted((file.parent / NAMED_FOLDER).glob(f"*/{file.name}"))}
+
+
+def find_version(path: Path) -> Path:
+    """Return what `find_model` returns for the global model."""
     best = path / "best.safetensors"
     result = choose_result(
         last=path / "model.safetensors",

@@ -36,7 +36,12 @@ _NOT_LISTENING = "connection refused"
 
 
 def fetch_model(
-    cluster: Cluster, name: str, version: Version | None, target: Path, key: ModelKey | None = None
+    cluster: Cluster,
+    name: str,
+    version: Version | None,
+    target: Path,
+    key: ModelKey | None = None,
+    model: str | None = None,
 ) -> int | None:
     """Download a model of Federation `name` to `target`, and return its version, or None if that is not known.
 
@@ -45,7 +50,7 @@ def fetch_model(
     Raises ClusterError if there is no such federation or its controller has no such model, DownloadError if the model
     arrives damaged, EncryptionError if it cannot be decrypted, and OSError if `target` cannot be written.
     """
-    with open_model(cluster, name, version) as stream:
+    with open_model(cluster, name, version, model) as stream:
         number = version if isinstance(version, int) else _stated_version(stream)
         with decrypting(target, key, number) as file:
             save(stream.chunks(), file, stream.headers.get(SHA256_HEADER))
@@ -58,11 +63,11 @@ def _stated_version(response: Stream) -> int | None:
     return int(stated) if stated.isdecimal() else None
 
 
-def open_model(cluster: Cluster, name: str, version: Version | None) -> Stream:
+def open_model(cluster: Cluster, name: str, version: Version | None, model: str | None = None) -> Stream:
     """Open the model that `fetch_model` would download, for reading. Raises ClusterError as `fetch_model` does."""
     resource = with_controller(cluster, name)
     try:
-        return _client(cluster, name).open_model(version)
+        return _client(cluster, name).open_model(version, model=model)
     except RefusedError as error:
         raise ClusterError(_why_no_model(error, resource, cluster, name)) from error
 

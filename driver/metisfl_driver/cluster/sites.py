@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from metisfl.api import EvaluationDocument, FederationDocument
 from metisfl.display.formatting import number, state_name
 from metisfl.text import listed
+from metisfl.wire.limits import GLOBAL_MODEL
 from metisfl_driver.display.columns import in_columns
 
 NOTHING = (
@@ -35,6 +36,9 @@ def site_results(document: FederationDocument, evaluations: Sequence[EvaluationD
     rows.append(["(mean)", "", *_cells(means, names)])
     rows.append(["(lowest)", "", *_cells(lowest, names)])
     rows.append(["(highest)", "", *_cells(highest, names)])
+    if document.named_models or any(evaluation.model for evaluation in evaluations):
+        models = ["MODEL", *(evaluation.model or GLOBAL_MODEL for evaluation in evaluations), "", "", ""]
+        rows = [[row[0], model, *row[1:]] for row, model in zip(rows, models, strict=True)]
     lines = [f"version {version}", *in_columns(rows)]
     if rounds := [f"{each.best_baseline_round} at {each.learner}" for each in evaluations if each.best_baseline]:
         lines.append(f"each local baseline is shown at its own best round: {listed(rounds)}")

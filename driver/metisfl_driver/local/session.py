@@ -361,8 +361,8 @@ class Session:
             record = collect_record(self._client, self._federation, federation_yaml, self._statistics)
         except ControllerApiError:
             return None
-        for file, version in self._folder.models_to_save(record.document).items():
-            self._save_model(file, version)
+        for file, (version, name) in self._folder.models_to_save(record.document, record.models).items():
+            self._save_model(file, version, name)
         return record
 
     def close(self) -> None:
@@ -380,13 +380,13 @@ class Session:
         except ControllerApiError:
             return None
 
-    def _save_model(self, file: Path, version: int) -> None:
+    def _save_model(self, file: Path, version: int, name: str) -> None:
         """Download a version into `file`. On failure, show and keep the reason."""
         assert self._client is not None
         try:
             key = None if self._host.model_key is None else ModelKey.read(self._host.model_key)
             with disk_errors(self._folder.root), decrypting(file, key, version) as destination:
-                self._client.save_model(destination, version)
+                self._client.save_model(destination, version, name)
         except (ControllerApiError, DownloadError, EncryptionError, ModelKeyError, OSError) as error:
             self.unsaved = f"{file.name} could not be saved: {error}"
             self._display.note(self.unsaved)

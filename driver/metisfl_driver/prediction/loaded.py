@@ -35,13 +35,14 @@ def load(
     project: str | os.PathLike[str] | None = None,
     current_code: bool = False,
     key: str | os.PathLike[str] | None = None,
+    model: str | None = None,
 ) -> LoadedModel:
     """Load the result of a run once, for many predictions. **This executes the run's code.** The arguments are those of
     `predict`. Raises PredictionError."""
-    with opened_request(run, parameters, analysis, project, key, is_current=current_code) as request:
-        model = LoadedModel(request)
-    _warn_of(model.notes)
-    return model
+    with opened_request(run, parameters, analysis, project, key, is_current=current_code, model=model) as request:
+        loaded = LoadedModel(request)
+    _warn_of(loaded.notes)
+    return loaded
 
 
 class LoadedModel:

@@ -78,9 +78,11 @@ def opened_request(
     key: str | os.PathLike[str] | None,
     *,
     is_current: bool,
+    model: str | None = None,
 ) -> Iterator[ModelRequest]:
     """Yield the request for the arguments of `metisfl.predict`. Raises PredictionError."""
-    with open_result(Path(run), Path(project) if project else None, Path(key) if key else None) as result:
+    project_path = Path(project) if project else None
+    with open_result(Path(run), project_path, Path(key) if key else None, model=model) as result:
         yield ModelRequest(result, dict(parameters or {}), analysis, is_current)
 
 

@@ -44,6 +44,7 @@ def predict(
     current_code: bool = False,
     key: str | os.PathLike[str] | None = None,
     threshold: float | None = None,
+    model: str | None = None,
 ) -> Predictions:
     """Predict for new data with the result of a run, as `metisfl predict` does. **This executes the run's code.**
 
@@ -59,11 +60,12 @@ def predict(
     - `key`: the file with the model key, for an archive whose models are encrypted.
     - `threshold`: the probability from which the second of two classes is predicted. By default, the more probable
       class is.
+    - `model`: one of the named models of the run's rule, or "global". It is required if the result has named models.
 
     Each call loads the model in a child process, and threads take turns. For many calls, use `load`. Notes and warnings
     go to standard error. Raises PredictionError, and then leaves a CSV file unchanged.
     """
-    request = opened_request(run, parameters, analysis, project, key, is_current=current_code)
+    request = opened_request(run, parameters, analysis, project, key, is_current=current_code, model=model)
     return predict_once(request, data, output, threshold, owns_process=False)
 
 
@@ -77,16 +79,17 @@ def evaluate(
     current_code: bool = False,
     key: str | os.PathLike[str] | None = None,
     threshold: float | None = None,
+    model: str | None = None,
 ) -> Scores:
     """Score the result of a run on labelled data, as `metisfl evaluate` does. **This executes the run's code.** The
     arguments are those of `predict`. A table needs the target column, and a folder of images a subfolder for each
     class. Raises PredictionError."""
-    request = opened_request(run, parameters, analysis, project, key, is_current=current_code)
+    request = opened_request(run, parameters, analysis, project, key, is_current=current_code, model=model)
     return evaluate_once(request, data, threshold, owns_process=False)
 
 
 @contextmanager
-def open_model(run: str | os.PathLike[str], *, current_code: bool = False) -> Iterator[Path]:
+def open_model(run: str | os.PathLike[str], *, current_code: bool = False, model: str | None = None) -> Iterator[Path]:
     """Yield the file that `find_model` returns, and let the `with` block import the code that made this model.
     **This executes the run's code.** Import the project's modules inside of the block. There, `open` also reads the
     run's copy of each settings file, in all threads. A library that opens such a file in its own way may read today's,
@@ -96,10 +99,10 @@ def open_model(run: str | os.PathLike[str], *, current_code: bool = False) -> It
     If the run has no copy of its code, or if `current_code` is true, the block imports today's code, with a warning
     if that differs or cannot be checked. If an interrupted run has saved no model, its result so far is in a temporary
     file, which lasts as long as the block.
-    Raises FileNotFoundError and PredictionError.
+    Raises what `find_model` raises for `run` and `model`, and PredictionError.
     """
     notify = _notifier()
-    with _model_file(Path(run), notify) as (file, provenance):
+    with _model_file(Path(run), model, notify) as (file, provenance):
         if confinement_of(file):
             notify("warning: this program runs the study's code without the site's confinement")
         provenance.note_other_python(notify)
@@ -110,10 +113,10 @@ def open_model(run: str | os.PathLike[str], *, current_code: bool = False) -> It
 
 
 @contextmanager
-def _model_file(run: Path, notify: Notify) -> Iterator[tuple[Path, Provenance]]:
+def _model_file(run: Path, model: str | None, notify: Notify) -> Iterator[tuple[Path, Provenance]]:
     """Yield the file that `find_model` returns, or else the result so far of a run that has not ended."""
     try:
-        file = find_model(run)
+        file = find_model(run, model)
     except FileNotFoundError:
         if not is_unfinished(run):
             raise
@@ -122,7 +125,7 @@ def _model_file(run: Path, notify: Notify) -> Iterator[tuple[Path, Provenance]]:
             notify(f"note: the run was continued after it saved {file}, which lacks the later rounds")
         yield file, Provenance.of_model(file)
         return
-    with open_result(run, None, None) as result:
+    with open_result(run, None, None, model=model) as result:
         assert result.model is not None
         notify(f"using {result.name}")
         yield result.model, result.provenance

@@ -26,7 +26,15 @@ from metisfl.result import is_untrained
 from metisfl.sites.outcome import BEST_FILE, CODE_FILE, CONFINEMENT_FILE, MODEL_FILE, OUTCOME_FILE, PYTHON_FILE
 from metisfl.spec import SpecError, load_federation
 from metisfl.user_code.kept_code import CodeCopy, CodeFiles, CodeHistory
-from metisfl.wire.model_files import PERSONAL_FILE, PUBLISHED_FOLDER, find_model, read_version
+from metisfl.wire.model_choice import ModelChoiceError
+from metisfl.wire.model_files import (
+    NAMED_FOLDER,
+    PERSONAL_FILE,
+    PUBLISHED_FOLDER,
+    chosen_model,
+    find_version,
+    read_version,
+)
 from metisfl_driver.local.definition import Definition, DefinitionError
 from metisfl_driver.local.folder.marker import RunIdentity
 from metisfl_driver.local.folder.origin import Origin
@@ -42,6 +50,8 @@ if TYPE_CHECKING:
     from metisfl_controller.state.store import Store
 
 Choice: TypeAlias = Literal["result", "final", "best"]
+_Wanted: TypeAlias = tuple[Choice, str | None]
+"""A version, and the name of one of its models."""
 
 
 @dataclass(frozen=True)
@@ -78,7 +88,7 @@ class Provenance:
             described = document.best if file.name == folder.best.name else document.global_model
             version = described.version if described else None
         models = known.record.models if known.record else ()
-        metrics = next((model.metrics for model in models if model.version == version), ())
+        metrics = next((model.metrics for model in models if model.version == version and not model.named_models), ())
         values = {metric.name: metric.value for metric in metrics}
         coverage = partial_coverage(known.record.document, metrics) if known.record else {}
         return known.of_version(version, values, coverage)
@@ -159,12 +169,12 @@ class StoredResult:
 
 @contextmanager
 def open_result(
-    path: Path, project: Path | None, key_file: Path | None, version: Choice = "result"
+    path: Path, project: Path | None, key_file: Path | None, version: Choice = "result", model: str | None = None
 ) -> Iterator[StoredResult]:
     """Yield the result in a run's folder, in an archive or in a model's file. Raises PredictionError.
 
     `project` is a folder or its Federation file. `version` chooses among the models of an archive or of a run that
-    has not ended.
+    has not ended, and `model` among the named models of that version.
     """
     if not path.exists():
         raise PredictionError(f"{path} does not exist; name the output folder of a run, an archive or a model's file")
@@ -174,14 +184,14 @@ def open_result(
         try:
             if path.is_file() and tarfile.is_tarfile(path):
                 with closing(ArchiveRun(path)) as archive:
-                    result = _result_in_archive(archive, project or Path.cwd(), key_file, version, stack)
+                    result = _result_in_archive(archive, project or Path.cwd(), key_file, (version, model), stack)
             elif is_unfinished(path):
-                result = _result_so_far(path, project, key_file, version, stack)
+                result = _result_so_far(path, project, key_file, (version, model), stack)
             else:
-                result = _result_in_files(path, project)
+                result = _result_in_files(path, project, model)
         except OSError as error:
             raise PredictionError(f"{error.filename or path} cannot be read: {error.strerror or error}") from error
-        except (RunAccessError, RunFolderError, ArchiveError) as error:
+        except (RunAccessError, RunFolderError, ArchiveError, ModelChoiceError) as error:
             raise PredictionError(str(error)) from error
         except DownloadError as error:
             raise PredictionError(f"the model in {path} is damaged: {error}") from error
@@ -200,7 +210,7 @@ def is_unfinished(path: Path) -> bool:
         raise PredictionError(str(error)) from error
 
 
-def _result_in_files(path: Path, project: Path | None) -> StoredResult:
+def _result_in_files(path: Path, project: Path | None, name: str | None) -> StoredResult:
     folder = RunFolder.existing(path.absolute())
     model = None
     analyses: Mapping[str, AnalysisResult] = {}
@@ -210,7 +220,7 @@ def _result_in_files(path: Path, project: Path | None) -> StoredResult:
     else:
         try:
             personal = path / PERSONAL_FILE  # Only this file of a site has all tensors.
-            model = personal if personal.is_file() else find_model(path)
+            model = chosen_model(path, personal if personal.is_file() else find_version(path), name)
         except FileNotFoundError as error:
             if folder.history.is_file() and not folder.summary.exists():
                 raise PredictionError(
@@ -225,7 +235,7 @@ def _result_in_files(path: Path, project: Path | None) -> StoredResult:
 
 
 def _result_so_far(
-    path: Path, project: Path | None, key_file: Path | None, choice: Choice, stack: ExitStack
+    path: Path, project: Path | None, key_file: Path | None, wanted: _Wanted, stack: ExitStack
 ) -> StoredResult:
     """Return the result of a run that was interrupted or goes on."""
     run = FolderRun(path)
@@ -235,7 +245,7 @@ def _result_so_far(
         key_file = origin.key_file if origin and origin.key_file else run.folder.model_key
         key_file = key_file if key_file.exists() else None
     with run.store() as store:
-        model, provenance = _save_version(run, store, known, choice, key_file, stack)
+        model, provenance = _save_version(run, store, known, wanted, key_file, stack)
         best = store.best()
         statistics = stored_statistics(store.directory / HISTORY)
     if statistics:
@@ -247,7 +257,7 @@ def _result_so_far(
 
 
 def _result_in_archive(
-    run: ArchiveRun, project: Path, key_file: Path | None, choice: Choice, stack: ExitStack
+    run: ArchiveRun, project: Path, key_file: Path | None, wanted: _Wanted, stack: ExitStack
 ) -> StoredResult:
     known = Provenance(history=run.code())
     latest = known.history.latest or _settings_without_copy(Path(str(run)), None, project)
@@ -257,20 +267,22 @@ def _result_in_archive(
         return StoredResult(str(run), known, latest, project, analyses=run.analyses()[0].root)
     with run.store() as store:
         store.best_by = latest.best
-        model, provenance = _save_version(run, store, known, choice, key_file, stack)
+        model, provenance = _save_version(run, store, known, wanted, key_file, stack)
     return StoredResult(f"version {provenance.version} in {run}", provenance, provenance.copy or latest, project, model)
 
 
 def _save_version(
-    run: StoredRun, store: Store, known: Provenance, choice: Choice, key_file: Path | None, stack: ExitStack
+    run: StoredRun, store: Store, known: Provenance, wanted: _Wanted, key_file: Path | None, stack: ExitStack
 ) -> tuple[Path, Provenance]:
     """Save a version in a file that lasts until `stack` is closed. Returns the file, and what is known about it."""
     model = Path(stack.enter_context(TemporaryDirectory(prefix="metisfl-"))) / "result.safetensors"
+    choice, name = wanted
     key = ModelKey.read(key_file) if key_file else None
-    version, _ = run.save_from(store, None if choice == "final" else choice, model, key)
+    version, _ = run.save_from(store, None if choice == "final" else choice, model, key, name)
     if is_encrypted(model):
         raise PredictionError(f"the models in {run} are encrypted; name the model key with --key")
-    means = store.history.metrics().get(version, {})
+    # The metrics of a version with named models describe no single one of them.
+    means = {} if store.named_models.of(version) else store.history.metrics().get(version, {})
     coverage = coverage_of({name: mean.examples for name, mean in means.items()}, store.history.held_out_examples())
     return model, known.of_version(version, {name: mean.value for name, mean in means.items()}, coverage)
 
@@ -282,6 +294,8 @@ def _is_learners_own(folder: Path) -> bool:
 
 def _folder_around(file: Path) -> RunFolder | None:
     """Return the folder of the run that has written a model's file, or None if the file was put there by others."""
+    if file.parent.parent.name == NAMED_FOLDER:
+        return _folder_around(file.parents[2] / file.name)
     has_code = file.name in (MODEL_FILE, BEST_FILE, PERSONAL_FILE) and file.with_name(CODE_FILE).is_file()
     if has_code and not _is_learners_own(file.parent):
         return RunFolder.existing(file.parent)

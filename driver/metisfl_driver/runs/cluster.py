@@ -166,14 +166,16 @@ class ClusterRun(Run):
             return parse_federation(self.status_json()).spec.scheme.facts.encrypted
         return False
 
-    def save_model(self, version: Choice, target: Path, key: ModelKey | None) -> tuple[int | None, int | None]:
+    def save_model(
+        self, version: Choice, target: Path, key: ModelKey | None, model: str | None = None
+    ) -> tuple[int | None, int | None]:
         result = None
         if version == "result":
             with_controller(self.cluster, self.name)
             result = controller.progress(self.cluster, self.name).result_version
-            return controller.fetch_model(self.cluster, self.name, result, target, key), result
+            return controller.fetch_model(self.cluster, self.name, result, target, key, model), result
 
-        saved = controller.fetch_model(self.cluster, self.name, version, target, key)
+        saved = controller.fetch_model(self.cluster, self.name, version, target, key, model)
         if version is None:
             with suppress(ClusterError):  # The download has succeeded, and only a remark depends on this.
                 result = controller.progress(self.cluster, self.name).result_version

@@ -80,10 +80,12 @@ class ArchiveRun(StoredRun):
                 self._code = stored_code(self._state / HISTORY)
         return self._code
 
-    def save_model(self, version: Choice, target: Path, key: ModelKey | None) -> tuple[int, int]:
+    def save_model(
+        self, version: Choice, target: Path, key: ModelKey | None, model: str | None = None
+    ) -> tuple[int, int]:
         if version in ("result", "best") and self.code().latest is None:
             raise RunAccessError(f"{self} has no copy of its settings, which say what is best; name a version's number")
-        return super().save_model(version, target, key)
+        return super().save_model(version, target, key, model)
 
     @contextmanager
     def store(self) -> Iterator[Store]:

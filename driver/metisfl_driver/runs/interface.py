@@ -105,10 +105,12 @@ class Run:
     def encrypts_models(self) -> bool:
         raise self._lacks("running federation")
 
-    def save_model(self, version: Choice, target: Path, key: ModelKey | None) -> tuple[int | None, int | None]:
+    def save_model(
+        self, version: Choice, target: Path, key: ModelKey | None, model: str | None = None
+    ) -> tuple[int | None, int | None]:
         """Save a version with all of its tensors. Returns its number and that of the run's result, if they are known.
 
-        Also raises DownloadError, EncryptionError and OSError.
+        `model` chooses among its named models. Also raises DownloadError, EncryptionError and OSError.
         """
         raise self._lacks("model")
 

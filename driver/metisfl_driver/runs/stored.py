@@ -11,6 +11,7 @@ from metisfl.encryption.downloads import decrypting
 from metisfl.encryption.keys import ModelKey
 from metisfl.host.downloads import save
 from metisfl.result import choose_result
+from metisfl.wire.model_choice import ModelChoiceError, choose_model
 from metisfl.wire.tensor_files import PIECE_BYTES
 from metisfl_driver.runs import RunAccessError
 from metisfl_driver.runs.interface import Choice, Run
@@ -29,11 +30,15 @@ class StoredRun(Run):
     def _why_no_model(self) -> str:
         return f"{self} has no model"
 
-    def save_model(self, version: Choice, target: Path, key: ModelKey | None) -> tuple[int, int]:
+    def save_model(
+        self, version: Choice, target: Path, key: ModelKey | None, model: str | None = None
+    ) -> tuple[int, int]:
         with self.store() as store:
-            return self.save_from(store, version, target, key)
+            return self.save_from(store, version, target, key, model)
 
-    def save_from(self, store: Store, version: Choice, target: Path, key: ModelKey | None) -> tuple[int, int]:
+    def save_from(
+        self, store: Store, version: Choice, target: Path, key: ModelKey | None, model: str | None = None
+    ) -> tuple[int, int]:
         """Do what `save_model` does, with a store that is open."""
         stored = {entry.version: entry for entry in store.history.stored()}
         if not stored:
@@ -56,11 +61,15 @@ class StoredRun(Run):
         if version not in stored:
             raise RunAccessError(f"version {version} is not stored; there are {', '.join(map(str, stored))}")
 
-        content = store.published(stored[version])
+        try:
+            chosen = choose_model(model, stored[version], store.named_models.of(version))
+        except ModelChoiceError as error:
+            raise RunAccessError(str(error)) from error
+        content = store.published(chosen)
         with (
             content.open("rb") if isinstance(content, Path) else content as file,
             decrypting(target, key, version) as destination,
         ):
             pieces = iter(partial(file.read, PIECE_BYTES), b"")
-            save(pieces, destination, stored[version].published.sha256)
+            save(pieces, destination, chosen.published.sha256)
         return version, result

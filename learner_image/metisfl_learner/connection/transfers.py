@@ -103,8 +103,12 @@ class Download:
     """The download of an encoded version. `arriving` has the progress of each section, from which another attempt
     continues."""
 
-    def __init__(self, version: int, sections: Sections, allocate: Callable[[int], Buffer] = aligned_zeros) -> None:
+    def __init__(
+        self, version: int, sections: Sections, allocate: Callable[[int], Buffer] = aligned_zeros, model: str = ""
+    ) -> None:
         self.version = version
+        self._model = model
+        """The named model of the version; empty for its global model."""
         self.sections = sections
         self.buffer = allocate(sections.nbytes)
         self.arriving = Reassembly(*sections.sizes)
@@ -123,6 +127,7 @@ class Download:
             lease_id=lease_id,
             model_version=self.version,
             codec=self.sections.model.codec.number,
+            model=self._model,
             offsets=self.arriving.offsets,
         )
 
@@ -163,8 +168,8 @@ class Download:
 class UnroundedDownload(Download):
     """The download of a version as it is stored, although the federation's codec rounds models."""
 
-    def __init__(self, version: int, sections: Sections, allocate: Callable[[int], Buffer]) -> None:
-        super().__init__(version, sections.unrounded(), allocate)
+    def __init__(self, version: int, sections: Sections, allocate: Callable[[int], Buffer], model: str = "") -> None:
+        super().__init__(version, sections.unrounded(), allocate, model)
 
     def request(self, lease_id: str) -> pb.DownloadRequest:
         request = super().request(lease_id)

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
+from types import MappingProxyType
 
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.wire.values import Values, decode_values
 
 
 @dataclass(frozen=True, eq=False)
@@ -35,6 +37,7 @@ class Timeline:
     """The current execution. It is None outside of numbered rounds: in the constructor, and if the user calls `train`
     directly."""
     _task: pb.Task | None = field(default=None, init=False, repr=False)
+    _values: Values | None = field(default=None, init=False, repr=False)
     _undo: list[Callable[[], None]] = field(default_factory=list, init=False, repr=False)
 
     def enter(self, task: pb.Task, *, overlaps: bool = False) -> None:
@@ -46,6 +49,7 @@ class Timeline:
         if task is self._task:
             return
         self._task = task
+        self._values = None
 
         evaluates = task.kind == pb.TASK_KIND_EVALUATE
         keeps_early_training = overlaps and evaluates
@@ -64,6 +68,15 @@ class Timeline:
     def max_rounds(self) -> int:
         """The federation's number of rounds according to the current task, or 0 if that is unknown."""
         return 0 if self._task is None else self._task.max_rounds
+
+    @property
+    def values(self) -> Values | None:
+        """The values of the current task's instruction, or None if it has no instruction."""
+        if self._task is None or not self._task.HasField("instruction"):
+            return None
+        if self._values is None:
+            self._values = MappingProxyType(decode_values(self._task.instruction.values))
+        return self._values
 
     def repeat(self) -> None:
         """Begin another execution of the current task, so that kept state returns to what it was before the task."""

@@ -24,7 +24,7 @@ from metisfl_learner.context.usage import Usage
 from metisfl_learner.exits import ExitCode, FatalError, ReportedError, shareable_text
 from metisfl_learner.learner import LearnerContext
 from metisfl_learner.privacy.budgets import Budgets, Charge, ChargedSteps
-from metisfl_learner.privacy.ledger import EVALUATING, TRAINING, Ledger, fields_of
+from metisfl_learner.privacy.ledger import EVALUATING, TRAINING, Ledger, fields_of, instruction_fields
 from metisfl_learner.privacy.metric_totals import MetricTotals
 from metisfl_learner.privacy.noisy_answers import NoisyAnswers
 from metisfl_learner.privacy.own_metrics import OwnMetrics
@@ -297,8 +297,9 @@ class Gate:
         if self._approval is not None:
             self._approval.check_evaluation(self.ledger.counts[EVALUATING])
         if self._rules is not None:
+            self._rules.check_received_values(task.instruction.values)
             self.record.count("evaluations", self._rules.spec.max_evaluations)
-        self.ledger.write(EVALUATING, taskId=task.task_id, modelVersion=task.model_version)
+        self.ledger.write(EVALUATING, taskId=task.task_id, modelVersion=task.model_version, **instruction_fields(task))
 
     def begin_training(self, task: pb.Task, log: ContextLogger) -> None:
         """Check a training against the approval and the policy, count it, and record it in the ledger.
@@ -310,6 +311,7 @@ class Gate:
             self._approval.check_training(task, self.ledger.counts[TRAINING])
         if self._rules is not None:
             self._rules.check_training(task.training)
+            self._rules.check_received_values(task.instruction.values)
             self.record.count("trainings", self._rules.spec.max_trainings)
         else:
             text = ", ".join(f"{name} {value}" for name, value in settings.items())
@@ -318,7 +320,9 @@ class Gate:
                 log.info("the federation asks for training with %s", text)
 
         baseline = {"localBaseline": True} if task.local_baseline else {}
-        self.ledger.write(TRAINING, taskId=task.task_id, round=task.round, **settings, **baseline)
+        self.ledger.write(
+            TRAINING, taskId=task.task_id, round=task.round, **settings, **baseline, **instruction_fields(task)
+        )
 
     def begin_private_steps(self, steps: ChargedSteps, examples: int) -> int:
         """Check DP-SGD steps against the policy's minimum sizes, and return the number of rows that they count as
@@ -503,6 +507,7 @@ class Gate:
             del report.metrics[:], report.undefined_metrics[:]
         if self._rules is not None:
             self._rules.check_examples(report.examples)
+            self._rules.check_sent_values(report.values)
             self._rules.drop_metrics(report, warn)
         if report.metrics:
             self._warn_of_exact_metrics(warn)

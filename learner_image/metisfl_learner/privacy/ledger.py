@@ -220,9 +220,18 @@ def fields_of(message: Message) -> dict[str, Any]:
     fields.pop("leaseId", None)
     if "privacy" in fields:
         fields["epsilon"] = fields.pop("privacy").get("epsilon", 0.0)
+    if isinstance(message, pb.TrainingReport | pb.Instruction):
+        for value, entry in zip(message.values, fields.get("values", []), strict=True):
+            if "array" in entry:  # Its name, dtype and shape stay readable.
+                entry["array"]["data"] = f"sha256:{hashlib.sha256(value.array.data).hexdigest()}"
     for sums in fields.get("sums", []):
         sums["values"] = _digest_if_long(sums.get("values", []))  # so that the name stays readable
     return {name: _digest_if_long(value) for name, value in fields.items()}
+
+
+def instruction_fields(task: pb.Task) -> dict[str, Any]:
+    """Return the field with a task's instruction for its entry, or no field if the instruction says nothing."""
+    return {"instruction": fields_of(task.instruction)} if task.instruction.ByteSize() else {}
 
 
 def _digest_if_long(value: Any) -> Any:

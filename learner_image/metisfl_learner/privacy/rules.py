@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterable, Mapping, MutableSequence
+from collections.abc import Callable, Iterable, Mapping, MutableSequence, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from fnmatch import fnmatchcase
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
@@ -13,6 +14,7 @@ from metisfl.differential_privacy.accountant import epsilon_of
 from metisfl.differential_privacy.budget import BudgetSpentError
 from metisfl.differential_privacy.shares import metrics_cost
 from metisfl.exits import POLICY_REFUSAL
+from metisfl.logs import logger
 from metisfl.metrics.calibration import AT_MOST
 from metisfl.metrics.pooled import CALIBRATION, DICE, POOLED_METRICS, sums_of
 from metisfl.metrics.private import METRICS, NOISY_COUNTS
@@ -247,6 +249,16 @@ class PolicyRules:
                 "minBatchSize", f"training.batchSize is {training.batch_size}, and must be {least} or more"
             )
 
+    def check_received_values(self, values: Iterable[pb.Value]) -> None:
+        if (name := _first_unlisted(values, self.spec.received_values)) is not None:
+            raise PolicyError("receivedValues", f"the federation's rule may not give the value {name[:100]!r}")
+
+    def check_sent_values(self, values: Iterable[pb.Value]) -> None:
+        if (name := _first_unlisted(values, self.spec.sent_values)) is not None:
+            # A name may come from the site's data, so only the site's log has it.
+            logger(__name__).error("train() returned the value %r", name)
+            raise PolicyError("sentValues", "train() returned a value that the policy does not list")
+
     def check_initial_model(self) -> None:
         if not self.spec.send_initial_model:
             raise PolicyError("sendInitialModel", "another learner or spec.initialModel must provide the initial model")
@@ -410,6 +422,14 @@ class PolicyRules:
                         f"training and private metrics have ε {offered.epsilon:g} each, which add up to "
                         f"{total_epsilon:.3g} in the data set's record, and may have {required.max_epsilon}",
                     )
+
+
+def _first_unlisted(values: Iterable[pb.Value], patterns: Sequence[str] | None) -> str | None:
+    """Return the name of the first value that matches none of a policy's patterns, or None if all match one."""
+    for value in values:
+        if not any(fnmatchcase(value.name, pattern) for pattern in patterns or ()):
+            return value.name
+    return None
 
 
 def _fewest_examples(metric: _Figure, examples: int) -> int:

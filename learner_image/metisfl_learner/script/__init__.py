@@ -15,13 +15,14 @@ import atexit
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sized
 from typing import Any
 
-from metisfl_learner.script.exchange import Exchange, ScriptContext
+from metisfl.wire.values import decode_values, encode_values
+from metisfl_learner.script.exchange import RETURNED_VALUES, Exchange, ScriptContext
 from metisfl_learner.script.keeping import Kept
 from metisfl_learner.script.loop import Epoch, Evaluate, Loop, Version, refusals, report_data_error
 from metisfl_learner.script.names import ScriptNames
 from metisfl_learner.script.progress import OWN_PROGRESS
 
-__all__ = ["Epoch", "ScriptContext", "context", "federate", "report", "rounds"]
+__all__ = ["Epoch", "ScriptContext", "context", "federate", "report", "rounds", "send_values"]
 
 # A script usually reads its data before it calls any function of this module.
 atexit.register(report_data_error)
@@ -176,6 +177,13 @@ def report(fraction: float | None = None) -> None:
     cheap enough for every batch. Only rank 0's reports count, and outside of a federation the function does nothing.
     """
     OWN_PROGRESS.report(fraction)
+
+
+def send_values(values: Mapping[str, Any]) -> None:
+    """Send values to your own aggregation rule with this round's update, as `TrainingResult.values` does. Call this
+    function while the round trains. A later call replaces values of the same names, and only those of rank 0 are sent.
+    Raises ValueError if they cannot be sent."""
+    RETURNED_VALUES.update(decode_values(encode_values(values)))
 
 
 def context() -> ScriptContext:

@@ -11,6 +11,7 @@
     progress        JSON: how far rank 0 is with a request; earlier releases do not write it
     examples        see `LearnerExamples`
     *.state         see `StateFile`
+    *.values        see `ValuesFile`
     *.safetensors   see `Tensors`
 
 JSON files are renamed into place after the tensors that they refer to. The next request is only written when all ranks
@@ -26,16 +27,19 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, fields
 from enum import StrEnum
 from pathlib import Path
+from types import MappingProxyType
 from typing import Any, TypeAlias
 
 import numpy as np
 import xxhash
 
 from metisfl.host.files import renaming
+from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.variables import LearnerVariable
 from metisfl.wire.layout import TensorSpec, numpy_dtype
 from metisfl.wire.own_state import decode_into, encode_state
 from metisfl.wire.tensor_files import header, mapped, pieces, read_header, widest_first
+from metisfl.wire.values import Values, decode_values, encode_values
 from metisfl_learner.context.parameters import Parameters
 from metisfl_learner.learner import Array, PartitionPlace, Weights
 
@@ -49,6 +53,12 @@ ASKED_PARAMETERS: set[str] = set()
 
 OWN_STATE: dict[str, Any] = {}
 """The `state` of every `script.context()` in this process."""
+
+GIVEN_VALUES: dict[str, Any] = {}
+"""The values of the rule's instruction for the current request."""
+
+RETURNED_VALUES: dict[str, Any] = {}
+"""The values that the script has passed to `send_values` in the current round."""
 
 _CONTEXT = "context.json"
 _SETTINGS = "settings.json"
@@ -72,6 +82,13 @@ class StateFile(StrEnum):
     FROM_SCRIPT = "returned.state"
 
 
+class ValuesFile(StrEnum):
+    """The files with the values that the rule and the script exchange. A message says whether one belongs to it."""
+
+    FOR_SCRIPT = "given.values"
+    FROM_SCRIPT = "returned.values"
+
+
 @dataclass(frozen=True)
 class ScriptContext:
     """The name, settings and data partition of the learner that runs the script. Each attribute has the same meaning as
@@ -90,6 +107,11 @@ class ScriptContext:
         """As `LearnerContext.state`. Set the initial values before the rounds begin. All ranks must have the same
         state after a round; pass what differs between them in `keep`."""
         return OWN_STATE
+
+    @property
+    def values(self) -> Mapping[str, Any]:
+        """As `LearnerContext.values`. They change with each task, so read them in the loop or in `evaluate`."""
+        return MappingProxyType(GIVEN_VALUES)
 
 
 @dataclass(frozen=True)
@@ -192,6 +214,18 @@ class Exchange:
     def read_state(self, file: StateFile, digest: str, into: dict[str, Any]) -> None:
         """Replace the entries of a state by those for which `write_state` has returned this digest."""
         decode_into(into, (self.folder / file).read_bytes() if digest else b"")
+
+    def write_values(self, file: ValuesFile, values: Values) -> bool:
+        """Write values, and return whether there are any. Also raises ValueError if they cannot be sent."""
+        if values:
+            (self.folder / file).write_bytes(pb.Instruction(values=encode_values(values)).SerializeToString())
+        return bool(values)
+
+    def read_values(self, file: ValuesFile, message: Message) -> Values:
+        """Return the values that belong to a request or a reply."""
+        if not message.get("values"):
+            return {}
+        return decode_values(pb.Instruction.FromString((self.folder / file).read_bytes()).values)
 
     def write_tensors(self, kind: Tensors, weights: Weights) -> None:
         specs = widest_first(TensorSpec(name, array.dtype.name, array.shape) for name, array in weights.items())

@@ -29,7 +29,7 @@ from metisfl_learner.learner import (
     TrainingTask,
     Weights,
 )
-from metisfl_learner.script.exchange import PROTOCOL, Message, StateFile, Tensors
+from metisfl_learner.script.exchange import PROTOCOL, Message, StateFile, Tensors, ValuesFile
 from metisfl_learner.script.job import Job, ScriptError, described_status
 from metisfl_learner.script.kept_states import KeptStates
 from metisfl_learner.script.ranks import site_evaluation, training_metrics
@@ -183,7 +183,8 @@ class ScriptLearner(Learner):
 
         batches, passes = self._work_done(task, rank_0_reply["steps"], epochs)
         metrics = metric_names(training_metrics([rank_0_reply, *other_replies]), self.context.warn)
-        return TrainingResult(trained, self.train_examples, batches=batches, metrics=metrics, epochs=passes)
+        values = self._job.exchange.read_values(ValuesFile.FROM_SCRIPT, rank_0_reply)
+        return TrainingResult(trained, self.train_examples, batches, metrics, epochs=passes, values=values)
 
     def _count_used_rows(self, task: TrainingTask, reply: Message, epochs: int) -> None:
         """Add the script's steps to `task.usage`, if their number and size are known."""
@@ -282,7 +283,8 @@ class ScriptLearner(Learner):
         if sends_frozen:
             self._write(Tensors.GLOBAL_FROZEN, self._frozen)
         state = self._job.exchange.write_state(StateFile.FOR_SCRIPT, self.context.state)
-        return {"frozen": sends_frozen, "restore": self._state_to_restore(), "state": state}
+        has_values = self._job.exchange.write_values(ValuesFile.FOR_SCRIPT, self.context.values)
+        return {"frozen": sends_frozen, "restore": self._state_to_restore(), "state": state, "values": has_values}
 
     def _state_to_restore(self) -> str:
         return self._states.current() if self._keeps else ""

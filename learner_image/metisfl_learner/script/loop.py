@@ -29,13 +29,16 @@ from metisfl_learner.script.exchange import (
     ASKED_PARAMETERS,
     CRASHED,
     DATA_ERROR,
+    GIVEN_VALUES,
     OWN_STATE,
     PROTOCOL,
     REFUSAL,
+    RETURNED_VALUES,
     Exchange,
     Message,
     StateFile,
     Tensors,
+    ValuesFile,
     cancelled_name,
     parameters_name,
     polls,
@@ -311,6 +314,8 @@ class Loop:
                 self._exchange.read_state(StateFile.FOR_SCRIPT, request["state"], into=OWN_STATE)
             if request["kind"] == "personal":
                 return request
+            GIVEN_VALUES.clear()
+            GIVEN_VALUES.update(self._exchange.read_values(ValuesFile.FOR_SCRIPT, request))
             if request["frozen"]:
                 self._load(model, Tensors.GLOBAL_FROZEN)
             self._load(model, Tensors.GLOBAL)
@@ -321,6 +326,7 @@ class Loop:
         """Yield the epochs of training request `number`. Then send the trained model, save the state, and reply."""
         shared = _Round(request["settings"], lambda: cancelled_name(number) in self._exchange.names())
         epochs = request["epochs"]
+        RETURNED_VALUES.clear()
         model.begin_training()
         earlier_epochs = (request["round"] - 1) * epochs
         try:
@@ -338,13 +344,14 @@ class Loop:
             steps, digest = model.end_training()
             self._send(Tensors.TRAINED, model, model.sent)
             state = self._send_state()
+            has_values = self._rank == 0 and self._exchange.write_values(ValuesFile.FROM_SCRIPT, RETURNED_VALUES)
             if state and "state" not in request:
                 raise ValueError("the learner's release does not store context().state; upgrade it")
         if self._kept is not None:
             self._kept.save(request["save"])
         self._send_warnings(model)
         report = {"steps": shared.steps or steps, "metrics": shared.metrics, "read": sorted(shared.read)}
-        self._reply(number, {**report, "digest": digest, "state": state})
+        self._reply(number, {**report, "digest": digest, "state": state, "values": has_values})
 
     def _load(self, model: ScriptModel, kind: Tensors) -> None:
         model.load(self._exchange.read_each(kind) if model.sharded else self._exchange.read_tensors(kind))

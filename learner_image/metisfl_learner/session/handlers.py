@@ -12,6 +12,7 @@ from typing import TypeAlias, TypeVar
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.layout import Buffer
 from metisfl.wire.reused_memory import REUSED_RESULT_BYTES, ReusedMemory
+from metisfl.wire.values import check_values
 from metisfl_learner.connection.held_model import HeldModel, OtherHeldError
 from metisfl_learner.connection.persistent_transfers import PersistentTransfers, RefusedError
 from metisfl_learner.connection.transfers import (
@@ -197,16 +198,21 @@ class TaskHandlers:
     async def _download_model(self, running: RunningTask, *, beside_training: bool = False) -> ReceivedModel:
         """Download and decode the task's model. With `beside_training`, the learner's thread is busy, so another thread
         decodes the model."""
+        try:
+            check_values(running.task.instruction.values)
+        except ValueError as error:
+            raise RefusedError(f"the task's instruction is invalid: {error}") from error
         await self._ensure_frozen(running)
         version = running.task.model_version
         encoder = running.steps.prepared.encoder
-        if encoder.transport.holds and running.task.kind == pb.TASK_KIND_TRAIN:
+        model = running.task.instruction.model
+        if encoder.transport.holds and not model and running.task.kind == pb.TASK_KIND_TRAIN:
             return await self._held.fetch(
                 version, encoder.downloads, partial(self._receive, running), running.steps.log
             )
 
         download_class = UnroundedDownload if running.task.unrounded else Download
-        download = download_class(version, encoder.download_of(version), self._memory.allocate)
+        download = download_class(version, encoder.download_of(version), self._memory.allocate, model)
         await self._receive(running, download)
         decoding = asyncio.to_thread(download.received) if beside_training else self._worker.run(download.received)
         return await self._protection.read(await decoding, version, encoder.layout)

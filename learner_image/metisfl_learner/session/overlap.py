@@ -159,6 +159,8 @@ class OverlappingHandlers(TaskHandlers):
             obstacle = "its protection needs all updates of a round to be trained from the same model"
         elif prepared.learner.framework == AGGREGATOR or prepared.encoder.control is not None:
             obstacle = "an aggregator, or a training with control variates, needs the version of its round"
+        elif steps.task.HasField("instruction"):
+            obstacle = "it needs the rule's instruction for each round"
         else:
             return True
         prepared.context.warn("OverlapDeclined", f"this learner does not train during the transfers: {obstacle}")

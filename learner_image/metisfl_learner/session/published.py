@@ -152,7 +152,8 @@ class ModelOutput:
             self._download = None
             sha256 = await asyncio.to_thread(self._store, downloaded, published, file)
         await self._ledger.record("published", version=published.version, file=str(file), sha256=sha256)
-        message = f"version {published.version} is stored in {file}, SHA-256 {sha256}"
+        name = f" (the named model {published.model!r})" if published.model else ""
+        message = f"version {published.version}{name} is stored in {file}, SHA-256 {sha256}"
         self._fetched[file] = (published, message)
         self._log.info("%s", message)
 

@@ -66,6 +66,8 @@ class EarlyTraining:
         """Return whether this is the training that the task asks for, and so the one that the gate would allow for
         it."""
         names = ("kind", "round", "model_version", "training", "local_baseline", "frozen_sha256", "without_ties")
+        if task.HasField("instruction"):
+            return False
         return all(getattr(task, name) == getattr(self.steps.task, name) for name in names)
 
     def train(self) -> Trained:

@@ -24,6 +24,7 @@ from metisfl.wire.tensor_files import mapped
 from metisfl.wire.training import TrainingSettings
 from metisfl.wire.transport import LOSSLESS, Transport
 from metisfl.wire.unsent import FrozenSection
+from metisfl.wire.values import decode_values
 from metisfl_learner.checks.advice import advise
 from metisfl_learner.checks.example_sets.comparison import compare_train_and_test
 from metisfl_learner.checks.example_sets.description import ExampleSet, LearnerExamples
@@ -479,6 +480,9 @@ def fit(
 
     checks.require_type("train()", outcome, TrainingResult)
     report = checks.training_report(outcome, training, clock() - started_at)
+    if task.HasField("instruction"):
+        report.model = task.instruction.model
+        report.values.extend(checks.sent_values(outcome))
     if prepared.learner.framework != AGGREGATOR:  # Its parameters are for the learners behind it.
         prepared.parameter_check.after_training()
     if prepared.trained_examples is not None:
@@ -487,6 +491,7 @@ def fit(
     trained = prepared.pack("train()", outcome.weights, allocate(prepared.layout.nbytes))
     if prepared.context.private_training:
         private_results.check(prepared.layout, privacy, outcome, prepared.weights(model), prepared.weights(trained))
+        private_results.check_values(report)
         private_results.restrict(report, training, outcome)
     # Only now is it known that the training has not diverged, which would spoil the state of all later rounds.
     _with_state("train()", prepared.own_state.save)
@@ -576,6 +581,7 @@ def _training(
         max_rounds=task.max_rounds,
         explicit_settings=tuple(task.explicit_settings),
         uncertain_settings=tuple(task.uncertain_settings),
+        values=decode_values(task.instruction.values),
         privacy_plan=task.privacy if task.HasField("privacy") else None,
         **settings.arguments(epochs=epochs, steps=settings.steps or None),
     )

@@ -54,6 +54,15 @@ def check(
         )
 
 
+def check_values(report: pb.TrainingReport) -> None:
+    """Raise LearnerError if a private training has values for the rule."""
+    if report.values:
+        raise LearnerError(
+            "train() returned values, which have no noise, so its result is not sent; with "
+            "privacy.differentialPrivacy, return none"
+        )
+
+
 def count_persons(evaluation: pb.Evaluation, persons: int) -> None:
     """Rescale an evaluation's numbers of examples from rows to persons, in place.
 

@@ -133,6 +133,7 @@ class TaskSteps:
                 "held-out persons have several rows, and are not in the federation's exact statistics, so a cell of "
                 "the confusion matrix can be that of fewer than table.minCount persons; review it before publishing",
             )
+        evaluation.model = self.task.instruction.model
         return evaluation
 
     def charge(self) -> PaidTraining | None:
@@ -245,6 +246,10 @@ class TaskSteps:
             return False
         if self.task.local_baseline and isinstance(self.prepared.learner, ScriptLearner):
             message = "a local baseline would start the script twice, so this learner trains none"
+            self.prepared.context.warn("BaselineWithheld", message)
+            return False
+        if self.task.local_baseline and self.task.instruction.values:
+            message = "the rule's values can carry what other sites have learnt, so this learner trains no baseline"
             self.prepared.context.warn("BaselineWithheld", message)
             return False
         return self.task.local_baseline

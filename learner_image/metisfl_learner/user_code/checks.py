@@ -18,6 +18,7 @@ from metisfl.wire.input_names import NO_NAMES, InputNames
 from metisfl.wire.layout import Buffer, Layout, LayoutError, is_float
 from metisfl.wire.limits import MAX_METRIC_NAME, MAX_METRICS, METRIC_NAME
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
+from metisfl.wire.values import encode_values
 from metisfl_learner.compat.members import documented
 from metisfl_learner.context.persons import PersonIds, SitePersons
 from metisfl_learner.context.row_tally import DataSize
@@ -200,6 +201,14 @@ def training_report(result: TrainingResult, task: TrainingTask, seconds: float) 
         metrics=values,
         undefined_metrics=undefined,
     )
+
+
+def sent_values(result: TrainingResult) -> list[pb.Value]:
+    """Return the messages for the values of a training result. Raises LearnerError."""
+    try:
+        return encode_values(result.values)
+    except ValueError as error:
+        raise LearnerError(f"train() returned unusable values: {error}") from error
 
 
 def evaluation(result: Evaluation, task_id: str, version: int) -> pb.Evaluation:

@@ -52,7 +52,7 @@ class Link:
             compressions=supported_compressions(),
             capabilities=introduction.capabilities,
         )
-        self._versions: WeakValueDictionary[tuple[int, bool, bool], Version] = WeakValueDictionary()
+        self._versions: WeakValueDictionary[tuple[int, str, bool, bool], Version] = WeakValueDictionary()
         self._newest: Version | None = None
 
     def join(
@@ -87,14 +87,20 @@ class Link:
                 return nbytes, checksum
         return None
 
-    async def download(self, number: int, *, trains: bool, unrounded: bool = False) -> Version:
-        """Return a model version. Each is decoded once, and kept as long as a task refers to it."""
-        held_model = self.calls.held_step(number, b"") if trains else None
-        cache_key = number, held_model is not None, unrounded
+    async def download(self, learner: Learner, task: pb.Task) -> Version:
+        """Return the model of a learner's task. Each is decoded once, and kept as long as a task refers to it."""
+        number, name, unrounded = task.model_version, task.instruction.model, task.unrounded
+        held_model = self.calls.held_step(number, b"") if task.kind == pb.TASK_KIND_TRAIN and not name else None
+        cache_key = number, name, held_model is not None, unrounded
         if (version := self._versions.get(cache_key)) is not None:
             return version
 
-        served = await self.calls.version(number, unrounded=unrounded)
+        if name:
+            served = await self.calls.named_model(learner, number, name, unrounded=unrounded)
+            if served is None:
+                raise SimulationError(f"the rule must give {learner.id} the same named model whenever it is asked")
+        else:
+            served = await self.calls.version(number, unrounded=unrounded)
         assert served is not None, "the controller serves the versions of its tasks"
         contents = (held_model or served).contents
         received = ReceivedModel.decoded(served.sections, contents)

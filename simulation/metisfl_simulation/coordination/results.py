@@ -10,6 +10,7 @@ import numpy as np
 from metisfl.api.changes import evaluated_version
 from metisfl.api.reasons import RunReason
 from metisfl.host.files import replacing, write_text
+from metisfl.wire.model_choice import choose_model
 from metisfl_controller.conductor.view import ConductorView
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.results.record import RunRecord
@@ -36,9 +37,9 @@ async def write_results(
 ) -> Ended:
     """Write the results of a simulation that took `seconds` of real time. Raises OSError and StateError."""
     record = await _record(view, scenario, folder)
-    versions = folder.models_to_save(record.document) if scenario.training else {}
-    for model_file, version in versions.items():
-        await _save_version(view, version, model_file)
+    versions = folder.models_to_save(record.document, record.models) if scenario.training else {}
+    for model_file, (version, name) in versions.items():
+        await _save_version(view, version, name, model_file)
 
     never_chosen = {
         name: np.flatnonzero(~tally.chosen[rows.start : rows.stop]) for name, rows in scenario.clients.ranges.items()
@@ -81,11 +82,11 @@ async def _record(view: ConductorView, scenario: Scenario, folder: RunFolder) ->
     )
 
 
-async def _save_version(view: ConductorView, number: int, file: Path) -> None:
-    """Write the published file of version `number` to `file`."""
+async def _save_version(view: ConductorView, number: int, name: str, file: Path) -> None:
+    """Write the published file of a model of version `number` to `file`."""
     version = await view.read(lambda history: history.version(number))
     assert version is not None
-    content = view.model_file(version)
+    content = view.model_file(choose_model(name, version, view.named_models(number)))
     source = content.open("rb") if isinstance(content, Path) else content
     with source, replacing(file) as target:
         shutil.copyfileobj(source, target)

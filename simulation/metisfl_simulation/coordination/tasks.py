@@ -173,8 +173,7 @@ class Tasks:
         bytes_down = self._begin_download(session, task)
         version = None
         if task.kind != pb.TASK_KIND_INITIALISE:
-            trains = task.kind == pb.TASK_KIND_TRAIN
-            version = await self._link.download(task.model_version, trains=trains, unrounded=task.unrounded)
+            version = await self._link.download(session.learner, task)
         work = session.work = self._plan_work(session, task, version, bytes_down)
         work.bytes_down = bytes_down
         self._link.show(session.learner, ACTIVITIES[task.kind])
@@ -210,7 +209,7 @@ class Tasks:
 
     def _begin_download(self, session: Session, task: pb.Task) -> int:
         """Return the bytes that a client downloads for a task, and record which model it holds afterwards."""
-        if task.kind == pb.TASK_KIND_TRAIN:
+        if task.kind == pb.TASK_KIND_TRAIN and not task.instruction.model:
             catch_up = self._link.held_bytes(task.model_version, session.held)
             if catch_up is not None:
                 nbytes, session.held = catch_up

@@ -89,6 +89,7 @@ RULES: Mapping[str, _IsWeaker] = {
     **{f"policy.{name}": _was(False) for name in ("showOwnSums", "sendInitialModel", "sendStatistics", "merge")},
     **{f"policy.{name}": _allows_more for name in ("entrypoints", "metrics", "table.columns")},
     **{f"policy.{name}": _adds for name in ("analyses", "rowSetExceptions", "maskedMetrics")},
+    **{f"policy.{name}": _adds for name in ("receivedValues", "sentValues")},
     **{f"policy.min{name}": _lower for name in ("Examples", "BatchSize", "TimeStep")},
     **{f"policy.max{name}": _higher for name in ("Trainings", "Evaluations", "Statistics", "Sums")},
     "policy.parameters": _allows_more_values,

@@ -29,9 +29,11 @@ def names_in(reference):
             signatures = re.findall(r"^```py\n(?:def )?(\w+)\((.*?)^```", section, re.M | re.S)
             for function, signature in signatures:
                 arguments.setdefault(function, set()).update(re.findall(r"(\w+): ", signature))
+            attributes = re.findall(r"^\| `(\w+)` \|", section, re.M)
+            if name in ("TrainingResult", "Evaluation"):  # A learner's code creates these dataclasses.
+                arguments[name] = set(attributes)
             if name.endswith("Context"):
-                members = [*re.findall(r"^\| `(\w+)` \|", section, re.M), *dict(signatures)]
-                names.update(f"context.{member}" for member in members)
+                names.update(f"context.{member}" for member in [*attributes, *dict(signatures)])
     return names, arguments
 
 

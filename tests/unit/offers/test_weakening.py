@@ -25,6 +25,8 @@ PAIRS = [
     ({}, {"analyses": ["Cox"]}),
     ({}, {"expressions": True}),
     ({}, {"maskedVotes": True}),
+    ({}, {"sentValues": ["a"]}),
+    ({"receivedValues": ["a"]}, {"receivedValues": ["a", "b"]}),
     ({}, {"regressionDetails": "Masked"}),
     ({"regressionDetails": "Masked"}, {"regressionDetails": "Always"}),
     ({"rowSets": "Distinct"}, {"rowSets": "Warn"}),

@@ -64,7 +64,7 @@ def test_a_side_announces_what_its_release_has_and_what_its_class_says() -> None
         pb.CAPABILITY_PRIVATE_METRICS,
         pb.CAPABILITY_MASKED_METRICS,
     ]
-    of_release += [SWARM.number, CKKS.number, VALIDATION.number, 1000]
+    of_release += [SWARM.number, CKKS.number, VALIDATION.number, pb.CAPABILITY_INSTRUCTIONS, 1000]
     assert announced(known=known) == of_release
     assert announced([OfClass.CONTROL_VARIATES], known) == [CONTROL_VARIATES.number, *of_release]
 

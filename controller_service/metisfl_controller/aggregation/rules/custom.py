@@ -6,31 +6,39 @@ a round receives the same values whether or not the controller was restarted, an
 
 from __future__ import annotations
 
-import io
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
-from typing import Any, ClassVar, Self
-
-import numpy as np
+from typing import ClassVar, Self
 
 from metisfl.api.warnings import WarningReason
-from metisfl.extensions import Update
+from metisfl.extensions import Update, Weights
+from metisfl.extensions.instructions import ValuesNotSent, has_instructions, instruction_for, instructs
 from metisfl.extensions.loading import AGGREGATION, load
-from metisfl.extensions.results import aggregate_into
+from metisfl.extensions.results import aggregate_into, write_named_models
 from metisfl.extensions.shared_state import watching_shared_state
 from metisfl.spec.aggregation import AggregationSpec
 from metisfl.spec.aggregation_rules import AggregationRule
 from metisfl.wire.codecs import Encoding
 from metisfl.wire.layout import Buffer, Layout
-from metisfl_controller.aggregation.changes import Changes, read_only, trainable_ranges
+from metisfl.wire.limits import MAX_VALUES_BYTES
+from metisfl.wire.values import decode_values
+from metisfl_controller.aggregation.changes import Changes, trainable_ranges
+from metisfl_controller.aggregation.kept_by_rule import (
+    PREFIX,
+    models_view,
+    serialise_state,
+    state_copy,
+    state_view,
+    stored_tensors,
+    weights_view,
+)
 from metisfl_controller.aggregation.kernels import folding
 from metisfl_controller.aggregation.kernels.schedule import Kernel
+from metisfl_controller.aggregation.mapped import mapped_zeros
 from metisfl_controller.aggregation.memory import sums_bytes
 from metisfl_controller.aggregation.rule import FUSED, ConfiguredRule, RuleContext, Staged
 from metisfl_controller.aggregation.sums import SegmentSums, Term
-
-_PREFIX = "custom."
-"""The prefix of the names in the stored state, so that a user's name is never one that the file format reserves."""
 
 
 class Custom(ConfiguredRule):
@@ -54,6 +62,9 @@ class Custom(ConfiguredRule):
             SegmentSums(encoded, context.allocate) for encoded in encoding.segments if not encoded.differs
         ]
         self._state: Mapping[str, Buffer] = {}
+        self._files_of = context.named_models
+        self._staging = context.directory / "staging"
+        self._named: Mapping[str, Buffer] = {}
 
     @classmethod
     def of(cls, context: RuleContext) -> Self:
@@ -65,8 +76,11 @@ class Custom(ConfiguredRule):
 
     @classmethod
     def kept_bytes(cls, spec: AggregationSpec, layout: Layout, learners: int) -> int:
-        """Return an estimate of the memory that the user's rule needs: the size of two models in float32."""
-        return sums_bytes(layout)
+        """Return an estimate of the memory that the user's rule needs: the size of two models in float32.
+
+        With instructions, the values of each learner wait in memory, either in its task or with its update.
+        """
+        return sums_bytes(layout) + (learners * MAX_VALUES_BYTES if has_instructions(spec) else 0)
 
     def reset(self) -> None:
         """Do nothing, because the state only changes when a round is finished."""
@@ -78,49 +92,89 @@ class Custom(ConfiguredRule):
         if not last:
             raise ValueError("there is no update to aggregate")
 
-        model = {
-            name: read_only(tensor.of(base).astype(tensor.dtype, copy=False)) for name, tensor in self._ranges.items()
-        }
-        subtracted = None if self._encoding.updates else model
-        updates = [self._update(upload, subtracted) for upload in last]
+        number = last[0].round
+        model = weights_view({name: tensor.of(base) for name, tensor in self._ranges.items()}, self._ranges)
+        stored = {name: stored_tensors(file) for name, file in self._files_of(number - 1).items()}
+        models = {name: weights_view(tensors, self._ranges) for name, tensors in stored.items()}
+        updates = [self._update(upload, model, models) for upload in last]
 
-        # Run the user's rule on the trainable floating-point tensors, with the state that it left last time.
-        rule = self._class(self._spec.parameters, last[0].round, self._spec.seed)
-        rule.state = {name.removeprefix(_PREFIX): np.load(io.BytesIO(data.data)) for name, data in self._state.items()}
+        # Run the user's rule on the trainable floating-point tensors, with what it left last time.
+        rule = self._class(self._spec.parameters, number, self._spec.seed)
+        rule.state = state_copy(self._state)
+        if instructs(self._class):
+            rule.models = {name: dict(weights) for name, weights in models.items()}
         new_model = self._allocate(self._encoding.layout.nbytes)
         with watching_shared_state(self._class, self._warn):
-            aggregate_into({name: tensor.of(new_model) for name, tensor in self._ranges.items()}, rule, model, updates)
+            aggregate_into(self._trainable(new_model), rule, model, updates)
+        self._average_other_tensors(last, new_model)
 
-        # All other tensors take the weighted mean.
-        terms = [Term(upload.content, upload.weight) for upload in last]
-        total = sum(upload.weight for upload in last)
-        for sums in self._other_sums:
-            sums.mean(terms, total, sums.encoded.segment.of(new_model), base=None, share=0.0)
-
-        self._state = _serialise_state(rule.state)
+        state = serialise_state(rule.state)
+        named: dict[str, Buffer] = {}
+        write_named_models(rule, model, lambda name: self._trainable(named.setdefault(name, self._new_file())))
+        if named and self._other_sums:
+            self._complete(named, last, state, stored)
+        self._state = state
+        self._named = named
         return new_model
 
     def state(self) -> Mapping[str, Buffer]:
         return self._state
 
+    def take_named_models(self) -> Mapping[str, Buffer] | None:
+        named, self._named = self._named, {}
+        return named if instructs(self._class) else None
+
     def restore(self, state: Mapping[str, Buffer]) -> None:
-        super().restore({name: data for name, data in state.items() if not name.startswith(_PREFIX)})
+        super().restore({name: data for name, data in state.items() if not name.startswith(PREFIX)})
         self._state = dict(sorted(state.items()))
 
-    def _update(self, upload: Staged, subtracted: Mapping[str, Any] | None) -> Update:
-        """Return an upload as the `Update` that the user's rule receives.
-
-        `subtracted` is the model to subtract from the upload, or None if the upload is already a difference.
-        """
+    def _update(self, upload: Staged, model: Weights, models: Mapping[str, Weights]) -> Update:
+        """Return an upload as the `Update` that the user's rule receives."""
+        name = upload.model if upload.model in models else None
+        subtracted = None if self._encoding.updates else models.get(upload.model, model)
         change = Changes(self._ranges, upload.content, subtracted)
-        return Update(upload.learner, change, upload.weight, upload.examples, upload.steps, dict(upload.metrics))
+        values = decode_values(upload.values) if instructs(self._class) else ValuesNotSent()
+        sizes = upload.weight, upload.examples, upload.steps
+        return Update(upload.learner, change, *sizes, dict(upload.metrics), model=name, values=values)
 
+    def _trainable(self, model: Buffer) -> Weights:
+        return {name: tensor.of(model) for name, tensor in self._ranges.items()}
 
-def _serialise_state(state: Mapping[str, Any]) -> dict[str, Buffer]:
-    """A rule's state as the bytes of .npy files, which keep shapes and dtypes."""
-    stored = {}
-    for name, value in state.items():
-        file = io.BytesIO()
-        np.save(file, value, allow_pickle=False)
-        stored[_PREFIX + name] = np.frombuffer(file.getbuffer(), np.uint8)
-    return dict(sorted(stored.items()))
+    def _new_file(self) -> Buffer:
+        """Return a buffer for a named model. It is a mapped file, because the memory budget has no room for them."""
+        return mapped_zeros(self._staging, self._encoding.layout.nbytes)
+
+    def _average_other_tensors(self, uploads: Sequence[Staged], model: Buffer) -> None:
+        """Write the weighted mean of the uploads to the tensors of `model` that the user's rule does not get."""
+        terms = [Term(upload.content, upload.weight) for upload in uploads]
+        total = sum(upload.weight for upload in uploads)
+        for sums in self._other_sums:
+            sums.mean(terms, total, sums.encoded.segment.of(model), base=None, share=0.0)
+
+    def _complete(
+        self,
+        named: Mapping[str, Buffer],
+        uploads: Sequence[Staged],
+        state: Mapping[str, Buffer],
+        stored: Mapping[str, Weights],
+    ) -> None:
+        """Give the new named models the tensors that the user's rule does not get, such as running means.
+
+        These describe data, so they come from the contributors that get the model next. Without any, a model keeps
+        its `stored` ones, and a new model has those of the global model.
+        """
+        layout = self._encoding.layout
+        models = models_view(named, lambda name: layout.views(named[name]), self._ranges)
+        new_state = state_view(state)
+        uploads_of: defaultdict[str, list[Staged]] = defaultdict(list)
+        for upload in uploads:
+            instruction = instruction_for(upload.learner, self._class, self._spec, upload.round, new_state, models)
+            uploads_of[instruction.model].append(upload)
+
+        for name, model in named.items():
+            if name in uploads_of or name not in stored:
+                self._average_other_tensors(uploads_of.get(name, uploads), model)
+                continue
+            for tensor, values in layout.views(model).items():
+                if tensor not in self._ranges:
+                    values[...] = stored[name][tensor]

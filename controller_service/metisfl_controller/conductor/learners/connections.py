@@ -117,8 +117,8 @@ class Connections:
     """Why learners cannot be aggregators."""
     hides_activity: bool = False
     """Learners that train are shown as idle, because who takes part in a round is secret."""
-    stop: Callable[[], pb.Task] | None = None
-    """Creates the STOP task, if it says more than the outcome."""
+    stop: Callable[[str], pb.Task] | None = None
+    """Creates a learner's STOP task, if it says more than the outcome."""
     declared: tuple[Layout, UnsentTensors] | None = None
     """The model as an accepted learner has described it, before it was decided whether tied tensors are sent once."""
     _streams: dict[str, TaskStream] = field(default_factory=dict)
@@ -218,7 +218,7 @@ class Connections:
         )
 
         if self.committed.outcome is not None:
-            stream.outbox.put_nowait(self.stop() if self.stop else stop_message(self.committed.outcome))
+            stream.outbox.put_nowait(self.stop(learner.id) if self.stop else stop_message(self.committed.outcome))
         else:
             if size := ReportedSize.of(ready):
                 self.committed.data_sizes.put(learner.id, size)
@@ -342,9 +342,9 @@ class Connections:
             task.counted = self.committed.counted.get(learner, "")
             stream.outbox.put_nowait(task)
 
-    def send_all(self, task: pb.Task) -> None:
-        for stream in self._streams.values():
-            stream.outbox.put_nowait(task)
+    def send_all(self, task_for: Callable[[str], pb.Task]) -> None:
+        for learner, stream in self._streams.items():
+            stream.outbox.put_nowait(task_for(learner))
 
     # ---- leaving
 

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_controller.clock import Clock
+from metisfl_controller.conductor.instructions import Instructions
 from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.conductor.learners.member_examples import member_examples
 from metisfl_controller.conductor.learners.task_messages import task_message, uncertain_settings
@@ -30,6 +31,7 @@ class Dispatcher:
     validator: UploadValidator
     privacy: PrivacyAccount
     requests: RoundRequests
+    instructions: Instructions
     clock: Clock
 
     def send_task(self, command: m.Dispatch) -> None:
@@ -47,7 +49,8 @@ class Dispatcher:
             message.without_ties = self.connections.ties_are_known(task.learner)
         else:
             self.committed.tell(message)
-        self.connections.send(task.learner, message)
+        if self.instructions.add_to(message, task.learner):
+            self.connections.send(task.learner, message)
 
     def send_discard(self, learner: str, task_id: str, reason: str) -> None:
         self.connections.send(learner, pb.Task(task_id=task_id, kind=pb.TASK_KIND_DISCARD, reason=reason))

@@ -29,4 +29,5 @@ def evaluation_report(evaluation: pb.Evaluation) -> EvaluationReport:
         sums={sums.name: sums_of(sums.name, sums.values) for sums in evaluation.sums},
         undefined=tuple(evaluation.undefined_metrics),
         held=held,
+        model=evaluation.model,
     )

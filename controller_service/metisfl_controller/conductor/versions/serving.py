@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Set
+from collections.abc import Mapping, Set
 from dataclasses import dataclass, field
+from functools import partial
 
 import numpy as np
 
@@ -54,6 +55,8 @@ class Serving:
     served: ServedVersions = field(init=False)
     unrounded: ServedVersions = field(init=False)
     """Versions in full precision, for final metrics. They are read on request."""
+    _named: dict[tuple[str, bool], ServedVersions] = field(default_factory=dict, init=False)
+    """The named models by their name, and by whether they are unrounded. They are read on request."""
 
     def __post_init__(self) -> None:
         transport = self.committed.transport
@@ -109,11 +112,30 @@ class Serving:
         """Stop serving all versions except `versions`, which are still in use."""
         self.served.keep(versions)
         self.unrounded.keep(versions)
+        for named in self._named.values():
+            named.keep(versions)
 
-    async def _read_back(self, version: int) -> GlobalModel | None:
+    async def named(self, version: int, name: str, *, unrounded: bool) -> GlobalModel | None:
+        """Return a named model of a version, or None if it is not stored. Raises StateError and OSError."""
+        if name not in self.committed.store.named_models.of(version):
+            return None
+        read = partial(self._read_unrounded if unrounded else self._read_back, name=name)
+        return await self._named.setdefault((name, unrounded), ServedVersions(read)).of(version)
+
+    async def check_named(self, models: Mapping[str, Buffer]) -> None:
+        """Raise CodecError if a named model is outside the range of Float16, the only codec with a narrow range."""
+        if not models or (encoding := self.committed.download_of(1).model).codec is not Codec.FLOAT16:
+            return
+        for name, model in models.items():
+            content = self.committed.allocate_mapped(encoding.nbytes)
+            await self.engine.run(partial(conversions.encode, encoding, model, content))
+            if flaw := await self.engine.flaw(encoding, content):
+                raise CodecError(f"'{name}': {_encoding_error(encoding, flaw)}")
+
+    async def _read_back(self, version: int, name: str = "") -> GlobalModel | None:
         """Encode a version from its file, with the same result as before. Raises StateError."""
         with disk_errors(self.committed.store.directory, DiskFailedError):
-            model = await self.committed.read_mapped(version)
+            model = await self.committed.read_mapped(version, name)
             if model is None:
                 return None
 
@@ -132,13 +154,13 @@ class Serving:
                 contents.append(await asyncio.to_thread(self.committed.allocate_mapped, sections.control.nbytes))
             return GlobalModel(version, sections, contents, transport.packer, on_demand=self.in_process)
 
-    async def _read_unrounded(self, version: int) -> GlobalModel | None:
+    async def _read_unrounded(self, version: int, name: str = "") -> GlobalModel | None:
         """Return a version in full precision. A mapped file is preferred to the base, which a slow download would keep
         in memory. Raises StateError."""
         latest = self.committed.latest
-        base = self.base if latest is not None and latest.version == version else None
+        base = self.base if latest is not None and latest.version == version and not name else None
         with disk_errors(self.committed.store.directory, DiskFailedError):
-            mapped_model = await self.committed.read_mapped(version)
+            mapped_model = await self.committed.read_mapped(version, name)
         model = base if mapped_model is None else mapped_model
         if model is None:
             return None

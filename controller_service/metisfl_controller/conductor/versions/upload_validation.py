@@ -11,6 +11,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation.keys import SIGNATURE_BYTES
 from metisfl.wire.layout import Buffer
 from metisfl.wire.sections import MODEL_SECTION
+from metisfl.wire.values import values_bytes
 from metisfl_controller.aggregation.engine import Engine
 from metisfl_controller.conductor.background import Background
 from metisfl_controller.conductor.versions.accepted import AcceptedResults
@@ -96,6 +97,8 @@ class UploadValidator:
 
         self.registry.learners[task.learner].delivers()
         sent_report = upload.report
+        if sent_report.values:
+            self.metrics.received(values_bytes(sent_report.values))
         self.metrics.undefined.inc(len(sent_report.undefined_metrics))
         report = self.accepted[task] = _training_report(sent_report)
         if task.kind is Kind.INITIALISE:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, MutableMapping, Set
 from dataclasses import dataclass, field, replace
-from typing import BinaryIO
+from typing import Any, BinaryIO
 
 from metisfl.api.warnings import WarningReason
 from metisfl.logs import ContextLogger
@@ -20,7 +20,9 @@ from metisfl.wire.model_files import ModelOrigin, origin_in, preparation_in
 from metisfl.wire.tensor_files import read_header
 from metisfl.wire.unsent import UnsentTensors
 from metisfl_controller.aggregation.engine import Engine
+from metisfl_controller.aggregation.kept_by_rule import state_view
 from metisfl_controller.aggregation.rule import Rule, Staged
+from metisfl_controller.aggregation.rules.custom import Custom
 from metisfl_controller.clock import Clock
 from metisfl_controller.conductor.versions.fold_order import ArrivalOrder, FoldOrder
 from metisfl_controller.conductor.versions.serving import Serving
@@ -71,6 +73,10 @@ class Versions:
     def frees_on_arrival(self) -> bool:
         """Whether an update is folded and its slot is freed without waiting for other updates or for the disk."""
         return isinstance(self._order, ArrivalOrder) and self.update_writer is None
+
+    def rule_state(self) -> Mapping[str, Any]:
+        """Return a read-only view of the state that a user's rule has left with the newest version."""
+        return state_view(self._rule.state()) if isinstance(self._rule, Custom) else state_view({})
 
     async def adopt(self, task: TaskId) -> m.Committed | m.AggregationFailed:
         """Commit an upload as version 0. Its layout becomes that of the federation."""
@@ -244,7 +250,8 @@ class Versions:
 
         Its memory is not reused until the upload is dropped.
         """
-        slot = self.uploads.of(fold.task).slot
+        upload = self.uploads.of(fold.task)
+        slot = upload.slot
         slot.set_use(Use.IN_USE)
         await slot.settled()
         report = self.accepted.get(fold.task) or TrainingReport()
@@ -257,6 +264,8 @@ class Versions:
             round=self._round,
             examples=report.examples,
             metrics=report.metrics,
+            model=upload.report.model,
+            values=upload.report.values,
         )
 
     def abandon(self) -> None:
@@ -315,6 +324,7 @@ class Versions:
         aggregated_at = self.clock()
         may_hide_change = await self.serving.may_hide_change(model)
         store = self.committed.store
+        named_models = rule.take_named_models()
 
         def write_files() -> tuple[StoredVersion, StoredState | None]:
             stored = store.write_model(command.number, layout, model, self.committed.input_names)
@@ -324,17 +334,25 @@ class Versions:
         writing = asyncio.ensure_future(self.committed.in_store(write_files))
         try:
             version = await self.serving.encode(command.number, model, rule.control())
+            await self.serving.check_named(named_models or {})
         except CodecError as error:
             await writing
             return m.AggregationFailed(f"round {command.number}: {error}")
-        if not may_hide_change:
+        # With instructions, learners may make progress in other models, or in what they keep themselves.
+        if not may_hide_change and named_models is None:
             await self._warn_if_unchanged(version.travelling)
         stored, state = await writing
+        named = None
+        if named_models is not None:
+            names = self.committed.input_names
+            named = await self.committed.in_store(
+                lambda: store.write_named_models(command.number, layout, named_models, names)
+            )
 
         record = self._record_of(command, closed_at, aggregated_at)
         if self.metrics.secret_rounds:
             stored = replace(stored, created_at=self._federation_started_at)
-        await self.committed.commit_round(stored, record, state, keep)
+        await self.committed.commit_round(stored, record, state, keep, named)
 
         for task in command.tasks:
             staleness = command.number - 1 - task.base_version

@@ -50,6 +50,9 @@ class EvaluationReport:
     sites: Mapping[str, int] = field(default_factory=dict)
     """If this is the masked total of several learners: the number of held-out examples of each."""
 
+    model: str = ""
+    """The named model that was evaluated; empty for the global model."""
+
     @property
     def own_metrics(self) -> dict[str, float]:
         """Return this learner's reported metrics, together with the pooled metrics of its examples alone."""

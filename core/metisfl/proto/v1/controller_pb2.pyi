@@ -103,6 +103,8 @@ class _CapabilityEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Capability
     """SecureAggregation.masks_metrics."""
     CAPABILITY_ENVIRONMENTS: _Capability.ValueType  # 215
     """The learner's site does not run a study with `learner.environment` in another environment without saying so."""
+    CAPABILITY_INSTRUCTIONS: _Capability.ValueType  # 147
+    """Task.instruction."""
 
 class Capability(_Capability, metaclass=_CapabilityEnumTypeWrapper):
     """Optional features, which `metisfl/wire/capabilities.py` describes. A peer that does not list a feature does not
@@ -184,6 +186,8 @@ CAPABILITY_MASKED_METRICS: Capability.ValueType  # 128
 """SecureAggregation.masks_metrics."""
 CAPABILITY_ENVIRONMENTS: Capability.ValueType  # 215
 """The learner's site does not run a study with `learner.environment` in another environment without saying so."""
+CAPABILITY_INSTRUCTIONS: Capability.ValueType  # 147
+"""Task.instruction."""
 Global___Capability: _TypeAlias = Capability  # noqa: Y015
 
 class _Activity:
@@ -1580,11 +1584,14 @@ class Evaluation(_message.Message):
     LOCAL_BASELINE_FIELD_NUMBER: _builtins.int
     SUMS_FIELD_NUMBER: _builtins.int
     HELD_FIELD_NUMBER: _builtins.int
+    MODEL_FIELD_NUMBER: _builtins.int
     task_id: _builtins.str
     model_version: _builtins.int
     examples: _builtins.int
     only_for_means: _builtins.bool
     """Only use these metrics in means. Do not store or show them for this learner."""
+    model: _builtins.str
+    """Instruction.model of the task."""
     @_builtins.property
     def metrics(self) -> _containers.RepeatedCompositeFieldContainer[_model_pb2.Metric]: ...
     @_builtins.property
@@ -1615,10 +1622,11 @@ class Evaluation(_message.Message):
         local_baseline: _abc.Iterable[_model_pb2.Metric] | None = ...,
         sums: _abc.Iterable[Global___MetricSums] | None = ...,
         held: Global___HeldMetrics | None = ...,
+        model: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["held", b"held"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["examples", b"examples", "held", b"held", "local_baseline", b"local_baseline", "metrics", b"metrics", "model_version", b"model_version", "only_for_means", b"only_for_means", "sums", b"sums", "task_id", b"task_id", "undefined_metrics", b"undefined_metrics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["examples", b"examples", "held", b"held", "local_baseline", b"local_baseline", "metrics", b"metrics", "model", b"model", "model_version", b"model_version", "only_for_means", b"only_for_means", "sums", b"sums", "task_id", b"task_id", "undefined_metrics", b"undefined_metrics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1779,6 +1787,7 @@ class Task(_message.Message):
     MAX_ROUNDS_FIELD_NUMBER: _builtins.int
     EXPLICIT_SETTINGS_FIELD_NUMBER: _builtins.int
     UNCERTAIN_SETTINGS_FIELD_NUMBER: _builtins.int
+    INSTRUCTION_FIELD_NUMBER: _builtins.int
     task_id: _builtins.str
     kind: Global___TaskKind.ValueType
     round: _builtins.int
@@ -1861,6 +1870,10 @@ class Task(_message.Message):
     def uncertain_settings(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """TRAIN: the fields of Training that count as possibly set, because Kubernetes fills in their defaults."""
 
+    @_builtins.property
+    def instruction(self) -> Global___Instruction:
+        """TRAIN and EVALUATE: set if the federation's rule instructs learners. Only then does an update have values."""
+
     def __init__(
         self,
         *,
@@ -1892,14 +1905,108 @@ class Task(_message.Message):
         max_rounds: _builtins.int = ...,
         explicit_settings: _abc.Iterable[_builtins.str] | None = ...,
         uncertain_settings: _abc.Iterable[_builtins.str] | None = ...,
+        instruction: Global___Instruction | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["best", b"best", "masking", b"masking", "next_training", b"next_training", "privacy", b"privacy", "published", b"published", "result", b"result", "sum", b"sum", "training", b"training"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["best", b"best", "instruction", b"instruction", "masking", b"masking", "next_training", b"next_training", "privacy", b"privacy", "published", b"published", "result", b"result", "sum", b"sum", "training", b"training"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["best", b"best", "continues", b"continues", "counted", b"counted", "deadline_seconds", b"deadline_seconds", "download", b"download", "evaluate", b"evaluate", "explicit_settings", b"explicit_settings", "frozen_sha256", b"frozen_sha256", "granted", b"granted", "kind", b"kind", "local_baseline", b"local_baseline", "masking", b"masking", "max_rounds", b"max_rounds", "model_version", b"model_version", "next_training", b"next_training", "privacy", b"privacy", "published", b"published", "reason", b"reason", "result", b"result", "round", b"round", "sum", b"sum", "task_id", b"task_id", "training", b"training", "uncertain_settings", b"uncertain_settings", "uncommitted", b"uncommitted", "unrounded", b"unrounded", "updates", b"updates", "without_ties", b"without_ties"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["best", b"best", "continues", b"continues", "counted", b"counted", "deadline_seconds", b"deadline_seconds", "download", b"download", "evaluate", b"evaluate", "explicit_settings", b"explicit_settings", "frozen_sha256", b"frozen_sha256", "granted", b"granted", "instruction", b"instruction", "kind", b"kind", "local_baseline", b"local_baseline", "masking", b"masking", "max_rounds", b"max_rounds", "model_version", b"model_version", "next_training", b"next_training", "privacy", b"privacy", "published", b"published", "reason", b"reason", "result", b"result", "round", b"round", "sum", b"sum", "task_id", b"task_id", "training", b"training", "uncertain_settings", b"uncertain_settings", "uncommitted", b"uncommitted", "unrounded", b"unrounded", "updates", b"updates", "without_ties", b"without_ties"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Task: _TypeAlias = Task  # noqa: Y015
+
+@_typing.final
+class Instruction(_message.Message):
+    """What the aggregation rule tells one learner (metisfl.extensions.Instruction)."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MODEL_FIELD_NUMBER: _builtins.int
+    VALUES_FIELD_NUMBER: _builtins.int
+    model: _builtins.str
+    """The named model of Task.model_version to use; empty for the global model."""
+    @_builtins.property
+    def values(self) -> _containers.RepeatedCompositeFieldContainer[Global___Value]: ...
+    def __init__(
+        self,
+        *,
+        model: _builtins.str = ...,
+        values: _abc.Iterable[Global___Value] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["model", b"model", "values", b"values"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Instruction: _TypeAlias = Instruction  # noqa: Y015
+
+@_typing.final
+class Value(_message.Message):
+    """An array, a number or a text that a rule and a learner exchange (metisfl.wire.values)."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    FLAG_FIELD_NUMBER: _builtins.int
+    INTEGER_FIELD_NUMBER: _builtins.int
+    NUMBER_FIELD_NUMBER: _builtins.int
+    TEXT_FIELD_NUMBER: _builtins.int
+    ARRAY_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    flag: _builtins.bool
+    integer: _builtins.int
+    number: _builtins.float
+    text: _builtins.str
+    @_builtins.property
+    def array(self) -> Global___ValueArray: ...
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        flag: _builtins.bool = ...,
+        integer: _builtins.int = ...,
+        number: _builtins.float = ...,
+        text: _builtins.str = ...,
+        array: Global___ValueArray | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["array", b"array", "content", b"content", "flag", b"flag", "integer", b"integer", "number", b"number", "text", b"text"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["array", b"array", "content", b"content", "flag", b"flag", "integer", b"integer", "name", b"name", "number", b"number", "text", b"text"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType_content: _TypeAlias = _typing.Literal["flag", "integer", "number", "text", "array"]  # noqa: Y015
+    _WhichOneofArgType_content: _TypeAlias = _typing.Literal["content", b"content"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType_content) -> _WhichOneofReturnType_content | None: ...
+
+Global___Value: _TypeAlias = Value  # noqa: Y015
+
+@_typing.final
+class ValueArray(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DTYPE_FIELD_NUMBER: _builtins.int
+    SHAPE_FIELD_NUMBER: _builtins.int
+    DATA_FIELD_NUMBER: _builtins.int
+    dtype: _builtins.str
+    """NumPy's name, such as "float32"."""
+    data: _builtins.bytes
+    """Little-endian, row by row."""
+    @_builtins.property
+    def shape(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    def __init__(
+        self,
+        *,
+        dtype: _builtins.str = ...,
+        shape: _abc.Iterable[_builtins.int] | None = ...,
+        data: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "dtype", b"dtype", "shape", b"shape"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ValueArray: _TypeAlias = ValueArray  # noqa: Y015
 
 @_typing.final
 class RunResult(_message.Message):
@@ -1942,20 +2049,24 @@ class PublishedModel(_message.Message):
     VERSION_FIELD_NUMBER: _builtins.int
     SHA256_FIELD_NUMBER: _builtins.int
     SIZE_FIELD_NUMBER: _builtins.int
+    MODEL_FIELD_NUMBER: _builtins.int
     version: _builtins.int
     sha256: _builtins.str
     """Hexadecimal."""
     size: _builtins.int
+    model: _builtins.str
+    """Set if this is the named model that the rule gives to the learner."""
     def __init__(
         self,
         *,
         version: _builtins.int = ...,
         sha256: _builtins.str = ...,
         size: _builtins.int = ...,
+        model: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["sha256", b"sha256", "size", b"size", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["model", b"model", "sha256", b"sha256", "size", b"size", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2038,6 +2149,7 @@ class DownloadRequest(_message.Message):
     HELD_FIELD_NUMBER: _builtins.int
     RESUMES_FIELD_NUMBER: _builtins.int
     UNROUNDED_FIELD_NUMBER: _builtins.int
+    MODEL_FIELD_NUMBER: _builtins.int
     lease_id: _builtins.str
     model_version: _builtins.int
     codec: _model_pb2.Codec.ValueType
@@ -2053,6 +2165,8 @@ class DownloadRequest(_message.Message):
     """
     unrounded: _builtins.bool
     """Requests the version in Float32 and without control variates, whatever the federation's codec is."""
+    model: _builtins.str
+    """Requests this named model of the version, as the task's instruction says. It is never sent as a held model."""
     @_builtins.property
     def offsets(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """Where to continue in each section after an interrupted transfer, at the start of a chunk. If it is missing, 0."""
@@ -2074,10 +2188,11 @@ class DownloadRequest(_message.Message):
         held: _builtins.bytes | None = ...,
         resumes: Global___HeldStep | None = ...,
         unrounded: _builtins.bool = ...,
+        model: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_held", b"_held", "held", b"held", "resumes", b"resumes"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_held", b"_held", "codec", b"codec", "frozen_sha256", b"frozen_sha256", "held", b"held", "lease_id", b"lease_id", "model_version", b"model_version", "offsets", b"offsets", "published_sha256", b"published_sha256", "resumes", b"resumes", "unrounded", b"unrounded", "update", b"update"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_held", b"_held", "codec", b"codec", "frozen_sha256", b"frozen_sha256", "held", b"held", "lease_id", b"lease_id", "model", b"model", "model_version", b"model_version", "offsets", b"offsets", "published_sha256", b"published_sha256", "resumes", b"resumes", "unrounded", b"unrounded", "update", b"update"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__held: _TypeAlias = _typing.Literal["held"]  # noqa: Y015
     _WhichOneofArgType__held: _TypeAlias = _typing.Literal["_held", b"_held"]  # noqa: Y015
@@ -2238,6 +2353,8 @@ class TrainingReport(_message.Message):
     EVALUATION_FIELD_NUMBER: _builtins.int
     PRIVACY_FIELD_NUMBER: _builtins.int
     STEP_SIZE_FIELD_NUMBER: _builtins.int
+    MODEL_FIELD_NUMBER: _builtins.int
+    VALUES_FIELD_NUMBER: _builtins.int
     examples: _builtins.int
     batches: _builtins.int
     epochs: _builtins.float
@@ -2252,6 +2369,8 @@ class TrainingReport(_message.Message):
     """With identity keys: a signature of the model and the settings behind the masked update."""
     step_size: _builtins.float
     """With shared noise: a parameter moves by minus this number, times its sum, divided by the contributors' examples."""
+    model: _builtins.str
+    """Instruction.model of the task."""
     @_builtins.property
     def metrics(self) -> _containers.RepeatedCompositeFieldContainer[_model_pb2.Metric]: ...
     @_builtins.property
@@ -2272,6 +2391,10 @@ class TrainingReport(_message.Message):
     def privacy(self) -> Global___PrivacySpent:
         """With differential privacy."""
 
+    @_builtins.property
+    def values(self) -> _containers.RepeatedCompositeFieldContainer[Global___Value]:
+        """For the rule, if the task had an instruction."""
+
     def __init__(
         self,
         *,
@@ -2287,10 +2410,12 @@ class TrainingReport(_message.Message):
         evaluation: Global___Evaluation | None = ...,
         privacy: Global___PrivacySpent | None = ...,
         step_size: _builtins.float = ...,
+        model: _builtins.str = ...,
+        values: _abc.Iterable[Global___Value] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["evaluation", b"evaluation", "privacy", b"privacy"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attestation", b"attestation", "batches", b"batches", "epochs", b"epochs", "evaluation", b"evaluation", "examples", b"examples", "metrics", b"metrics", "metrics_for_means", b"metrics_for_means", "privacy", b"privacy", "seconds", b"seconds", "step_size", b"step_size", "undefined_metrics", b"undefined_metrics", "used_examples", b"used_examples"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attestation", b"attestation", "batches", b"batches", "epochs", b"epochs", "evaluation", b"evaluation", "examples", b"examples", "metrics", b"metrics", "metrics_for_means", b"metrics_for_means", "model", b"model", "privacy", b"privacy", "seconds", b"seconds", "step_size", b"step_size", "undefined_metrics", b"undefined_metrics", "used_examples", b"used_examples", "values", b"values"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

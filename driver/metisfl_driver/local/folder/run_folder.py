@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -11,14 +11,15 @@ from typing import TYPE_CHECKING, Any
 from metisfl.archive.manifest import MODELS
 from metisfl.host.disks import check_room
 from metisfl.sites.outcome import CODE_FILE
-from metisfl.wire.model_files import PERSONAL_FILE, PUBLISHED_FOLDER
+from metisfl.wire.limits import GLOBAL_MODEL
+from metisfl.wire.model_files import NAMED_FOLDER, PERSONAL_FILE, PUBLISHED_FOLDER, named_files
 from metisfl_driver.local.folder.certificates import CertificateFolder
 from metisfl_driver.local.folder.changes import SettingChanges
 from metisfl_driver.local.folder.marker import MARKER
 from metisfl_driver.local.folder.partitions import StoredPartitions
 
 if TYPE_CHECKING:
-    from metisfl.api import FederationDocument
+    from metisfl.api import FederationDocument, ModelDocument
 
 CHOOSE_ANOTHER = "choose another folder with --output"
 
@@ -209,11 +210,30 @@ class RunFolder:
         """Return the folder for the controller and the learners behind an aggregator."""
         return RunFolder(self.root / "groups" / aggregator)
 
-    def models_to_save(self, document: FederationDocument) -> dict[Path, int]:
-        """Return the versions that the folder gets at the end of a run, by file, and remove an earlier best one."""
-        self.best.unlink(missing_ok=True)
-        described = {self.model: document.global_model, self.best: document.best}
-        return {file: model.version for file, model in described.items() if model}
+    def named_model(self, name: str, file: Path) -> Path:
+        """Return the file of a named model in the version whose global model is in `file`."""
+        return self.root / NAMED_FOLDER / name / file.name
+
+    def models_to_save(
+        self, document: FederationDocument, stored: Sequence[ModelDocument]
+    ) -> dict[Path, tuple[int, str]]:
+        """Return the version and the name of each model that the folder gets at the end of a run, by file.
+
+        This creates their folders, and removes the best version and the named models of an earlier end.
+        """
+        for file in (self.best, *named_files(self.model).values(), *named_files(self.best).values()):
+            file.unlink(missing_ok=True)
+        names = {version.version: [model.name for model in version.named_models or ()] for version in stored}
+        models = {}
+        for file, described in {self.model: document.global_model, self.best: document.best}.items():
+            if described is None:
+                continue
+            # The global model comes last, so that it is never found without the named ones.
+            for name in names.get(described.version, ()):
+                self.named_model(name, file).parent.mkdir(parents=True, exist_ok=True)
+                models[self.named_model(name, file)] = described.version, name
+            models[file] = described.version, GLOBAL_MODEL
+        return models
 
     def has_model(self) -> bool:
         """Whether the controller has stored a model version."""

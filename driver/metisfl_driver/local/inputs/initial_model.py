@@ -66,9 +66,14 @@ def _last_model(federation: str, runs: Path) -> Path:
 
 def _result_of(run: Path) -> Path:
     """Return the file of a run's result. Raises SpecError if it is untrained."""
-    from metisfl.wire.model_files import find_model, is_untrained_model  # NumPy would delay the start of other runs.
+    # NumPy would delay the start of other runs.
+    from metisfl.wire.model_choice import ModelChoiceError
+    from metisfl.wire.model_files import NAMED_FOLDER, chosen_model, find_version, is_untrained_model
 
-    result = find_model(run)
+    try:
+        result = chosen_model(run, find_version(run), None, "initialModel.file")
+    except ModelChoiceError as error:
+        raise SpecError([f"spec.initialModel.federation: {error}; the files are in {run / NAMED_FOLDER}"]) from error
     try:
         is_untrained = is_untrained_model(result)
     except (OSError, ValueError) as error:

@@ -20,7 +20,7 @@ from metisfl.display.warnings import closing_lines
 from metisfl.result import UNIMPROVED, UNTRAINED
 from metisfl.spec.protocol import ProtocolType
 from metisfl.spec.termination import MetricSource
-from metisfl.text import plural
+from metisfl.text import listed, plural
 from metisfl.wire.model_files import PERSONAL_FILE, PUBLISHED_FOLDER
 from metisfl_driver.display.analyses import analyses_lines
 from metisfl_driver.local.folder.run_folder import RunFolder
@@ -129,6 +129,9 @@ class Outcome:
             "model": str(model) if model else None,
             "metrics": _values(record.result),
         }
+        if model and (names := record.document.named_models):
+            folder = RunFolder(model.parent)
+            result["namedModels"] = {name: str(folder.named_model(name, model)) for name in names}
         return {**result, "untrained": True} if record.is_untrained else result
 
     def _best_as_json(self) -> dict[str, object] | None:
@@ -235,6 +238,8 @@ def _file_lines(outcome: Outcome, folder: RunFolder) -> list[str]:
     document = record.document
     if document.output and document.output.delivered is not None:
         lines.append(f"  output   {document.output.url}")
+    if document.named_models and outcome.model:
+        lines += _named_lines(record, folder)
     if document.has_personal_tensors and outcome.model:
         lines += _personal_lines(folder)
     has_external_sites = any(group.external for group in record.federation.spec.learner_groups)
@@ -303,6 +308,19 @@ def _model_files(outcome: Outcome, record: RunRecord) -> dict[str, tuple[Path | 
     if (metric := by_shown_name(document).get(name)) and metric.version == last.version:
         last_remark += f", {name} {number(metric.value)}"
     return {"result": (outcome.best_model, f" ({best_remark})"), "model": (outcome.model, f" ({last_remark})")}
+
+
+def _named_lines(record: RunRecord, folder: RunFolder) -> list[str]:
+    """Return lines that say where the named models of the result are, and who has evaluated each."""
+    names = record.document.named_models or []
+    version_file = folder.best if record.has_earlier_result else folder.model
+    lines = ["the metrics are those of the model that the rule gave to each learner, and not of the global one:"]
+    for name in names[:_SHOWN_FILES]:
+        learners = listed([each.learner for each in record.evaluations if each.model == name], _SHOWN_FILES)
+        lines.append(f"  {shown_path(folder.named_model(name, version_file))}" + (f" ({learners})" if learners else ""))
+    if len(names) > _SHOWN_FILES:
+        lines.append(f"  and {len(names) - _SHOWN_FILES} more")
+    return lines
 
 
 def _personal_lines(folder: RunFolder) -> list[str]:

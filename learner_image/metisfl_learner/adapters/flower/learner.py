@@ -21,6 +21,7 @@ from metisfl_learner.adapters.flower.pyproject import app_config
 from metisfl_learner.adapters.flower.recorded_server import RecordedServer
 from metisfl_learner.adapters.flower.records import Reply, call_evaluate_fn
 from metisfl_learner.adapters.flower.settings import with_explicit_settings
+from metisfl_learner.adapters.flower.values import other_metrics
 from metisfl_learner.adapters.flower.weights import Model, by_name, in_dtypes_of
 from metisfl_learner.adapters.stepped import stepped_tensors, warn_of_unsent
 from metisfl_learner.checks.ignored_settings import warn_of_ignored
@@ -56,6 +57,11 @@ class FlowerLearner(Learner):
     not add FedProx's proximal term. If the client adds that term itself, using the setting "proximal-mu", set
     `supports = (Capability.PROXIMAL_TERM,)` in your subclass of FlowerLearner. The adapter cannot interrupt the client,
     so a cancelled task ends only when the client returns.
+
+    If your own rule defines `instruct`, the client finds its values in the config of each message. A value named
+    "RECORD/KEY" is in a further ArrayRecord or ConfigRecord instead. The rule gets the further records of a training's
+    reply under such names, and the metrics that are lists or texts under their own. A NumPyClient has no records, and
+    takes no arrays.
 
     `evaluate_fn` is the function with which Flower's server evaluates the global model, in either of Flower's APIs. A
     learner with `role: Evaluator` calls it instead of the client. That function does not say how many examples it uses,
@@ -163,8 +169,9 @@ class FlowerLearner(Learner):
         self._last_reported_examples = reply.examples
         done = settings.effective(self._task)
         batches = done.batch_count(reply.examples)
-        metrics = self.__numbers_of(reply.metrics)
-        return TrainingResult(trained, examples=reply.examples, batches=batches, metrics=metrics, epochs=done.epochs)
+        values = {**other_metrics(reply.metrics), **reply.values} if self.__node.exchanges_values else {}
+        metrics = self.__numbers_of({name: metric for name, metric in reply.metrics.items() if name not in values})
+        return TrainingResult(trained, reply.examples, batches, metrics, epochs=done.epochs, values=values)
 
     def evaluate_before_training(self, weights: Weights, task: TrainingTask) -> Evaluation:
         self._task = replace(self._rounded_to_epochs(with_explicit_settings(task)), round=max(task.round - 1, 0))

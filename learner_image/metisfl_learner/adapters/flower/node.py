@@ -19,6 +19,7 @@ from metisfl_learner.adapters.flower.observed import ObservedRecord, observed_di
 from metisfl_learner.adapters.flower.recorded_server import RecordedServer
 from metisfl_learner.adapters.flower.records import ClientRecords, FunctionRecords, Reply, records_of
 from metisfl_learner.adapters.flower.settings import Setting, Settings
+from metisfl_learner.adapters.flower.values import add_values
 from metisfl_learner.learner import LearnerContext, TrainingTask, Weights
 
 _SERVER = _RUN = 1
@@ -58,6 +59,11 @@ class Node:
     def has_arrays_in_state(self) -> bool:
         return bool(self._flower_context.state.array_records)
 
+    @property
+    def exchanges_values(self) -> bool:
+        """Whether the current task has an instruction, so that the rule takes values."""
+        return self._context.timeline.values is not None
+
     def call(self, kind: str, weights: Weights, task: TrainingTask) -> Reply:
         """Send the client a request to train or to evaluate, and return its reply. `kind` is a MessageType.
 
@@ -67,7 +73,14 @@ class Node:
         if kind == MessageType.EVALUATE and self._server is not None and self._server.evaluate is None:
             return Reply(0, {}, {})
         config = self._configure(kind, task)
-        content = self._send(kind, self._records.request(kind, weights, config), task.round)
+        request = self._records.request(kind, weights, config)
+        add_values(request, config, self._context.values)
+        content = self._send(kind, request, task.round)
+        if kind == MessageType.TRAIN and len(content.array_records) > 1 and not self.exchanges_values:
+            raise ValueError(
+                f"the ClientApp's {kind} function did not return the model's arrays under their names, as its only "
+                "ArrayRecord; further ones need a rule of your own that defines instruct()"
+            )
         return self._records.reply(kind, content, weights)
 
     def keep_state(self, *, trained: bool) -> None:

@@ -11,12 +11,15 @@ import inspect
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from types import MappingProxyType
 from typing import Any, NamedTuple, Protocol
 
 from flwr.app import Array, ArrayRecord, ConfigRecord, Context, Message, MessageType, MetricRecord, RecordDict
 from flwr.clientapp import ClientApp
 from flwr.common import Code
 
+from metisfl.wire.values import Values
+from metisfl_learner.adapters.flower.values import further_records
 from metisfl_learner.learner import Weights
 
 
@@ -27,6 +30,9 @@ class Reply(NamedTuple):
     metrics: Mapping[str, Any]
     weights: Weights
     """The trained weights; empty for an evaluation."""
+
+    values: Values = MappingProxyType({})
+    """The entries of the further records of a training's reply."""
 
 
 class Records(Protocol):
@@ -59,10 +65,13 @@ class FunctionRecords:
         if kind == MessageType.EVALUATE:
             return Reply(examples, metrics, {})
 
-        records = list(content.array_records.values())
-        if len(records) != 1 or set(records[0]) != set(names):
+        models = [key for key, record in content.array_records.items() if set(record) == set(names)]
+        if self.arrays_key in models:  # A further record may have the same names, as a control variate does.
+            models = [self.arrays_key]
+        if len(models) != 1:
             raise ValueError(f"the ClientApp's {kind} function did not return the model's arrays under their names")
-        return Reply(examples, metrics, {name: records[0][name].numpy() for name in names})
+        trained = {name: content.array_records[models[0]][name].numpy() for name in names}
+        return Reply(examples, metrics, trained, further_records(content, models))
 
 
 class ClientRecords:

@@ -66,6 +66,8 @@ def _rows(kind: Message, terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
                 yield row("merged", "the encrypted mean of several sites' updates, if this site is asked to merge")
         case Message.UPDATE:
             yield from _updates(terms)
+            if terms.trains and (names := dataset.policy.sent_values):
+                yield row("values", f"whatever the code returns under the names {', '.join(names)}; not protected")
         case Message.MASKING:
             if terms.scheme.facts.masked:
                 yield row("mask keys", "public keys and shares of secrets for the masks, which contain no data")

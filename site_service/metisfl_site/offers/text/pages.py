@@ -340,6 +340,8 @@ def _in_plain_words(kind: Message, terms: StudyTerms, dataset: Dataset) -> Itera
                 yield "If this site is asked: the encrypted average of several sites' model updates."
         case Message.UPDATE:
             yield from _updates(terms)
+            if terms.trains and dataset.policy.sent_values:
+                yield "Further values that the study's code computes from the data, without any protection."
         case Message.MASKING:
             if terms.scheme.facts.masked:
                 yield "Keys for the masks. They contain no data."

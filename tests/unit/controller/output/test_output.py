@@ -59,6 +59,7 @@ class CommittedState:
         self.version_metrics: dict[int, Any] = {}
         self.store = self
         self.history = self
+        self.named_models = SimpleNamespace(of=lambda version: {})
         self.privacy = SimpleNamespace(epsilons=dict)
         self.code: list[Any] = []
         self.unknown_privacy = ""

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
 from functools import cache
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from metisfl.extensions import Candidate
 from metisfl.extensions.loading import SELECTION, ExtensionError, described, load
@@ -24,6 +24,8 @@ class CustomSelection:
     """Selects with the user's class. Both methods raise ExtensionError."""
 
     spec: CustomSelectionSpec
+    rule_state: Callable[[], Mapping[str, Any]] = field(default=dict, compare=False)
+    """Returns the read-only state of the user's rule."""
 
     metric: ClassVar[str | None] = None
 
@@ -39,7 +41,7 @@ class CustomSelection:
             return []
 
         policy_class = load(SELECTION, self.spec)
-        policy = policy_class(self.spec.parameters, round, self.spec.seed)
+        policy = policy_class(self.spec.parameters, round, self.spec.seed, state=self.rule_state())
         began = time.monotonic()
         try:
             with watching_shared_state(type(policy), _log_once):

@@ -1,0 +1,98 @@
+"""Asks the user's rule which model and which values each learner gets. The state machine knows nothing of this.
+
+An instruction is never stored. It follows from the rule's state and the named models, which are committed with each
+version, so a restarted controller gives the same one. A learner says in its results which model it has used.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import lru_cache
+from pathlib import Path
+from typing import Any
+
+from metisfl.extensions import Weights
+from metisfl.extensions.instructions import instruction_for, instructs
+from metisfl.extensions.loading import AGGREGATION, ExtensionError, load
+from metisfl.logs import logger
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.spec.custom import CustomSpec
+from metisfl.wire.values import values_bytes
+from metisfl_controller.aggregation.changes import trainable_ranges
+from metisfl_controller.aggregation.kept_by_rule import models_view, state_view, stored_tensors
+from metisfl_controller.metrics import ControllerMetrics
+from metisfl_controller.rounds import messages as m
+from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.records import StateError, StoredVersion
+from metisfl_controller.state.store import Store
+
+
+def named_model_files(store: Store, version: int) -> dict[str, Path]:
+    return {name: store.path(model) for name, model in store.named_models.of(version).items()}
+
+
+class Instructions:
+    """Runs the method `instruct` of the user's rule on the event loop. Without one, all learners get the global model.
+
+    If the method fails, `handle` receives the event that ends the federation.
+    """
+
+    def __init__(
+        self,
+        spec: CustomSpec | None,
+        committed: CommittedState,
+        metrics: ControllerMetrics,
+        handle: Callable[[m.Event], None],
+    ) -> None:
+        self._spec = spec
+        self._class = None if spec is None else load(AGGREGATION, spec)
+        self._committed = committed
+        self._metrics = metrics
+        self._handle = handle
+        # Evaluators may be one version behind the learners.
+        self._kept_with = lru_cache(maxsize=2)(self._open)
+
+    def add_to(self, task: pb.Task, learner: str) -> bool:
+        """Add the learner's instruction to a task, and return whether the task can be sent."""
+        if task.kind not in (pb.TASK_KIND_TRAIN, pb.TASK_KIND_EVALUATE) or not (self._class and instructs(self._class)):
+            return True
+        instruction = self._ask(learner, task.model_version)
+        if instruction is None:
+            return False
+        task.instruction.CopyFrom(instruction)
+        self._metrics.sent(values_bytes(instruction.values))
+        return True
+
+    def model_of(self, learner: str, version: int) -> str | None:
+        """Return the name of a learner's model in a version. It is empty for the global model, and None if the rule
+        fails."""
+        if not self._committed.store.named_models.of(version):
+            return ""
+        instruction = self._ask(learner, version)
+        return None if instruction is None else instruction.model
+
+    def file_of(self, learner: str, version: StoredVersion) -> StoredVersion | None:
+        """Return a learner's own model in a version, or None if the rule fails."""
+        name = self.model_of(learner, version.version)
+        if name is None:
+            return None
+        return self._committed.store.named_models.of(version.version)[name] if name else version
+
+    def _ask(self, learner: str, version: int) -> pb.Instruction | None:
+        try:
+            if self._class is None or self._spec is None:
+                raise ExtensionError("it has named models, and the federation has no rule that assigns them")
+            return instruction_for(learner, self._class, self._spec, version, *self._kept_with(version))
+        except (ExtensionError, StateError) as error:
+            logger(__name__).error("no instruction for version %d: %s", version, error, extra={"learner": learner})
+            self._handle(m.AggregationFailed(f"version {version}: {error}"))
+            return None
+
+    def _open(self, version: int) -> tuple[Mapping[str, Any], Mapping[str, Weights]]:
+        """Return views of the rule's state and the named models of a version. Raises StateError."""
+        committed = self._committed
+        assert committed.uploads is not None
+        files = named_model_files(committed.store, version)
+        ranges = trainable_ranges(committed.uploads.model)
+        models = models_view(files, lambda name: stored_tensors(files[name]), ranges)
+        return state_view(committed.store.mapped_rule_state(version)), models
