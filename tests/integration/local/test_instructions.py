@@ -4,16 +4,21 @@ import json
 import os
 import shutil
 import signal
+import subprocess
+import sys
+from pathlib import Path
 
 import numpy as np
 import pytest
 from click.testing import CliRunner
+from sklearn.datasets import load_digits
 
 import metisfl
 from metisfl_cli.main import main
 from tests.support import instructed
 from tests.support.instructed import EXAMPLES, SITES, accuracy, as_matrix, federated_averaging
 from tests.support.local_runs import Starter, processes_of
+from tests.support.waiting import HANG_SECONDS
 
 GROUPS = {"cluster-0": (0, 2), "cluster-1": (1, 3)}
 HELD = """
@@ -24,6 +29,17 @@ class Held(learner.{}):
     def train(self, weights, task):
         hold(self.context.learner_id, task.round)
         return super().train(weights, task)
+"""
+PREDICTING = """
+import learner, numpy as np
+from metisfl_learner import NewExample, Predictor
+
+class Site(learner.DigitsLearner):
+    @classmethod
+    def create_predictor(cls, trained):
+        w, b = trained.weights["w"], trained.weights["b"]
+        read = lambda file: [NewExample(str(number), row) for number, row in enumerate(np.load(file))]
+        return Predictor(lambda batch: (batch @ w + b)[:, 0], read)
 """
 RULE = """
 from metisfl.extensions import Aggregation, Instruction
@@ -180,3 +196,25 @@ def test_each_site_ends_with_its_own_model_of_the_result(tmp_path, monkeypatch, 
         assert metisfl.read_model(f"out/named-models/site-{site}/model.safetensors")["weight"] == 4 * step
         if "command" in learner:
             assert (tmp_path / f"site-{site}.txt").read_text() == str(2.0 * step)
+
+
+@pytest.mark.slow
+def test_a_run_continues_from_its_archive_and_predicts_with_the_chosen_model(tmp_path, monkeypatch):
+    shutil.copytree(EXAMPLES / "clusters", tmp_path / "project")
+    monkeypatch.chdir(tmp_path / "project")
+    Path("predicting.py").write_text(PREDICTING)
+    run = ["run", "federation.yaml", "--set=learner.entrypoint=predicting:Site"]
+    for arguments in (
+        [*run, "--set=termination.maxRounds=2", "--output=../first"],
+        ["export", "../first", "-o", "../first.tar"],
+        [*run, "--set=termination.maxRounds=4", "--output=../second", "--from=../first.tar"],
+    ):
+        subprocess.run([sys.executable, "-m", "metisfl", *arguments], check=True, timeout=HANG_SECONDS)
+
+    x = load_digits().data[:40] / 16
+    np.save("../digits.npy", x)
+    for name, sites in GROUPS.items():
+        for result, rounds in (("../first.tar", 2), ("../second", 4)):
+            expected = np.c_[x, np.ones(len(x))] @ federated_averaging(sites, rounds)
+            predicted = metisfl.predict(result, "../digits.npy", model=name)
+            np.testing.assert_allclose(predicted.columns["prediction"], expected[:, 0], atol=1e-6)

@@ -115,8 +115,8 @@ def test_an_archive_that_was_cut_is_noticed_wherever_it_ends(tmp_path: Path) -> 
         pytest.param(lambda: b"\x50\x4b\x03\x04" + bytes(5000), "or not an archive", id="zip"),
         pytest.param(lambda: tar(("notes.txt", b"x" * 900)), "found 'notes.txt'", id="another tar"),
         pytest.param(
-            lambda: tar(("metisfl-archive.json", document(format=5))),
-            f"its format is 5, and this release, {__version__}, reads formats up to 4: use MetisFL 0.1, which wrote it",
+            lambda: tar(("metisfl-archive.json", document(format=6))),
+            f"its format is 6, and this release, {__version__}, reads formats up to 5: use MetisFL 0.1, which wrote it",
             id="newer format",
         ),
         pytest.param(lambda: tar(("metisfl-archive.json", b"{}")), "format: Field required", id="no format"),
