@@ -32,6 +32,9 @@ _LEAST_BATCHES = 8
 _MANY_ROWS = 5000
 """A learner with so many rows takes enough steps in one epoch."""
 
+_MANY_INPUTS = 200
+"""A classifier is linear if it has more input columns than this, and than rows."""
+
 
 @dataclass(frozen=True)
 class Template:
@@ -130,11 +133,14 @@ def for_table(
     _show_task(columns[drafted["target"]], is_chosen=task is not None)
 
     rows_per_learner = sum(rows) // (len(files) * division.learners)
+    inputs = sum(len(column.get("names", [name])) for name, column in columns.items()) - 1
+    is_linear = "values" in columns[drafted["target"]] and inputs > max(_MANY_INPUTS, sum(rows))
     replacements = {
         "  table: TABLE": table_yaml(drafted),
         "EPOCHS": "1" if rows_per_learner >= _MANY_ROWS else "2",
         "BATCH_SIZE": str(_batch_size(rows_per_learner)),
         "NEVER_NEGATIVE = False": f"NEVER_NEGATIVE = {is_never_negative}",
+        "LINEAR_CLASSIFIER = False": f"LINEAR_CLASSIFIER = {is_linear}",
         "held_out=0.2": f"held_out={division.held_out}",
         **_group_replacements(site_names(files), files, parameters, own_parameters, division.learners),
     }

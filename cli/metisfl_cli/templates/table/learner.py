@@ -12,6 +12,29 @@ from torch import nn
 from metisfl_learner.adapters.torch import TorchLearner
 
 NEVER_NEGATIVE = False  # Whether a numeric target is always 0 or more. No prediction is then negative.
+LINEAR_CLASSIFIER = False  # Whether there are too few rows for a network with so many inputs.
+
+
+class LinearClassifier(nn.Module):
+    """A logistic regression. Dropout regularises it as a ridge penalty would, but lets it become confident."""
+
+    def __init__(self, features, outputs):
+        super().__init__()
+        self.dropout = nn.Dropout(0.8)
+        self.linear = nn.Linear(len(features), outputs)
+        nn.init.zeros_(self.linear.weight)
+        nn.init.zeros_(self.linear.bias)
+        # The confidence grows over the rounds, so the best version is also the best calibrated one.
+        self.confidence = nn.Parameter(torch.zeros(1))
+
+    def forward(self, x):
+        x = self.dropout(2 * torch.asinh(x / 2))
+        # Adam moves each parameter equally fast, so these factors set how fast the weights, bias and confidence learn.
+        return 10 * self.linear(12 / self.linear.in_features * x) * torch.exp(5 * self.confidence)
+
+    def keep_plain(self):
+        self.dropout.p = 0
+        self.confidence.requires_grad_(False)
 
 
 class Network(nn.Module):
@@ -87,7 +110,7 @@ def build_model(table):
     if not table.features:
         raise ValueError("the model has no input; declare a column besides the target in spec.table")
     if table.classes:
-        return Network(table.features, len(table.classes))
+        return (LinearClassifier if LINEAR_CLASSIFIER else Network)(table.features, len(table.classes))
     mean, deviation = table.target_scale
     return Regression(table.features, mean, deviation)
 
@@ -116,7 +139,7 @@ class MyLearner(TorchLearner):
             context.warn("NegativeTargets", "the model cannot predict negative targets; set NEVER_NEGATIVE to False")
         # The fewer rows all sites have, the simpler the model has to stay.
         rows = max(1, len(table.train.y)) * max(1, context.partition.count)
-        weight_decay = (4 if table.classes else 0.6) / rows
+        weight_decay = 0 if LINEAR_CLASSIFIER else (4 if table.classes else 0.6) / rows
         scheduler = falling_rate
         # With differential privacy, only a plain network is trained.
         if getattr(context, "learners_add_noise", context.private_training):
