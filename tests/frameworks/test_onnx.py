@@ -102,15 +102,17 @@ def test_the_graph_pools_rare_values_and_counts_them(patients):
     declared["columns"] = [each | {"other": "b"} if each["name"] == "ward" else each for each in declared["columns"]]
     model = train_on_table(declared, 4)
     expected = model(inputs(patients.assign(ward=["a", "a", "b", "b"] * 50)))[:, 0]
-    _, probabilities, unknown = served(age=patients.age, weight=patients.weight, ward=["a", "a ", "b", "c"] * 50)
+    _, probabilities, unknown = served(age=patients.age, weight=patients.weight, ward=[" a", "a ", " b ", "c"] * 50)
     np.testing.assert_allclose(probabilities[:, 1], expected, atol=1e-6)
     assert unknown.tolist() == [0, 0, 0, 1] * 50
 
 
-def test_the_network_of_the_table_template_is_exported(patients):
+@pytest.mark.parametrize("name", ["Network", "LinearClassifier"])
+def test_the_model_of_the_table_template_is_exported(name, patients):
     shutil.copy(TEMPLATES / "table/learner.py", project())
+    edit("project/learner.py", "LINEAR_CLASSIFIER = False", f"LINEAR_CLASSIFIER = {name == 'LinearClassifier'}")
     torch.manual_seed(0)
-    model = runpy.run_path("project/learner.py")["Network"](["age", "weight", "ward=a", "ward=b"], 2)
+    model = runpy.run_path("project/learner.py")[name](["age", "weight", "ward=a", "ward=b"], 2)
     for parameter in model.requires_grad_(False).eval().parameters():
         parameter.normal_(0, 0.2)
     train(model, table=table(["no", "yes"]))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -61,7 +62,8 @@ def unchecked_draft(
 
     try:
         options = FileOptions().overridden_by(parameters)
-        return draft(file, target, options, note, with_person=with_person, with_codes=True, types=types)
+        show = partial(click.echo, err=True)
+        return draft(file, target, options, note, with_person=with_person, with_codes=True, types=types, progress=show)
     except TableError as error:
         raise click.ClickException(str(error)) from error
 

@@ -476,7 +476,11 @@ def _reading_options(settings: CodeCopy, given: Mapping[str, str], notify: Notif
     options = {name: value for name, value in merged.items() if name.startswith(PREFIX) and value}
     if options:
         notify(f"reading options: {shlex.join(f'{name}={value}' for name, value in options.items())}")
-    if own := [name for name in settings.own_reading_options if not is_replaced(name)]:
+    # A site converts its numbers to the declared unit, in which new rows are expected.
+    conversions = (f"{PREFIX}factor.", f"{PREFIX}offset.")
+    if own := [
+        name for name in settings.own_reading_options if not (is_replaced(name) or name.startswith(conversions))
+    ]:
         notify(f"note: the sites differ in {listed(own)}; if this file needs such an option, add -p NAME=VALUE")
     return options
 

@@ -155,8 +155,8 @@ def _spellings(column: ColumnSpec, options: FileOptions) -> dict[str, int]:
     index_of = matcher(declared, Notation(own=own, decimal=".", is_declared=False, shared=options.missing))
     texts = []
     for text in (*declared, *own.values, *own.missing, *options.missing, *MISSING):
-        texts += [text, text.lower(), text.upper(), text.capitalize(), text.title(), f"{text} "]
-        texts += [f"{text}.0", text.lstrip("0")]
+        texts += [text, text.lower(), text.upper(), text.capitalize(), text.title(), f"{text}.0", text.lstrip("0")]
+        texts += [text.strip(), f" {text}", f"{text} ", f" {text} "]
     return {text: index_of(text) for text in texts if index_of(text) != UNKNOWN}
 
 

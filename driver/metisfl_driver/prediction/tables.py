@@ -132,8 +132,9 @@ class TableReader:
                 rows, counts = clip(piece, tolerant)
                 clipped.update(counts)
                 unknown = {**piece.unknown, **unknown}
-                empty = [name for name in empty if name not in unknown and is_missing(rows.columns[name]).all()]
-                only_other = [column for column in only_other if _has_only_other(column, rows)]
+                reported = {*unknown, *piece.absent}
+                empty = [name for name in empty if name not in reported and is_missing(rows.columns[name]).all()]
+                only_other = [each for each in only_other if each.name not in reported and _has_only_other(each, rows)]
                 rows_read += len(rows.numbers)
                 derivation = Derivation(rows, recipe, clips=True)
                 invalid = invalid or derivation.replaced(names)

@@ -53,6 +53,9 @@ _MANY_PERSONS = 50
 _TEXT_WORDS = 4
 """A column with too many values for a category is free text if these have at least so many words on average."""
 
+_SLOW_COLUMNS = 3000
+"""More columns than this take several seconds to draft."""
+
 _NAMES_DATE = re.compile(r"(\b(date|day|time)|datetime|timestamp)$|^date\b")
 _LEAST_DATE = 20_000
 """A recent date is a larger number than this, whether it counts a spreadsheet's days or seconds, or is YYYYMMDD."""
@@ -107,13 +110,14 @@ def draft(
     with_person: bool = False,
     with_codes: bool = False,
     types: Mapping[str, ColumnType] | None = None,
+    progress: Callable[[str], None] = lambda text: None,
 ) -> Draft:
     """Return a declaration of the file's columns.
 
     `note` receives what the user should check. With `with_person`, an identifier that repeats becomes `person`. `types`
     are those that are already decided, by the `comparable` names of their columns. With `with_codes`, numbers that are
     codes become categories, and a category can have more values than a declaration allows, of which the caller keeps
-    the common ones. Raises TableError.
+    the common ones. `progress` is told if the draft will take long. Raises TableError.
     """
     types = types or {}
 
@@ -123,6 +127,8 @@ def draft(
     with naming(str(file)):
         request = ReaderArguments(headings=[], options=options, check=_check_width, log=log, warn=logged(log))
         sheet = examples_of(file, request, values=[])
+        if len(sheet.columns) > _SLOW_COLUMNS:
+            progress(f"examining the {len(sheet.columns):,} columns of {file}, which can take a minute")
         column_options = _column_options(sheet.headings, options)
         positions = positions_of(column_options, sheet.headings)
         names = [column.name for column in column_options]

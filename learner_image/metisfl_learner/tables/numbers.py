@@ -28,6 +28,9 @@ LARGEST = 1e24
 """The largest accepted number. Sums of squares of larger ones do not fit into the statistics."""
 
 _SAMPLE_ROWS = 1000
+_SAMPLE_COLUMNS = 100
+"""So many columns are searched together, because Arrow compiles a regular expression anew for each search."""
+
 _AMBIGUOUS = r"^[-+]?[1-9]\d{0,2}[.,]\d{3}$"
 _DATE = re.compile(r"\d{4}-\d\d-\d\d([ T].*)?|\d\d?[./]\d\d?[./]\d{2,4}|\d\d?:\d\d(:\d\d)?")
 _SPACES = " '’\u00a0\u202f\u2009"
@@ -59,10 +62,15 @@ def decimal_mark(columns: Sequence[Cells]) -> str | None:
     numbers."""
     for start in range(0, len(columns[0].texts) if columns else 0, _SAMPLE_ROWS):
         votes = dict.fromkeys(".,", 0)
-        for cells in columns:
-            if cells.numbers is not None and not np.isnan(cells.numbers[start : start + _SAMPLE_ROWS]).any():
-                continue  # Stored numbers have no mark.
-            texts = pc.utf8_trim_whitespace(cells.texts.slice(start, _SAMPLE_ROWS))
+        samples = [
+            cells.texts.slice(start, _SAMPLE_ROWS).cast(pa.large_string())
+            for cells in columns
+            # Stored numbers have no mark.
+            if cells.numbers is None or np.isnan(cells.numbers[start : start + _SAMPLE_ROWS]).any()
+        ]
+        chunks = [chunk for sample in samples for chunk in getattr(sample, "chunks", [sample])]
+        for first in range(0, len(chunks), _SAMPLE_COLUMNS):
+            texts = pc.utf8_trim_whitespace(pa.concat_arrays(chunks[first : first + _SAMPLE_COLUMNS]))
             texts = texts.filter(pc.or_(pc.match_substring(texts, "."), pc.match_substring(texts, ",")))
             fits_point, fits_comma = (_matches(texts, _pattern(mark)) for mark in ".,")
             votes["."] += int((fits_point & ~fits_comma).sum())

@@ -64,6 +64,9 @@ class TableRows:
     unknown: Mapping[str, str] = field(default_factory=dict)
     """The first undeclared value of each `lenient` category that has one."""
 
+    absent: Collection[str] = ()
+    """The names of the optional columns that the file lacks. Reading has logged them."""
+
     def partition(self, index: int, count: int) -> TableRows:
         """Return one of `count` disjoint parts. A row stays in its part when others change, as do all rows of a
         person."""
@@ -237,6 +240,7 @@ class _RowReader:
             float32=[name for name, cells in numeric.items() if name in as_written and _is_float32(cells)],
             unused=_unused_columns(sheet, used) if self.keep_unused else (),
             unknown=unknown,
+            absent=list(absent),
         )
 
     def _with_one_decimal_mark(self, sheet: Sheet, numeric: Mapping[str, Cells]) -> Sheet:

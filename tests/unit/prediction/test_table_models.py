@@ -106,6 +106,23 @@ def test_an_option_of_one_site_is_named_and_not_applied(patients):
     assert "the sites differ in table.separator" in result.stderr
 
 
+def test_the_conversion_of_one_site_is_not_named(patients):
+    groups = [{"name": "a", "parameters": {"table.factor.age": "1/12", "table.offset.age": "1"}}, {"name": "b"}]
+    classifier(["no", "yes"], learnerGroups=groups)
+    assert command("predict", "run", "new.csv", "-o", "out.csv").stderr == "using run/model.safetensors\n"
+
+
+def test_optional_columns_that_the_file_lacks_get_one_warning(patients):
+    declared = table()
+    additions = {"weight": {"optional": True}, "ward": {"optional": True, "other": "b"}}
+    declared["columns"] = [each | additions.get(each["name"], {}) for each in declared["columns"]]
+    project()
+    train(network(1), table=declared)
+    patients.drop(columns=["weight", "ward"]).to_csv("new.csv", index=False)
+    _, warning = command("predict", "run", "new.csv", "-o", "out.csv").stderr.splitlines()
+    assert warning == "warning: new.csv: it lacks these optional columns: 'weight', 'ward'"
+
+
 def test_a_category_with_only_unknown_values_is_named_although_they_are_pooled(patients):
     declared = table(["no", "yes"])
     declared["columns"] = [each | {"other": "b"} if each["name"] == "ward" else each for each in declared["columns"]]

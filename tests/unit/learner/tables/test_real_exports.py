@@ -185,6 +185,20 @@ def test_one_entry_declares_the_numbers_of_a_wide_table(tmp_path):
     assert read(tmp_path / "a.csv", [GENES]) == genes.to_dict("list")
 
 
+@pytest.mark.parametrize(
+    ("rows", "labels", "is_linear"), [(60, ["a", "b"], True), (300, ["a", "b"], False), (60, [0.5, 1.5], False)]
+)
+def test_a_classifier_with_more_columns_than_rows_is_linear(rows, labels, is_linear, tmp_path):
+    genes = pd.DataFrame(np.random.default_rng(0).normal(size=(rows, 250))).add_prefix("g")
+    created(tmp_path, a=genes.assign(y=labels * (rows // 2)))
+    assert f"LINEAR_CLASSIFIER = {is_linear}" in (tmp_path / "project/learner.py").read_text()
+
+
+def test_new_announces_a_long_draft(tmp_path, monkeypatch):
+    monkeypatch.setattr("metisfl_learner.tables.draft._SLOW_COLUMNS", 1)
+    assert created(tmp_path, a=site(0))[1] == ["examining the 2 columns of a.csv, which can take a minute"]
+
+
 def test_a_row_that_equals_a_sum_in_two_of_many_columns_is_no_total(tmp_path):
     genes = pd.DataFrame(np.random.default_rng(0).normal(size=(9, 600)).round(2), columns=GENES["names"])
     genes["g0"] = genes["g1"] = [1] * 8 + [8]
