@@ -14,6 +14,8 @@ if sys.argv[:1] == ["-m"]:
     # A DataLoader forks its workers while gRPC is in use. gRPC's own handling of forks, which they do not need, ends
     # some of them with "Check failed" (github.com/grpc/grpc/issues/32992). It is read when grpc is imported.
     os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "false")
+    # gRPC would print a line for each failed handshake while a controller restarts. The session reports an outage once.
+    os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
 
     from metisfl.host.first_process import end_on_sigterm
 

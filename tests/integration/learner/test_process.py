@@ -6,14 +6,18 @@ import asyncio
 import json
 import signal
 import time
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
+from uuid import uuid4
 
 import grpc
 import numpy as np
 import pytest
 
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl_driver.local.folder.certificates import CertificateFolder
+from tests.support.waiting import HANG_SECONDS
 
 LEARNER = """
 import numpy as np
@@ -264,6 +268,29 @@ async def test_unreachable_controller(controller: Any, launch: Any) -> None:
     status, output = await process.finish()
     assert status == 6
     assert "could not be reached" in output
+
+
+async def test_failed_handshakes_cause_one_warning(launch: Any, tmp_path: Path) -> None:
+    """A coordinator's service answers in this way while it restarts a study."""
+    refused: asyncio.Queue[None] = asyncio.Queue()
+
+    async def refuse(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.read(1 << 16)
+        writer.write(b"\x15\x03\x03\x00\x02\x02\x70")  # the alert unrecognized_name
+        writer.close()
+        refused.put_nowait(None)
+
+    certificates = CertificateFolder(tmp_path / "tls")
+    certificates.prepare(str(uuid4()), ["silo"], datetime.now(UTC))
+    tls = {"METISFL_TLS_DIR": str(certificates.learners("silo")), "METISFL_STATE_DIR": str(tmp_path / "state")}
+    async with await asyncio.start_server(refuse, "127.0.0.1", 0) as server, asyncio.timeout(HANG_SECONDS):
+        process = launch(f"127.0.0.1:{server.sockets[0].getsockname()[1]}", "mine:Mine", learner(), **tls)
+        for _ in range(4):
+            await refused.get()
+        process.process.terminate()
+        _, output = await process.finish()
+    (line,) = (line for line in output.splitlines() if "handshake failed" in line.lower())
+    assert "not connected" in line
 
 
 async def test_learner_that_starts_before_its_controller(controller: Any, launch: Any) -> None:
