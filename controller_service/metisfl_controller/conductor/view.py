@@ -438,7 +438,7 @@ def _absent_sites(conductor: Conductor) -> dict[str, datetime]:
     return {
         name: datetime.fromtimestamp(member.away_since, UTC)
         for name, member in members.items()
-        if member.is_away and not member.has_left and plan.is_site(name)
+        if member.is_away and plan.is_site(name)
     }
 
 

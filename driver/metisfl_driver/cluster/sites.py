@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from metisfl.api import EvaluationDocument, FederationDocument
+from metisfl.api.documents import LearnerState
 from metisfl.display.formatting import number, state_name
 from metisfl.text import listed
 from metisfl.wire.limits import GLOBAL_MODEL
@@ -14,6 +15,7 @@ NOTHING = (
     "no learner's own metrics are known yet: none has evaluated a version, or all keep their metrics to themselves"
 )
 _COUNTS = {"usable_rows", "train_examples", "test_examples", "partitions"}
+_DECISIONS = (LearnerState.PAUSED, LearnerState.DECLINED, LearnerState.LEFT)
 
 
 def site_results(document: FederationDocument, evaluations: Sequence[EvaluationDocument]) -> list[str]:
@@ -70,7 +72,12 @@ def sites_as_json(document: FederationDocument, evaluations: Sequence[Evaluation
 
 def absences(document: FederationDocument) -> str:
     """Name the sites that are away, each with its time, and those that have not joined; empty if there are none."""
-    away = [f"{name} since {since:%Y-%m-%d %H:%M} UTC" for name, since in sorted(document.absent_since.items())]
+    learners = (*document.learners, *document.evaluators)
+    why = {each.id: f" ({state_name(each)})" for each in learners if each.state in _DECISIONS}
+    away = [
+        f"{name} since {since:%Y-%m-%d %H:%M} UTC{why.get(name, '')}"
+        for name, since in sorted(document.absent_since.items())
+    ]
     not_joined = () if document.state.final else document.not_joined
     return ", ".join([*away, *(f"{group} (not yet joined)" for group in not_joined)])
 

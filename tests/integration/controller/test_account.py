@@ -137,6 +137,11 @@ async def test_after_a_restart_only_a_new_site_has_not_yet_joined(tmp_path):
     again = await after_restart(tmp_path, federation(2, 100_000, learnerGroups=groups))
     assert again["absentSince"] == status["absentSince"]
 
+    with closing(sqlite3.connect(tmp_path / "state" / "history.sqlite")) as database, database:
+        database.execute("UPDATE members SET has_left = 1")
+    departed = await after_restart(tmp_path, federation(2, 100_000, learnerGroups=groups))
+    assert absences(FederationDocument.model_validate(departed)) == f"site-0 {since} (left), new (not yet joined)"
+
 
 async def test_an_invited_site_counts_for_the_quorum_from_the_time_when_it_joins(tmp_path):
     async def until(addresses, condition):
