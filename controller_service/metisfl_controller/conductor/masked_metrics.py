@@ -7,7 +7,7 @@ itself is like those of analyses. `rounds.evaluation.masked` decides what is in 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Mapping, Set
+from collections.abc import Collection, Iterator, Mapping, Set
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Protocol, TypeVar
@@ -33,7 +33,13 @@ from metisfl_controller.conductor.tables.sums.streams import SumStream, SumStrea
 from metisfl_controller.conductor.tables.table_work import TableWork
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.progress import Progress
-from metisfl_controller.rounds.evaluation.masked import REMOVED_SITE, TotalChoice, choose_total, choose_voters
+from metisfl_controller.rounds.evaluation.masked import (
+    REMOVED_SITE,
+    TotalChoice,
+    candidates_for_earlier_sites,
+    choose_total,
+    choose_voters,
+)
 from metisfl_controller.rounds.machine import Machine
 from metisfl_controller.rounds.phases import Phase
 from metisfl_controller.rounds.training.masked.key_exchange import STEP_SECONDS
@@ -183,7 +189,9 @@ class MaskedMetrics:
         plan = self._machine.plan
         failures = _Failures()
         earlier_sites: Set[str] = frozenset()
-        for _ in range(_MAX_ATTEMPTS):
+        candidates: Iterator[Set[str]] | None = None
+        attempts = 0
+        while attempts < _MAX_ATTEMPTS:
             present = await self._present(held, failures)
             choice = choose_total(
                 version,
@@ -198,16 +206,16 @@ class MaskedMetrics:
             if (metrics := await self._add_up(version, choice.sites, choice.question, failures)) is not None:
                 return choice, metrics
             if refusals := failures.earlier_studies:
-                # The sites do not name that study's sites, but the ones that remember it may be all of them.
                 refusing = {site for site in refusals if refusals[site] == KEEPS_TO_EARLIER_SITES}
-                if not earlier_sites and self._least <= len(refusing) < len(choice.sites):
-                    earlier_sites = refusing
+                candidates = candidates or candidates_for_earlier_sites(refusing, choice.sites, least=self._least)
+                if earlier_sites := next(candidates, frozenset()):
                     continue
                 if refusing:
                     choice.gaps = {"": _NEEDS_EARLIER_SITES}
                 elif not is_untrained(version, initial_model_is_given=plan.initial_model_is_given):
                     choice.gaps[""] = _TOTALLED_BEFORE.format(version)
                 return replace(choice, question=None), {}
+            attempts += 1
 
         if failures.problem and (failures.refusing or not choice.absent):  # An absence has its own warning.
             choice.gaps[""] = f"the masked metrics of version {version} could not be added up: {failures.problem}"

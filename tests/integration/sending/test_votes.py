@@ -11,6 +11,7 @@ from sklearn.datasets import make_classification
 from sklearn.metrics import log_loss
 
 from metisfl.secure_aggregation.roster import alias_of
+from metisfl.sites.record import Record
 from metisfl_controller.conductor.tables.sums.attempt import MaskedAttempt
 from metisfl_learner import Evaluation, Learner, TrainingResult
 from metisfl_learner.privacy.metric_totals import MetricTotals
@@ -164,6 +165,19 @@ async def test_two_studies_of_one_model_reveal_no_score_of_a_site(tmp_path, open
         assert (key, "invite those sites" in message) == (("PooledMetricsIncomplete", ""), True)
     else:
         assert metrics["loss"] == pytest.approx({v: loss(v + version, *range(first)) for v in range(7)})
+
+
+@pytest.mark.parametrize("unaware", [[3], [2, 3]])
+async def test_a_second_study_has_metrics_with_a_new_site_and_with_those_that_missed_the_model(
+    tmp_path, opened, unaware
+):
+    await run(tmp_path, [VOTING] * 4, rounds=2)
+    for site in unaware:
+        Record(tmp_path / str(site) / "records").totals_file.unlink()
+    _, metrics = await second_study(tmp_path, 5, weight=1)
+
+    assert metrics["loss"] == pytest.approx({v: loss(v + 2, 0, 1, 2, 3) for v in range(7)})
+    assert recoverable_sites(opened) == []
 
 
 async def test_a_site_does_not_name_the_sites_of_an_earlier_study(tmp_path, monkeypatch):

@@ -7,8 +7,9 @@ values. All totals therefore cover exactly the sites of the first one.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping, Set
+from collections.abc import Callable, Collection, Iterator, Mapping, Set
 from dataclasses import dataclass, field
+from itertools import combinations, islice
 
 from metisfl.secure_aggregation.roster import alias_of
 from metisfl.text import listed, plural
@@ -24,6 +25,8 @@ _LATE = (
     "study whose model this one starts from; without selection.minLearners, the first evaluation waits for all groups"
 )
 _WITHHELD = "its held-out examples are not in the masked metrics; see maskedMetrics and minExamples in its policy"
+_MAX_CANDIDATES = 16
+"""Each costs a refused question for every version. This many cover four sites that do not know the model."""
 
 
 class TotalWait:
@@ -103,6 +106,17 @@ def choose_total(
     if sizes:
         choice.question = MetricsQuestion(version, sorted(first_sites), sizes)
     return choice
+
+
+def candidates_for_earlier_sites(refusing: Set[str], asked: Set[str], *, least: int) -> Iterator[Set[str]]:
+    """Return the sets that may be the sites of the study whose model this one starts from, the smallest first.
+
+    The sites that are `refusing` a total over all of `asked` belong to them, but do not name the others. One that was
+    absent at that study's end does not know the model, and so answers like a new site.
+    """
+    others = sorted(asked - refusing) if refusing else []
+    sizes = range(max(0, least - len(refusing)), len(others))
+    return islice(({*refusing, *more} for size in sizes for more in combinations(others, size)), _MAX_CANDIDATES)
 
 
 def choose_voters(
