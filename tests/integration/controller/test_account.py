@@ -182,7 +182,7 @@ async def test_a_first_group_that_has_not_joined_still_counts_for_the_quorum(tmp
 
     async def status_when(addresses, condition):
         async with asyncio.timeout(HANG_SECONDS):
-            while not condition(status := (await get(addresses, "/v1/federation")).json()):
+            while not condition(status := (await get(addresses, "/v1/federation")).json()):  # noqa: ASYNC110
                 await asyncio.sleep(0.05)
         return status
 
