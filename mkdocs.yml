@@ -36,6 +36,8 @@ nav:
       - Concepts: start/concepts.md
       - On one machine: start/local.md
       - On Kubernetes: start/kubernetes.md
+      - On kind: start/kind.md
+      - Dashboards: start/dashboards.md
       - Tutorial: start/tutorial.md
       - Tutorial for a consortium: start/consortium.md
       - Coming from other tools: start/migrating.md
@@ -82,7 +84,7 @@ nav:
       - Confinement: operations/confinement.md
       - Deciding on studies: operations/stewards.md
       - Delivering models and metrics: operations/output.md
-      - Troubleshooting and monitoring: operations/alerts.md
+      - Troubleshooting: operations/alerts.md
       - Upgrading: operations/upgrading.md
   - Measurements:
       - Benchmarks: measurements/benchmarks.md
@@ -96,6 +98,7 @@ nav:
       - Federation: reference/api.md
       - A site's files: reference/site.md
       - Features that work together: reference/compatibility.md
+      - Supported platforms: reference/platforms.md
       - Python API: reference/python-api.md
       - REST API: reference/rest.md
       - Settings and exit statuses: reference/settings.md

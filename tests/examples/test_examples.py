@@ -45,12 +45,17 @@ def shell(script, folder, variables):
 def test_every_example_is_in_the_index_and_names_its_extras():
     folders = {folder.name for folder in (ROOT / "examples").iterdir() if folder.is_dir()}
     assert set(re.findall(r"\(([\w-]+)/README.md\)", (ROOT / "examples" / "README.md").read_text())) == folders
-    assert folders - {name for *_, name in RECIPES} == {"monthly", "platforms"}  # These only have manifests.
+    assert folders - {name for *_, name in RECIPES} == {
+        "monitoring",
+        "monthly",
+        "platforms",
+    }  # These only have manifests.
 
 
 def test_the_guide_for_users_of_flower_shows_the_commands_of_the_example():
-    (recipe,) = recipes(ROOT / "docs" / "start" / "migrating.md")
-    assert (*recipe, "frameworks") in RECIPES
+    ((extras, commands),) = recipes(ROOT / "docs" / "start" / "migrating.md")
+    of_example = tuple(command for command in commands if "examples/" in command)
+    assert (extras, of_example, "frameworks") in RECIPES
 
 
 @pytest.mark.parametrize(

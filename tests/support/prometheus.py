@@ -59,7 +59,7 @@ class Prometheus:
 def prometheus(folder: Path, scrapes: Iterable[tuple[float, str, Mapping[str, str]]]) -> Iterator[Prometheus]:
     """A server on loopback with recorded scrapes, so that a test need not last as long as they did. Each has its time,
     the target's answer, and the target's labels."""
-    program, lines = require("prometheus"), []
+    lines = []
     for time, text, target in scrapes:
         for sample in (each for family in text_string_to_metric_families(text) for each in family.samples):
             labels = ",".join(f"{name}={json.dumps(value)}" for name, value in {**sample.labels, **target}.items())
@@ -67,9 +67,16 @@ def prometheus(folder: Path, scrapes: Iterable[tuple[float, str, Mapping[str, st
     (folder / "scrapes.txt").write_text("".join([*lines, "# EOF\n"]))
     backfill = [require("promtool"), "tsdb", "create-blocks-from", "openmetrics", "scrapes.txt", "series"]
     subprocess.run(backfill, cwd=folder, check=True, timeout=HANG_SECONDS)
-    (folder / "prometheus.yaml").write_text("{}")
+    with running(folder, {}) as server:
+        yield server
+
+
+@contextmanager
+def running(folder: Path, configuration: Mapping[str, Any]) -> Iterator[Prometheus]:
+    """A server on loopback with this configuration."""
+    (folder / "prometheus.yaml").write_text(json.dumps(configuration))
     address = f"127.0.0.1:{free_ports(1)[0]}"
-    command = [program, f"--config.file={folder / 'prometheus.yaml'}", f"--web.listen-address={address}"]
+    command = [require("prometheus"), f"--config.file={folder / 'prometheus.yaml'}", f"--web.listen-address={address}"]
     with (folder / "prometheus.log").open("wb") as log:
         process = subprocess.Popen([*command, f"--storage.tsdb.path={folder / 'series'}"], stdout=log, stderr=log)
     try:

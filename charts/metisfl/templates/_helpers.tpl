@@ -17,6 +17,20 @@
 {{- if and .Values.rbac.create (not .Values.namespaces) }}true{{ end -}}
 {{- end -}}
 
+{{/*
+Refuses a value whose type of Prometheus Operator the cluster lacks. Arguments: the chart's context, the type and the value.
+Without a cluster, as in `helm template`, the lookup finds nothing.
+*/}}
+{{- define "metisfl.requireType" -}}
+{{- $chart := index . 0 -}}
+{{- $isServed := $chart.Capabilities.APIVersions.Has (print "monitoring.coreos.com/v1/" (index . 1)) -}}
+{{- if and (not $isServed) (include "metisfl.mayLookUp" $chart) -}}
+{{- if lookup "v1" "Namespace" "" "kube-system" -}}
+{{- fail (printf "%s needs Prometheus Operator, and this cluster has no type %s. Install it first, or configure a plain Prometheus instead (docs/start/dashboards.md)" (index . 2) (index . 1)) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
 {{/* Peers that may reach controllers' REST port and the operator's metrics, as JSON: Prometheus, httpFrom, and the API server's proxy. */}}
 {{- define "metisfl.httpFrom" -}}
 {{- $peers := .Values.networkPolicies.httpFrom | default list -}}

@@ -1,4 +1,5 @@
 {{- if .Values.metrics.monitor.enabled }}
+{{- include "metisfl.requireType" (list . .Values.metrics.monitor.kind "metrics.monitor.enabled") }}
 {{- $name := include "metisfl.name" . }}
 {{- $pods := eq .Values.metrics.monitor.kind "PodMonitor" }}
 {{- $endpoints := ternary "podMetricsEndpoints" "endpoints" $pods }}

@@ -1,4 +1,5 @@
 {{- if .Values.rules.enabled }}
+{{- include "metisfl.requireType" (list . "PrometheusRule" "rules.enabled") }}
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:

@@ -103,7 +103,8 @@ def run(script: str, environment: dict[str, str], folder: Path) -> str:
 def test_the_manual_leads_from_images_to_a_model(
     not_installed: None, images: object, environment: dict[str, str], folder: Path
 ) -> None:
-    run(commands("docs/start/install.md", "In a local cluster"), environment, folder)
+    run(commands("docs/start/kind.md", "Install the operator"), environment, folder)
+    run(commands("docs/start/kind.md", "Train"), environment, folder)
     run(commands("docs/start/kubernetes.md", "Run an example"), environment, folder)
     assert load_file(folder / "model.safetensors")
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 import shutil
+import subprocess
 from pathlib import Path
 from typing import Any
 
@@ -11,7 +13,7 @@ from helm_python import Chart, Config
 from helm_python.errors import HelmError
 
 from metisfl import __version__
-from tests.integration.operator.control_plane import CRDS
+from tests.integration.operator.control_plane import BINARIES, CRDS
 from tests.support.waiting import eventually
 
 ROOT = Path(__file__).parents[3]
@@ -108,6 +110,21 @@ def define(server: Any, kind: str, plural: str) -> None:
     server.request("POST", CRDS, {"metadata": {"name": f"{plural}.monitoring.coreos.com"}, "spec": spec})
     established = f"{CRDS}/{plural}.monitoring.coreos.com"
     eventually(lambda: "InitialNamesAccepted" in str(server.request("GET", established)), f"{plural} are served")
+
+
+def test_the_chart_says_that_monitors_need_prometheus_operator(helm: Config, namespace: Any) -> None:
+    values = {"crds": {"enabled": False}, "metrics": {"monitor": {"enabled": True, "kind": "ServiceMonitor"}}}
+    with pytest.raises(HelmError, match=r"metrics\.monitor\.enabled needs Prometheus Operator.*dashboards\.md"):
+        helm.install(ROOT / "charts" / "metisfl", "metisfl", values, namespace=namespace.name)
+
+
+def test_kustomize_replaces_all_three_images() -> None:
+    overlay = ROOT / "examples" / "platforms" / "kustomize"
+    if not (BINARIES / "kubectl").exists():
+        pytest.skip("run `make apiserver` for kubectl")
+    text = subprocess.check_output([BINARIES / "kubectl", "kustomize", overlay], text=True)
+    images = set(re.findall(r"(?:image|value): (\S+/metisfl-\S+)", text))
+    assert images == {f"registry.example/team/metisfl-{role}:VERSION" for role in ("operator", "controller", "learner")}
 
 
 def test_the_chart_finds_what_prometheus_selects(helm: Config, namespace: Any) -> None:

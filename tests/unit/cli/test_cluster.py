@@ -14,6 +14,7 @@ import pytest
 import yaml
 from click.testing import Result
 
+from metisfl import __version__
 from metisfl.api import FederationDocument, FederationState, LearnerDocument, MetricValue, WarningDocument
 from metisfl.api.rounds import PAGE
 from metisfl.federation import names
@@ -713,7 +714,11 @@ def test_install_prints_what_the_chart_would_make(metisfl: Metisfl) -> None:
     assert {"name": "METISFL_LEARNER_IMAGE", "value": "r/learner:1"} in container["env"]
     subjects = [s["namespace"] for o in objects for s in o.get("subjects", [])]
     assert set(subjects) == {"fl"}
-    assert "CustomResourceDefinition" not in metisfl("install", "--without-crd").output
+    output = metisfl("install", "--without-crd", "--registry", "r/team/", "--learner-image", "r/learner:1").output
+    assert "CustomResourceDefinition" not in output
+    assert "localhost/" not in output
+    assert f"image: r/team/metisfl-operator:{__version__}" in output
+    assert "value: r/learner:1" in output
 
 
 def test_objects_are_named_as_the_operator_names_them() -> None:
