@@ -60,7 +60,6 @@ nav:
       - Protocols: training/protocols.md
       - Local training and aggregation: training/aggregation.md
       - Evaluation: training/evaluation.md
-      - Robust aggregation: training/robustness.md
       - Slow network links: training/slow-lines.md
       - Aggregators: training/topologies.md
       - Simulation: training/simulation.md
@@ -80,7 +79,6 @@ nav:
       - Changes and backups: operations/changes.md
       - External sites: operations/sites.md
       - Offers: operations/offers.md
-      - The coordinator's service: operations/coordinator-service.md
       - Confinement: operations/confinement.md
       - Deciding on studies: operations/stewards.md
       - Delivering models and metrics: operations/output.md
@@ -88,7 +86,6 @@ nav:
       - Upgrading: operations/upgrading.md
   - Measurements:
       - Benchmarks: measurements/benchmarks.md
-      - Speed and exactness: measurements/speed.md
       - Accuracy: measurements/accuracy.md
       - Cost of privacy: measurements/cost-of-privacy.md
   - Internals:

@@ -1,4 +1,4 @@
-"""The time to predict one row from Python, for docs/measurements/speed.md.
+"""The time to predict one row from Python, for docs/measurements/benchmarks.md.
 
 python -m benchmarks.experiments.single_rows RUN TABLE.csv
 """

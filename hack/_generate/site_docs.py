@@ -38,7 +38,8 @@ _COORDINATOR = """\
 ## Coordinator settings
 
 These are the fields in the `spec` of `coordinator.yaml`, for
-[the coordinator's service](../operations/coordinator-service.md). Files are relative to its folder.
+[the coordinator's service](../operations/offers.md#the-coordinators-service).
+Files are relative to its folder.
 """
 
 

@@ -1,4 +1,4 @@
-"""The coordinator's service, which runs all studies behind one port (docs/operations/coordinator-service.md).
+"""The coordinator's service, which runs all studies behind one port (docs/operations/offers.md).
 
 It is a supervisor and a router. Each study is a `metisfl run` with its own controller, and is offered by `metisfl
 offer`. The parts that a site's service needs too are in `metisfl_site.offers.daemon`.

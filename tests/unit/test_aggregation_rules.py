@@ -13,7 +13,7 @@ from metisfl.spec.structural import structural_schema
 
 ROOT = Path(__file__).parents[2]
 FIELDS = structural_schema(AggregationSpec)["properties"]
-PAGES = ("docs/training/aggregation.md", "docs/training/robustness.md")
+PAGES = ("docs/training/aggregation.md",)
 
 every_rule = pytest.mark.parametrize("rule", AggregationRule)
 

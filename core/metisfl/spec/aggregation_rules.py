@@ -1,8 +1,8 @@
 """The aggregation rules, and what validation needs to know about them: one row for each rule, without defaults.
 
 To add a rule, add its name and its row here, its parameters to `metisfl.spec.aggregation`, its class to
-`metisfl_controller.aggregation.rules`, and a row to the table in docs/training/aggregation.md or
-docs/training/robustness.md. tests/unit/test_aggregation_rules.py names missing parts.
+`metisfl_controller.aggregation.rules`, and a row to the table in docs/training/aggregation.md.
+tests/unit/test_aggregation_rules.py names missing parts.
 """
 
 from __future__ import annotations
