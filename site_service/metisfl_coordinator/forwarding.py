@@ -21,7 +21,7 @@ _CLOSING_SECONDS = 5
 class _Pipe:
     def __init__(self) -> None:
         self.output, self.input = os.pipe()
-        self.held_bytes = 0
+        self.buffered_bytes = 0
         self.is_large = False
         if sys.platform == "linux":
             with suppress(OSError):
@@ -83,7 +83,7 @@ class _Direction:
         try:
             self._pipe = pipe = self._spare.pop() if self._spare else _Pipe()
             received = _splice(self._source.fileno(), pipe.input, _PIPE_BYTES)
-            pipe.held_bytes = received or 0
+            pipe.buffered_bytes = received or 0
             if not self._drain(pipe):
                 self._loop.remove_reader(self._source.fileno())
                 self._loop.add_writer(self._target.fileno(), self._write, pipe)
@@ -102,9 +102,9 @@ class _Direction:
 
     def _drain(self, pipe: _Pipe) -> bool:
         """Send what the target takes, and give the pipe back if it is then empty. Returns whether it is."""
-        if pipe.held_bytes:
-            pipe.held_bytes -= _splice(pipe.output, self._target.fileno(), pipe.held_bytes) or 0
-        if pipe.held_bytes:
+        if pipe.buffered_bytes:
+            pipe.buffered_bytes -= _splice(pipe.output, self._target.fileno(), pipe.buffered_bytes) or 0
+        if pipe.buffered_bytes:
             return False
         self._pipe = None
         if pipe.is_large and len(self._spare) < _SPARE_PIPES:

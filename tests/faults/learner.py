@@ -123,8 +123,8 @@ class _JournalledTracker(TaskTracker):
             self.journal.write("asked", task.task_id, round=task.round, seed=task.training.seed)
         if task.kind == pb.TASK_KIND_MERGE:
             self.journal.write("merging", task.task_id)
-        if task.continues in self.held:
-            report = self.held[task.continues].report
+        if task.continues in self.kept:
+            report = self.kept[task.continues].report
             self.journal.write("trained", task.task_id, examples=report.examples, batches=report.batches)
         return super().receive(task)
 

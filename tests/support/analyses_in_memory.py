@@ -43,8 +43,8 @@ def analysis_of(frame, min_count=11, masked=True, propensity=None, curves=None, 
 
 def run(frame, min_count=11, masked=True, restarts=False, log=None, min_sites=1, consenting=(), earlier=False, **entry):
     """The column `site` divides the rows. `restarts`: all objects and caches are new in each step. `log`: a list that
-    gets each question with its totals. `min_sites`: as in `Course`. `consenting`: indices of sites. `earlier`: the
-    sites lack the capabilities ModelReports and ModelCells."""
+    gets each question with its totals. `min_sites`: as in `AnalysisRunner`. `consenting`: indices of sites. `earlier`:
+    the sites lack the capabilities ModelReports and ModelCells."""
     analysis = analysis_of(frame, min_count, masked, **entry)
     parts = [part for _, part in frame.groupby("site")] if "site" in frame else [frame]
     sites = [rows_of(part, analysis.columns) for part in parts]

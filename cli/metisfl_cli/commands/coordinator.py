@@ -315,7 +315,7 @@ def _status(study: StudyFolder, request: Request, connections: httpx.Client, *, 
             how = "has not joined" if site in found.not_joined else "has been absent"
             remarks.append(f"{site} {how} since {since:%Y-%m-%d %H:%M} UTC")
     remarks += [f"{site} has declined" for site in found.declined]
-    remarks += [f"{site} has left" for site in found.left]
+    remarks += [f"{site} has left ({since:%Y-%m-%d})" for site, since in found.left.items()]
     for learner in (*document.learners, *document.evaluators) if document else ():
         if learner.state in (LearnerState.FAILED, LearnerState.REFUSED):
             remarks.append(f"{learner.id} is in the state {learner.state}, see `metisfl describe`")

@@ -12,7 +12,7 @@ from metisfl.display.formatting import size
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import Federation
 from metisfl.text import plural
-from metisfl_analyses.course import Course
+from metisfl_analyses.runner import AnalysisRunner
 from metisfl_analyses.sums import Census, Step
 from metisfl_cli.trial import learner as trial
 from metisfl_learner.tables.contribution import Contribution, StatisticsNeeded
@@ -44,12 +44,12 @@ def results(federation: Federation, terms: Terms, parameters: Mapping[str, str])
         sent_bytes = 0
         steps = 0
         try:
-            course = Course(entry, spec.derived_table, masked=masked, study=spec.analyses or ())
-            step_or_result: Step | AnalysisResult = course.first(earlier_results)
+            runner = AnalysisRunner(entry, spec.derived_table, masked=masked, study=spec.analyses or ())
+            step_or_result: Step | AnalysisResult = runner.first(earlier_results)
             while isinstance(step_or_result, Step):
                 sent_bytes += _WORD_BYTES * step_or_result.shape.words
                 steps += 1
-                step_or_result = course.after(step_or_result, site.answer(step_or_result.to_json()))
+                step_or_result = runner.after(step_or_result, site.answer(step_or_result.to_json()))
         except ValueError as error:
             failed.append(entry.name)
             yield f"  {entry.name:<12} no result: {error}"

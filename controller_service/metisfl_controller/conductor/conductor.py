@@ -1,12 +1,20 @@
-"""Passes events to the state machine, and executes its commands. Everything runs on one event loop.
+"""Passes events to the state machine, and executes its commands.
+
+The machine decides without I/O, so something must connect it to learners, kernels and the disk. All of that runs on one
+event loop, which is why no state here needs a lock. In return, nothing may block the loop: arithmetic goes to the
+engine's thread, and writes go to the store's. Each thread works in order, so the folds of a round precede its commit.
+Events go through a queue, because a command can cause an event while the machine's other commands are still pending.
+A failed background task ends the process, since a restart from the last version is safer than a half-executed command.
 
 A synchronous round takes these steps. Each event goes through `_handle`, and each command through `_execute`.
 
 1. The machine commands BeginRound, which resets the sums, and a Dispatch for each participant, which sends its task.
 2. A learner downloads the newest version, reports its metrics (`evaluated`), trains, and uploads its update.
-3. The validator checks the upload, and reports UpdateVerified. The machine commands Fold, which adds it to the sums.
+3. The validator checks the whole upload first, because a sum cannot be undone, and reports UpdateVerified. The machine
+   commands Fold, which adds it to the sums at once, so that memory does not grow with the number of learners.
 4. When enough updates have arrived, or a Tick finds that the deadline has passed, the machine commands CommitRound.
-5. `_commit` stores the new version, and reports Committed. The machine then begins the next round, or ends the run.
+5. `_commit` stores the new version, and only then reports Committed, so that no learner trains on a version that a
+   crash could lose. The machine then begins the next round, or ends the run.
 """
 
 from __future__ import annotations

@@ -43,7 +43,7 @@ from metisfl_controller.rounds.evaluation.masked import (
 from metisfl_controller.rounds.machine import Machine
 from metisfl_controller.rounds.phases import Phase
 from metisfl_controller.rounds.training.masked.key_exchange import STEP_SECONDS
-from metisfl_controller.rounds.values.evaluation import EvaluationReport, HeldMetrics
+from metisfl_controller.rounds.values.evaluation import EvaluationReport, OfferedMetrics
 from metisfl_controller.rounds.values.votes import Vote
 
 _MAX_ATTEMPTS = 3
@@ -140,16 +140,16 @@ class MaskedMetrics:
 
     async def _sum(self, command: m.SumMetrics) -> None:
         reports = command.reports
-        held = {site: report.held for site, report in reports.items() if report.held and report.examples}
+        offered = {site: report.offered for site, report in reports.items() if report.offered and report.examples}
         total = EvaluationReport(sum(report.examples for report in reports.values()), {}, only_for_means=True)
         lead = None
-        if held:
-            choice, metrics = await self._open_total(command.version, held)
+        if offered:
+            choice, metrics = await self._open_total(command.version, offered)
             if choice.question is not None:
                 sites = {site: reports[site].examples for site in sorted(choice.sites)}
-                min_count = max(self._tables.min_count, *(held[site].min_count for site in sites))
+                min_count = max(self._tables.min_count, *(offered[site].min_count for site in sites))
                 total = self._report(choice.question, metrics, sites, min_count)
-            lead = await self._ballots.compare(command.version, choice, partial(self._vote, held))
+            lead = await self._ballots.compare(command.version, choice, partial(self._vote, offered))
             self._warn_of_gaps(command.version, choice, has_vote=lead is not None)
         self._connections.handle(m.MetricsSummed(total, lead))
 
@@ -183,7 +183,7 @@ class MaskedMetrics:
         return self._machine.plan.min_contributors
 
     async def _open_total(
-        self, version: int, held: Mapping[str, HeldMetrics]
+        self, version: int, offered: Mapping[str, OfferedMetrics]
     ) -> tuple[TotalChoice, dict[str, Measured]]:
         """Choose a total, and return it with its metrics. The choice has no question if no total was opened."""
         plan = self._machine.plan
@@ -192,7 +192,7 @@ class MaskedMetrics:
         candidates: Iterator[Set[str]] | None = None
         attempts = 0
         while attempts < _MAX_ATTEMPTS:
-            present = await self._present(held, failures)
+            present = await self._present(offered, failures)
             choice = choose_total(
                 version,
                 present,
@@ -221,11 +221,11 @@ class MaskedMetrics:
             choice.gaps[""] = f"the masked metrics of version {version} could not be added up: {failures.problem}"
         return replace(choice, question=None), {}
 
-    async def _vote(self, held: Mapping[str, HeldMetrics], vote: Vote) -> Vote:
+    async def _vote(self, offered: Mapping[str, OfferedMetrics], vote: Vote) -> Vote:
         """Return `vote` with the sites' answers, or as it is if too few of them can vote."""
         failures = _Failures()
         for _ in range(_MAX_ATTEMPTS):
-            present = await self._present(held, failures)
+            present = await self._present(offered, failures)
             voters = choose_voters(vote.version, vote.rival, vote.criterion.metric, present, least=self._least)
             if not voters or vote.rival is None:
                 return replace(vote, voters=len(voters))
@@ -234,11 +234,11 @@ class MaskedMetrics:
                 return replace(vote, voters=len(voters), better=counts[0], worse=counts[1])
         return vote
 
-    async def _present(self, held: Mapping[str, HeldMetrics], failures: _Failures) -> dict[str, HeldMetrics]:
+    async def _present(self, offered: Mapping[str, OfferedMetrics], failures: _Failures) -> dict[str, OfferedMetrics]:
         """Return what the sites hold that are connected, and have not refused."""
-        sites = held.keys() - failures.refusing
+        sites = offered.keys() - failures.refusing
         await self._wait_for_connections(sites)
-        return {site: held[site] for site in sites if site in self._streams.open}
+        return {site: offered[site] for site in sites if site in self._streams.open}
 
     async def _add_up(
         self, version: int, sites: Set[str], question: _Question[Answer], failures: _Failures

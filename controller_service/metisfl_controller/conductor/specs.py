@@ -1,4 +1,4 @@
-"""The two editions of a federation's spec: the latest one, and the one in effect."""
+"""A federation's latest spec, and the one in effect."""
 
 from __future__ import annotations
 

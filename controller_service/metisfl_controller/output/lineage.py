@@ -18,7 +18,7 @@ from metisfl_controller.rounds.values.evaluation import Mean
 from metisfl_controller.rounds.values.training_report import TrainingReport
 from metisfl_controller.state.learner_code import LearnerCode
 from metisfl_controller.state.records import Outcome, RoundRecord, StoredVersion
-from metisfl_controller.state.sources import CodeEdition
+from metisfl_controller.state.sources import CodeRevision
 
 LINEAGE_FILE = "lineage.json"
 
@@ -34,7 +34,7 @@ def lineage(
     delivered: Iterable[int],
     best: BestVersion | None = None,
     epsilons: Mapping[int, float] = MappingProxyType({}),
-    sources: Iterable[CodeEdition] = (),
+    sources: Iterable[CodeRevision] = (),
     unknown_privacy: str = "",
     learner_code: Iterable[LearnerCode] = (),
     result: int | None = None,

@@ -1,16 +1,22 @@
-"""The state machine for rounds. It receives events with the current time, and returns commands. No I/O, no clock, no
-threads.
+"""The state machine for rounds. It receives events with the current time, and returns commands.
 
     gathering → initialising → (between → training → committing)* → evaluating → ended
 
-A training that needs the learners again before its round can be committed adds the phase `closing`. While a
-federation has only evaluators, `validation` decides the transitions instead. An edit of the spec can change that.
+Most faults of a federation are faults of order: an update arrives after its deadline, or a learner returns while its
+round is being committed. Code that awaits sockets and disks can be interrupted at every `await`, so such orders are
+hard to see and to repeat. The machine therefore has no I/O, clock or threads, and decides everything about one event
+before it gets the next. Tests can play random orders without waiting, and the simulator runs the same machine with
+a simulated clock. The price is that slow work takes two steps: a command, and a later event with its result.
 
-Round r creates model version r from version r - 1. Version 0 is the initial model. Learners report the metrics of a
-version when they receive it for training, and those of the last version in a separate evaluation.
+The machine stores nothing either. A restarted controller builds a new one from the last committed version, and learners
+say which results they have kept. A crash thus costs at most the open round, and needs no log of events.
 
-This module contains the phases and their transitions. Other modules implement the phases: `start`, `training` with the
-protocol of the federation, and `evaluation`. `sources` decides when a round is due.
+Round r creates version r from version r - 1. Learners evaluate a version when they receive it for training, which saves
+a download, so only the last version needs the phase `evaluating`. A training that needs the learners again before its
+commit, as with masks, adds the phase `closing`. While a federation has only evaluators, `validation` decides instead.
+
+This module has the phases and their transitions. `start`, `training` and `evaluation` implement the phases, so that a
+protocol adds no branches here. `sources` decides when a round is due.
 """
 
 from __future__ import annotations

@@ -32,7 +32,7 @@ class LearnerReady:
     """A learner has opened its task stream. It may hold results or be working on a task from before."""
 
     learner: str
-    held: tuple[str, ...] = ()
+    kept: tuple[str, ...] = ()
     running: str = ""
     examples: int = 0
     """Size of its training data."""
@@ -41,7 +41,7 @@ class LearnerReady:
     @property
     def tasks(self) -> tuple[str, ...]:
         """All tasks that it reports. The one that it is working on comes last."""
-        return (*self.held, self.running) if self.running else self.held
+        return (*self.kept, self.running) if self.running else self.kept
 
 
 @dataclass(frozen=True)

@@ -119,13 +119,13 @@ class IssuedCertificates:
         self._check_count(learner, now)
         return chosen_ordinal
 
-    def renew(self, serial: str, held: str, key: str, now: float) -> Issued:
+    def renew(self, serial: str, current_key: str, key: str, now: float) -> Issued:
         """Check that a certificate may be renewed, and return its entry.
 
-        `held` is the fingerprint of its current key, and `key` that of the new one. Raises UnknownCertificateError,
+        `current_key` and `key` are the fingerprints of its key and of the new one. Raises UnknownCertificateError,
         RevokedError or EnrolmentRefusedError.
         """
-        current = self.recognise(serial, held, now)
+        current = self.recognise(serial, current_key, now)
         self._check_count(self._learner_id(current.group, current.ordinal), now)
         if any(entry.renews == serial and entry.key != key for entry in self._live_certificates(current.learner, now)):
             raise EnrolmentRefusedError(

@@ -17,7 +17,7 @@ from google.protobuf.message import DecodeError
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.input_names import InputNames
 from metisfl.wire.layout import Layout, LayoutError
-from metisfl.wire.limits import MAX_HELD_TASKS, PROTOCOL_VERSION
+from metisfl.wire.limits import MAX_KEPT_RESULTS, PROTOCOL_VERSION
 from metisfl.wire.unsent import UnsentTensors
 from metisfl_controller.aggregation.memory import TINY_BYTES
 from metisfl_controller.conductor.learner_calls import LearnerCalls
@@ -112,8 +112,8 @@ class Servicer:
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, "the first message of Tasks must be Ready")
         ready = first.ready
         learner = await holder(self._calls, self._authorizer, ready.lease_id, context)
-        if len(ready.held_tasks) > MAX_HELD_TASKS:
-            await abort(context, grpc.StatusCode.INVALID_ARGUMENT, f"more than {MAX_HELD_TASKS} held tasks")
+        if len(ready.held_tasks) > MAX_KEPT_RESULTS:
+            await abort(context, grpc.StatusCode.INVALID_ARGUMENT, f"more than {MAX_KEPT_RESULTS} held tasks")
         try:
             # Thousands of learners describe the same layout, so they share one object.
             if self._last_layout is None or not self._last_layout.is_described_by(ready.layout):

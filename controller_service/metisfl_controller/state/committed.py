@@ -41,7 +41,7 @@ from metisfl_controller.state.members import Members
 from metisfl_controller.state.models import read_metadata
 from metisfl_controller.state.records import DiskFailedError, Outcome, RoundRecord, Snapshot, StateError, StoredVersion
 from metisfl_controller.state.rule_states import StoredState
-from metisfl_controller.state.sources import CodeEdition
+from metisfl_controller.state.sources import CodeRevision
 from metisfl_controller.state.store import Store
 from metisfl_controller.state.warnings import WarningList
 from metisfl_controller.state.weights import ModelWeights, Weighing
@@ -213,14 +213,14 @@ class CommittedState:
         """The fingerprint of the learners' model key. It is empty without encryption, and until it is known."""
         return "" if self.store.encryption is None else self.store.encryption.key_fingerprint
 
-    def _warn_of_changed_code(self, sources: list[CodeEdition]) -> None:
-        """Warn if the run has used more than one edition of the learners' code, and otherwise withdraw the warning."""
+    def _warn_of_changed_code(self, sources: list[CodeRevision]) -> None:
+        """Warn if the run has used more than one revision of the learners' code, and otherwise withdraw the warning."""
         known_sources = [source for source in sources if source.sha256]
         if len(known_sources) < 2:
             self.warnings.withdraw(WarningReason.CODE_CHANGED, "")
             return
-        editions = ", ".join(f"{source.sha256[:10]} from round {source.first_round}" for source in known_sources)
-        self.warnings.add(WarningReason.CODE_CHANGED, f"the learners' code has changed during the run: {editions}")
+        revisions = ", ".join(f"{source.sha256[:10]} from round {source.first_round}" for source in known_sources)
+        self.warnings.add(WarningReason.CODE_CHANGED, f"the learners' code has changed during the run: {revisions}")
 
     async def read_latest(self) -> Buffer:
         """Read the newest version from its file. Raises StateError."""

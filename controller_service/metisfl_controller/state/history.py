@@ -24,7 +24,7 @@ from metisfl_controller.state.learner_code import LearnerCode, read_learner_code
 from metisfl_controller.state.members import Member, read_members, with_absences
 from metisfl_controller.state.panels import StoredComparison, read_evaluators, read_panels
 from metisfl_controller.state.records import LearnerEvaluation, MetricRow, RoundRecord, StoredVersion, TaskWeight
-from metisfl_controller.state.sources import CodeEdition, read_sources
+from metisfl_controller.state.sources import CodeRevision, read_sources
 from metisfl_controller.state.version_table import read_versions
 from metisfl_controller.state.votes import read_votes
 from metisfl_controller.state.warnings import read_warnings
@@ -353,7 +353,7 @@ class HistoryReader:
         ).fetchone()
         return max(0.0, float(row[0])) if row else 0.0
 
-    def sources(self) -> list[CodeEdition]:
+    def sources(self) -> list[CodeRevision]:
         return read_sources(self._database)
 
     def learner_code(self) -> list[LearnerCode]:

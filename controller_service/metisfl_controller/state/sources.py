@@ -1,5 +1,5 @@
 """Records which code the learners ran in which rounds. The operator replaces all pods, the controller's too, when the
-code changes, so each round has one edition of it."""
+code changes, so each round has one revision of it."""
 
 from __future__ import annotations
 
@@ -7,18 +7,18 @@ import sqlite3
 from typing import NamedTuple
 
 
-class CodeEdition(NamedTuple):
-    """An edition of the learners' code. `sha256` is empty if the code is unknown, for example because it is part of an
+class CodeRevision(NamedTuple):
+    """A revision of the learners' code. `sha256` is empty if the code is unknown, for example because it is part of an
     image."""
 
     first_round: int
     sha256: str
 
 
-def read_sources(database: sqlite3.Connection) -> list[CodeEdition]:
-    """Return the editions of the code, oldest first. Each applies until the next one begins."""
+def read_sources(database: sqlite3.Connection) -> list[CodeRevision]:
+    """Return the revisions of the code, oldest first. Each applies until the next one begins."""
     rows = database.execute("SELECT first_round, sha256 FROM sources ORDER BY first_round")
-    return [CodeEdition(*row) for row in rows]
+    return [CodeRevision(*row) for row in rows]
 
 
 def record_source(database: sqlite3.Connection, sha256: str) -> bool:

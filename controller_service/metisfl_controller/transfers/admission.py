@@ -85,7 +85,7 @@ Decision: TypeAlias = Admit[Key] | MoveToFile[Key]
 
 
 @dataclass
-class _Held:
+class _Occupant:
     use: Use
     watched_since: float
     received_then: int
@@ -116,7 +116,7 @@ class Admission(Generic[Key]):
         self._received = received
         self._waiting: dict[Key, float] = {}
         """Start of the waiting time, in the order of arrival."""
-        self._held: dict[Key, _Held] = {}
+        self._occupants: dict[Key, _Occupant] = {}
         self._slow: set[Key] = set()
         self._movable: dict[Key, None] = {}
         """Uploads that would keep their slots for long, in the order in which this became known."""
@@ -145,13 +145,13 @@ class Admission(Generic[Key]):
         self._in_files.discard(key)
         self._in_use.discard(key)
         if key in self._moving:
-            self._held[key].gone = True
-        elif key in self._held:
+            self._occupants[key].gone = True
+        elif key in self._occupants:
             self._free_slot(key)
 
     def set_use(self, key: Key, use: Use, now: float) -> None:
         """Change the use of an upload. One that is being moved or is in a file stays there."""
-        is_admitted = key in self._held or key in self._in_files
+        is_admitted = key in self._occupants or key in self._in_files
         self._incoming.stop(key)
         if use is Use.FILLING and is_admitted:
             self._incoming.start(key)
@@ -159,11 +159,11 @@ class Admission(Generic[Key]):
             self._in_use.add(key)
         else:
             self._in_use.discard(key)
-        held = self._held.get(key)
-        if held is None:
+        occupant = self._occupants.get(key)
+        if occupant is None:
             return
-        held.use = use
-        self._watch(key, held, now)
+        occupant.use = use
+        self._watch(key, occupant, now)
         if use in (Use.BROKEN, Use.PARKED) and key not in self._moving:
             self._movable[key] = None
 
@@ -176,22 +176,22 @@ class Admission(Generic[Key]):
         """Record that an upload could not be moved for lack of disk space. Files are tried again after a pause."""
         self._no_files_until = now + FULL_DISK_SECONDS
         self.stays(key)
-        if key in self._held:
+        if key in self._occupants:
             self._movable[key] = None
 
     def may_move(self, key: Key) -> bool:
         """Whether an upload can still be moved. Its data may be in use now."""
-        return self._held[key].use is not Use.IN_USE
+        return self._occupants[key].use is not Use.IN_USE
 
     def stays(self, key: Key) -> None:
         """Cancel the move of an upload, which keeps its slot until it leaves."""
         self._moving.remove(key)
-        if self._held[key].gone:
+        if self._occupants[key].gone:
             self._free_slot(key)
 
     def not_admitted(self, key: Key, now: float) -> None:
         """Return an admitted upload to the front of the queue, because there was no memory or disk space for it."""
-        if key in self._held:
+        if key in self._occupants:
             self._free_slot(key)
             self._closed_until = now + FULL_DISK_SECONDS
         self._incoming.stop(key)
@@ -208,7 +208,7 @@ class Admission(Generic[Key]):
     @property
     def in_slots(self) -> int:
         """Number of slots in use, including uploads that are being moved."""
-        return len(self._held)
+        return len(self._occupants)
 
     @property
     def in_files(self) -> int:
@@ -218,8 +218,8 @@ class Admission(Generic[Key]):
     @property
     def blocked(self) -> bool:
         """Whether uploads are waiting while all slots are used by uploads that wait for others themselves."""
-        full = len(self._held) >= self._slots
-        return bool(self._waiting) and full and all(held.use is Use.PARKED for held in self._held.values())
+        full = len(self._occupants) >= self._slots
+        return bool(self._waiting) and full and all(occupant.use is Use.PARKED for occupant in self._occupants.values())
 
     def decide(self, now: float) -> list[Decision[Key]]:
         """Return the uploads to admit or to move to a file now.
@@ -230,7 +230,7 @@ class Admission(Generic[Key]):
             self._judge(now)
         # Uploads that keep their slots for long do not keep the controller busy, so they do not count against the usual
         # number of slots. Others get spare slots instead of waiting for them.
-        busy_slots = len(self._held) - len(self._movable)
+        busy_slots = len(self._occupants) - len(self._movable)
         decisions = self._admit_to_slots(self._usual - busy_slots, now)
 
         if self._waiting and self._full(now) and now >= self._no_files_until:
@@ -263,7 +263,7 @@ class Admission(Generic[Key]):
     @property
     def _step(self) -> int:
         """How many uploads to add: as many as there are, or none if they arrive faster than they are folded."""
-        return 0 if len(self._in_use) >= self._usual else max(self._usual, len(self._held) + len(self._in_files))
+        return 0 if len(self._in_use) >= self._usual else max(self._usual, len(self._occupants) + len(self._in_files))
 
     @property
     def _step_within_limit(self) -> int:
@@ -283,7 +283,7 @@ class Admission(Generic[Key]):
         return max(0, self._slots + self._streams - self._incoming.count)
 
     def _full(self, now: float) -> bool:
-        return len(self._held) >= self._slots or now < self._closed_until
+        return len(self._occupants) >= self._slots or now < self._closed_until
 
     def _admit_to_slots(self, count: int, now: float) -> list[Decision[Key]]:
         decisions: list[Decision[Key]] = []
@@ -297,18 +297,18 @@ class Admission(Generic[Key]):
         if to_file:
             self._in_files.add(key)
         else:
-            self._held[key] = _Held(Use.FILLING, now, self._received(key))
+            self._occupants[key] = _Occupant(Use.FILLING, now, self._received(key))
         return Admit(key, to_file)
 
-    def _free_slot(self, key: Key) -> _Held:
+    def _free_slot(self, key: Key) -> _Occupant:
         self._slow.discard(key)
         self._movable.pop(key, None)
         self._moving.discard(key)
-        return self._held.pop(key)
+        return self._occupants.pop(key)
 
-    def _watch(self, key: Key, held: _Held, now: float) -> None:
-        held.watched_since = now
-        held.received_then = self._received(key)
+    def _watch(self, key: Key, occupant: _Occupant, now: float) -> None:
+        occupant.watched_since = now
+        occupant.received_then = self._received(key)
         self._slow.discard(key)
         self._movable.pop(key, None)
 
@@ -318,15 +318,15 @@ class Admission(Generic[Key]):
             return
         self._judged_at = now
 
-        for key, held in self._held.items():
-            if held.use is not Use.FILLING or key in self._moving:
+        for key, occupant in self._occupants.items():
+            if occupant.use is not Use.FILLING or key in self._moving:
                 continue
-            watched_seconds = now - held.watched_since
-            if held.watched_since < self._crowded_since:
-                self._watch(key, held, now)
+            watched_seconds = now - occupant.watched_since
+            if occupant.watched_since < self._crowded_since:
+                self._watch(key, occupant, now)
             elif watched_seconds >= WATCH_SECONDS:
-                arrived_bytes = self._received(key) - held.received_then
-                self._watch(key, held, now)
+                arrived_bytes = self._received(key) - occupant.received_then
+                self._watch(key, occupant, now)
                 if arrived_bytes < self._slow_pace * watched_seconds:
                     self._slow.add(key)
                     self._incoming.mark_slow(key)
@@ -345,12 +345,12 @@ class Admission(Generic[Key]):
     def _admit_to_files(self, now: float) -> list[Decision[Key]]:
         """Receive waiting uploads in files, except those for which a slot will soon be free, if all slots are used by
         slow uploads."""
-        if len(self._slow) < len(self._held):
+        if len(self._slow) < len(self._occupants):
             return []
 
         # As many uploads as there are slots in use keep waiting for one of those.
         long_waiting = [key for key, since in self._waiting.items() if now - since >= WATCH_SECONDS]
-        without_slot = long_waiting[len(self._held) :]
+        without_slot = long_waiting[len(self._occupants) :]
         admitted = without_slot[: self._free_streams]
         for key in admitted:
             self._incoming.mark_slow(key)

@@ -47,14 +47,14 @@ class CompleteCertificateSet:
 
 
 def renewed(
-    held: CertificateSet,
+    existing: CertificateSet,
     federation: str,
     groups: Iterable[str],
     lifetimes: Lifetimes,
     now: datetime,
     server_names: Iterable[str] = (),
 ) -> CompleteCertificateSet:
-    """Return the federation's certificates, keeping the `held` ones and replacing missing, damaged and expiring ones.
+    """Return the federation's certificates, keeping the `existing` ones unless they are damaged or expiring.
 
     The server's certificate is also valid for `server_names`.
 
@@ -62,20 +62,20 @@ def renewed(
     because a new one would cut off every learner that has the old one. For the same reason, this raises PemError if the
     root cannot be read.
     """
-    root = held.root.authority() if held.root else None
+    root = existing.root.authority() if existing.root else None
     if root is None or now >= root.certificate.not_valid_after_utc:
         root = make_root(federation, ROOT_LIFETIME, now)
         root_pair = pair([root.certificate], root.key)
     else:
-        assert held.root is not None
-        root_pair = held.root
+        assert existing.root is not None
+        root_pair = existing.root
 
-    issuer_pair = held.issuer
+    issuer_pair = existing.issuer
     if issuer_pair is None or not _can_be_kept(issuer_pair, root, now):
         new_issuer = make_client_issuer(root, federation, ISSUER_LIFETIME, now)
         issuer_pair = pair(new_issuer.chain, new_issuer.key)
 
-    server = held.server
+    server = existing.server
     names = list(server_names)
     if server is None or not _can_be_kept(server, root, now) or not _is_valid_for_hosts(server, names):
         key = new_key()
@@ -83,7 +83,7 @@ def renewed(
         server = pair([certificate], key)
 
     bootstraps = renewed_bootstraps(
-        held=held.bootstraps,
+        existing=existing.bootstraps,
         issuer=issuer_pair.authority(),
         federation=federation,
         groups=groups,
@@ -94,18 +94,18 @@ def renewed(
 
 
 def renewed_bootstraps(
-    held: Mapping[str, KeyPair],
+    existing: Mapping[str, KeyPair],
     issuer: Authority,
     federation: str,
     groups: Iterable[str],
     lifetime: timedelta,
     now: datetime,
 ) -> dict[str, KeyPair]:
-    """Return a bootstrap certificate for each group: the one in `held` if it can be kept, and otherwise a new one."""
+    """Return a bootstrap certificate for each group: the `existing` one if it can be kept, or else a new one."""
     bootstraps = {}
     for group in groups:
-        if group in held and _can_be_kept(held[group], issuer, now):
-            bootstraps[group] = held[group]
+        if group in existing and _can_be_kept(existing[group], issuer, now):
+            bootstraps[group] = existing[group]
         else:
             bootstraps[group] = new_bootstrap(issuer, federation, group, lifetime, now)
     return bootstraps
@@ -123,11 +123,11 @@ def _is_valid_for_hosts(server: KeyPair, names: Iterable[str]) -> bool:
     return all(is_for_host(server.certificates[0], name) for name in names)
 
 
-def _can_be_kept(held: KeyPair, by: Authority, now: datetime) -> bool:
+def _can_be_kept(existing: KeyPair, by: Authority, now: datetime) -> bool:
     """Whether a certificate can be kept: it is readable, signed by `by`, and not due for renewal."""
     try:
-        leaf = held.certificates[0]
-        key_matches = read_key(held.key).public_key() == leaf.public_key()
+        leaf = existing.certificates[0]
+        key_matches = read_key(existing.key).public_key() == leaf.public_key()
     except PemError:
         return False
     return key_matches and issued_by(leaf, by.certificate) and now < renewal_time(leaf)

@@ -41,7 +41,7 @@ METRIC_NAME = r"[A-Za-z_][A-Za-z0-9_]*"
 MAX_COUNT = 1 << 48
 """Maximum number of examples and batches. Sums stay exact in float64 and fit the integers of a database."""
 
-MAX_HELD_TASKS = 16
+MAX_KEPT_RESULTS = 16
 MAX_DELAYED_HEARTBEATS = 1_000
 MAX_ERROR_CHARACTERS = 4_000
 

@@ -1,4 +1,19 @@
-"""The gate through which everything leaves a site: sizes, statistics, metrics, sums, the baseline and updates."""
+"""The gate through which everything leaves a site: sizes, statistics, metrics, sums, the baseline and updates.
+
+A site cannot rely on the controller, or on the validation of a Federation, because somebody else runs both and can
+change them. So the site checks every request itself. There is one gate for learners, evaluators and aggregators,
+because a second path would sooner or later lack a check of the first.
+
+The gate checks twice. Before the work, it refuses what the policy forbids, and charges the privacy budget, so that a
+task which is cancelled or crashes has still been paid for. After the work, it checks what really happened, because the
+learner's code may have ignored the task's settings, and removes from the result what must not leave.
+
+Limits belong to a data set and not to a run, since a coordinator could otherwise begin a new run to get new limits. A
+policy allows no kind of answer that was added after it was written, so an upgrade never lets more leave.
+
+The gate shares a process with the learner's code. It protects against the controller and against mistakes in that
+code, but not against code that is written to get around it. Approval and confinement (`metisfl_site`) address that.
+"""
 
 from __future__ import annotations
 

@@ -93,7 +93,7 @@ class MetricTotals:
         self._records: dict[str, _Record] = {}
         self._record = _Record()
         self._terms: Terms | None = None
-        self._held: tuple[pb.Evaluation, dict[str, Measured], str] | None = None
+        self._offered: tuple[pb.Evaluation, dict[str, Measured], str] | None = None
         """The latest evaluation as it was sent, its metrics, and the digest of its model."""
         self._sum: _Sum | None = None
         self._replying = threading.Lock()
@@ -114,7 +114,7 @@ class MetricTotals:
         known_uids = (uid for uid in uids if uid in self._records)
         self._record = self._records.setdefault(next(known_uids, terms.federation_uid), _Record())
         self._terms = terms
-        self._held = self._sum = None
+        self._offered = self._sum = None
 
     def hold(self, evaluation: pb.Evaluation, min_count: int, model_digest: str) -> pb.Evaluation:
         """Keep an evaluation's metrics, and return the message that names them without any value. This writes to disk,
@@ -136,7 +136,7 @@ class MetricTotals:
             held.scored_versions.extend(self._scores.comparable(version))
 
         message = pb.Evaluation(task_id=evaluation.task_id, model_version=version, examples=examples, held=held)
-        self._held = message, metrics, model_digest
+        self._offered = message, metrics, model_digest
         return message
 
     def _remember_model(self, digest: str, version: int) -> list[str]:
@@ -187,9 +187,9 @@ class MetricTotals:
         question = VoteQuestion.from_json(task.question) or MetricsQuestion.from_json(task.question)
         if self._sum is not None and self._sum.task_id == task.task_id:
             raise ValueError("each query needs new keys")
-        if self._held is None or self._terms is None:
+        if self._offered is None or self._terms is None:
             raise ValueError("this learner has restarted since it evaluated the version")
-        evaluation, metrics, model_digest = self._held
+        evaluation, metrics, model_digest = self._offered
         if evaluation.model_version != question.version or alias_of(self._terms.learner_id) not in question.sites:
             raise ValueError("the query is about another version, or about other learners")
         if isinstance(question, VoteQuestion):

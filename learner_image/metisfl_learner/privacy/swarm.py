@@ -34,7 +34,7 @@ class UpdateRefusedError(EncryptionError):
         self.task_id = task_id
 
 
-class _HeldUpdate(NamedTuple):
+class _KeptUpdate(NamedTuple):
     label: Label
     model: Buffer
 
@@ -89,7 +89,7 @@ class Swarm(Encrypted):
 
         # Find the digest of the model that all updates must start from. This learner's own update saves a download.
         next_version = task.model_version + 1
-        own_update = self._held_update()
+        own_update = self._kept_update()
         if own_update is not None and own_update.label.task_id in task_ids and own_update.label.version == next_version:
             base = own_update.label.base
         else:
@@ -123,7 +123,7 @@ class Swarm(Encrypted):
             on_unchanged()
         return merged
 
-    def _held_update(self) -> _HeldUpdate | None:
+    def _kept_update(self) -> _KeptUpdate | None:
         """Return this learner's latest update, or None if it has none in memory."""
         if self._own is None:
             return None
@@ -131,7 +131,7 @@ class Swarm(Encrypted):
         content = content_reference()
         if content is None:
             return None
-        return _HeldUpdate(label, content.buffers[0])
+        return _KeptUpdate(label, content.buffers[0])
 
 
 def _difference(found: Label, expected: Label) -> str | None:

@@ -140,7 +140,7 @@ class TaskRunner:
         """Return the first message of a new Tasks stream. From now on, results are sent as soon as they are
         finished."""
         self._connected = True
-        held_task_ids, running_task_id = self.tracker.ready()
+        kept_task_ids, running_task_id = self.tracker.ready()
         description = self._prepared.description
         context = self._prepared.context
         size = self._gate.release_size(description.data_size)
@@ -158,7 +158,7 @@ class TaskRunner:
                 offers_earlier_layout=context.layouts.can_mix and not context.earlier_layout,
                 fingerprints=context.sources.fingerprints.messages,
                 opened=self._opened.all,
-                held_tasks=held_task_ids,
+                held_tasks=kept_task_ids,
                 running_task=running_task_id,
             )
         )

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.wire.limits import MAX_HELD_TASKS
+from metisfl.wire.limits import MAX_KEPT_RESULTS
 from metisfl_learner.privacy.protection import STEP_KINDS
 from metisfl_learner.updates.results import Result
 
@@ -104,7 +104,7 @@ class TaskTracker:
     """The task in progress, and the results that the learner holds."""
 
     running: pb.Task | None = None
-    held: dict[str, Result] = field(default_factory=dict)
+    kept: dict[str, Result] = field(default_factory=dict)
     evaluation: pb.Evaluation | None = None
     """The latest evaluation. Evaluations are not acknowledged, so it is sent again after a stream was interrupted."""
 
@@ -128,8 +128,8 @@ class TaskTracker:
     def trained(self, result: Result) -> list[Action]:
         """Keep the result of the running task, and return the actions that send it."""
         self.running = None
-        self.held[result.task_id] = result
-        surplus_ids = list(self.held)[:-MAX_HELD_TASKS]
+        self.kept[result.task_id] = result
+        surplus_ids = list(self.kept)[:-MAX_KEPT_RESULTS]
         forgotten = [self._forget(task_id, "too many results are held") for task_id in surplus_ids]
         return [*forgotten, Send(result)]
 
@@ -145,7 +145,7 @@ class TaskTracker:
 
     def received(self, task_id: str, receipt: pb.Receipt) -> list[Action]:
         """Return what to do about the receipt of an upload. Accepted results are kept until they are committed."""
-        if task_id not in self.held or receipt.outcome in (pb.OUTCOME_ACCEPTED, pb.OUTCOME_DUPLICATE):
+        if task_id not in self.kept or receipt.outcome in (pb.OUTCOME_ACCEPTED, pb.OUTCOME_DUPLICATE):
             return []
         if receipt.outcome == pb.OUTCOME_LATE:
             return [self._forget(task_id, receipt.message or "the round had closed")]
@@ -159,12 +159,12 @@ class TaskTracker:
 
         The result must not be part of another sum, because the difference of the two would reveal single updates.
         """
-        return [self._forget(task_id, "its sum is opened")] if task_id in self.held else []
+        return [self._forget(task_id, "its sum is opened")] if task_id in self.kept else []
 
     def ready(self) -> tuple[list[str], str]:
         """Return the ids of the results that the learner holds and of the task in progress, for the message Ready."""
         running = "" if self.running is None else self.running.task_id
-        return list(self.held), running
+        return list(self.kept), running
 
     def _is_running(self, task_id: str) -> bool:
         return self.running is not None and self.running.task_id == task_id
@@ -176,8 +176,8 @@ class TaskTracker:
         # The controller may repeat a task that is running or finished.
         if self._is_running(task.task_id):
             return extend
-        if task.task_id in self.held:
-            return [Send(self.held[task.task_id])]
+        if task.task_id in self.kept:
+            return [Send(self.kept[task.task_id])]
         if (
             task.kind == pb.TASK_KIND_EVALUATE
             and self.evaluation is not None
@@ -186,7 +186,7 @@ class TaskTracker:
             return [Answer(pb.LearnerMessage(evaluation=self.evaluation))]
 
         # The task may continue an earlier one under a new id.
-        if task.continues in self.held:
+        if task.continues in self.kept:
             return self._continue_result(task)
         if task.continues and self._is_running(task.continues):
             assert self.running is not None
@@ -200,16 +200,16 @@ class TaskTracker:
 
     def _continue_result(self, task: pb.Task) -> list[Action]:
         """Use the held result of the task that `task` continues, or begin `task` anew if that is not allowed."""
-        if not self.held[task.continues].can_continue_as(task):
+        if not self.kept[task.continues].can_continue_as(task):
             return [self._forget(task.continues, "the new sum needs new noise"), *self._begin(task)]
-        result = replace(self.held[task.continues], task_id=task.task_id)
+        result = replace(self.kept[task.continues], task_id=task.task_id)
         forget = self._forget(task.continues, "it goes on as another task")
-        self.held[task.task_id] = result
+        self.kept[task.task_id] = result
         return [forget, Continue(task.task_id), Send(result)]
 
     def _accepted(self, task: pb.Task) -> list[Action]:
         """Return an action for each held result that the task names as accepted. Its receipt may not have arrived."""
-        return [Accepted(task_id) for task_id in self.held if task_id in (task.counted, *task.uncommitted)]
+        return [Accepted(task_id) for task_id in self.kept if task_id in (task.counted, *task.uncommitted)]
 
     def _forget_committed(self, task: pb.Task) -> list[Action]:
         """Forget results for versions that already exist: they are part of the version or were too late. Results that
@@ -217,22 +217,22 @@ class TaskTracker:
         if task.kind == pb.TASK_KIND_INITIALISE:
             return []
         for_existing_versions = [
-            task_id for task_id, result in self.held.items() if result.produces <= task.model_version
+            task_id for task_id, result in self.kept.items() if result.produces <= task.model_version
         ]
         committed = [task_id for task_id in for_existing_versions if task_id not in task.uncommitted]
         return [self._forget(task_id, f"version {task.model_version} is committed") for task_id in committed]
 
     def _resend(self, task_id: str) -> list[Action]:
         """Return the actions for a request to send a result again. A running task sends its result when it ends."""
-        if task_id in self.held:
-            return [Send(self.held[task_id])]
+        if task_id in self.kept:
+            return [Send(self.kept[task_id])]
         if self._is_running(task_id):
             return []
         failure = pb.TaskFailure(task_id=task_id, message="the result of this task is no longer available")
         return [Answer(pb.LearnerMessage(failure=failure))]
 
     def _discard(self, task_id: str, reason: str) -> list[Action]:
-        if task_id in self.held:
+        if task_id in self.kept:
             return [self._forget(task_id, reason)]
         if self._is_running(task_id):
             return self._cancel(reason)
@@ -246,5 +246,5 @@ class TaskTracker:
         return [Cancel(task_id, reason)]
 
     def _forget(self, task_id: str, reason: str) -> Forget:
-        del self.held[task_id]
+        del self.kept[task_id]
         return Forget(task_id, reason)

@@ -93,7 +93,7 @@ class Checkpoints(ArrayStore):
     def load(self, elements: int | None) -> Flat | None:
         label = self._current(self._context.timeline.now)
         if label is None:
-            self._context.logger.info("no %s of earlier tasks was found: it starts at zero", self._what)
+            self._context.logger.debug("no %s of earlier tasks was found", self._what)
             return None
         return self._stores[label].load(elements)
 

@@ -1,6 +1,16 @@
-"""The steps of a task, for the session, the simulator and `metisfl check`.
+"""The steps of a task: begin, evaluate, charge and train.
 
-Whatever a task sends has passed through these steps, and with them through the site's gate.
+The session, the simulator and `metisfl check` all run these steps, and none calls the learner's code in its own way.
+A simulation or a check therefore trains exactly as a site does, and whatever a task sends has passed the site's gate.
+For the same reason, the steps know nothing of connections: they get a model, and return messages.
+
+The order has reasons. `begin` comes before the download, so that a task which the policy refuses costs no transfer.
+The received version is evaluated before the training, because that is the model which all sites share, and its metrics
+then count even if the update comes too late. Privacy is charged before the training, so that a repeated or cancelled
+task cannot be had for free.
+
+The steps block, and the user's code may run for hours. So the session calls them in a thread of their own, and keeps
+sending heartbeats. A thread cannot be killed, so a task ends early only when its code next reports to `Progress`.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ from metisfl_operator.reconcile.observe import owned_by
 from metisfl_operator.reconcile.problem import Problem
 from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.reconcile.situation import Situation
-from metisfl_operator.resources.claim import HOLDER_ANNOTATION, held_by, holder_annotations
+from metisfl_operator.resources.claim import HOLDER_ANNOTATION, has_holder, holder_annotations
 from metisfl_operator.resources.metadata import Manifest, Owner
 
 
@@ -56,7 +56,7 @@ def adopt(kube: Kube, situation: Situation, plan: PartitionPlan) -> Problem | No
 
 def _other_holder(kube: Kube, owner: Owner, claim: Manifest) -> str:
     """The name of another federation that uses this claim; empty if it is free or belongs to this federation."""
-    if held_by(claim, owner) or owned_by(claim, owner):
+    if has_holder(claim, owner) or owned_by(claim, owner):
         return ""
     for reference in claim["metadata"].get("ownerReferences", []):
         if reference.get("kind") == KIND:

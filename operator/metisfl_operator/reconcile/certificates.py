@@ -26,9 +26,9 @@ from metisfl_operator.resources.secrets import (
     bootstrap_secrets,
     certificate_secrets,
     content_of,
+    existing_bootstraps,
+    existing_certificates,
     fingerprint_key_of,
-    held_bootstraps,
-    held_certificates,
     pair_of,
     secret,
     token_of,
@@ -113,7 +113,7 @@ def _generated_secrets(federation: Federation, owner: Owner, children: Children,
     groups = _group_names(federation)
     lifetimes = Lifetimes(timedelta(seconds=tls.certificate_seconds), timedelta(seconds=tls.bootstrap_seconds))
     try:
-        existing = held_certificates(children, owner.name, groups)
+        existing = existing_certificates(children, owner.name, groups)
         server_names = tls.server_names(owner.identity)
         complete = renewed(existing, owner.identity, groups, lifetimes, now, server_names)
     except PemError as error:
@@ -148,7 +148,7 @@ def _provided_issuer_bootstraps(
     _require_valid(secret_name, issuer_flaw(issuer.authority(), client_roots, owner.identity, now))
 
     lifetime = timedelta(seconds=tls.bootstrap_seconds)
-    existing = held_bootstraps(children, owner.name, groups)
+    existing = existing_bootstraps(children, owner.name, groups)
     bootstraps = renewed_bootstraps(existing, issuer.authority(), owner.identity, groups, lifetime, now)
     return bootstrap_secrets(owner, bootstraps, certificates_pem(server_roots), host)
 

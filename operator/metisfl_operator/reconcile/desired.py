@@ -14,7 +14,7 @@ from metisfl_operator.reconcile.kueue.placement import Placement
 from metisfl_operator.reconcile.lifecycle import Lifecycle
 from metisfl_operator.reconcile.observe import Observed
 from metisfl_operator.reconcile.problem import Problem
-from metisfl_operator.resources.claim import PLAN_ANNOTATION, claim_name, held_by, volume_claim
+from metisfl_operator.resources.claim import PLAN_ANNOTATION, claim_name, has_holder, volume_claim
 from metisfl_operator.resources.configmap import config_map, controller_config, digests_of, stored_sources
 from metisfl_operator.resources.controller import controller_set
 from metisfl_operator.resources.disruption import disruption_budget
@@ -102,7 +102,7 @@ def desired(
     manifests.append(configuration)
     manifests += _controller_networking_and_budget(federation, owner, settings, stage)
     controller_settings = settings if stage.learners_run else settings_at_start(settings, owner, observed)
-    replicas = 0 if rollout.held else stage.controller_replicas
+    replicas = 0 if rollout.blocks_pods else stage.controller_replicas
     manifests.append(controller_set(owner, federation, controller_settings, replicas, edition))
 
     # The learners. A group only grows, or gets other volumes, once the controller has read the new configuration.
@@ -118,7 +118,9 @@ def desired(
         claims = learner_claims(owner, group, size)
         manifests += claims
         if not blocked_by_claims(claims, observed):
-            manifests.append(learner_set(owner, federation, group, settings, 0 if rollout.held else size, edition))
+            manifests.append(
+                learner_set(owner, federation, group, settings, 0 if rollout.blocks_pods else size, edition)
+            )
     for group_federation in group_federations(owner, federation, sources, edition):
         if settings.template_version < KNOWS_SOURCES:
             group_federation = for_earlier_controller(group_federation)
@@ -204,7 +206,7 @@ def _adopted_without_plan(claim: Manifest, federation: Federation, owner: Owner)
     return (
         uses_existing_claim
         and PLAN_ANNOTATION not in claim["metadata"].get("annotations", {})
-        and not held_by(claim, owner)
+        and not has_holder(claim, owner)
     )
 
 

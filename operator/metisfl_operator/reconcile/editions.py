@@ -40,7 +40,7 @@ def choose_edition(kube: Kube, situation: Situation) -> Situation:
     """Decide the pods' edition, and forget what was reported about an earlier one. Raises KubeError."""
     rollout = _rollout(kube, situation)
     situation = replace(situation, rollout=rollout)
-    if rollout.held or rollout.continuing:
+    if rollout.blocks_pods or rollout.continuing:
         situation = replace(situation, observed=situation.observed.without_controller())
     if rollout.continuing and situation.loss is None:
         situation = replace(situation, previous=without_ending(situation.previous))
@@ -105,7 +105,7 @@ def _rollout(kube: Kube, situation: Situation) -> Rollout:
     return Rollout(
         edition=edition,
         annotations={key: value for key, value in annotations.items() if value is not None},
-        held=has_other_continuation or has_other_code,
+        blocks_pods=has_other_continuation or has_other_code,
         continuing=continues_now or is_still_continuing,
     )
 

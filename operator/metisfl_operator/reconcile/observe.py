@@ -18,7 +18,7 @@ from metisfl_operator.api_server.kube import Kube
 from metisfl_operator.controller_api import ControllerApi
 from metisfl_operator.reconcile import pods
 from metisfl_operator.reconcile.route import route_accepted
-from metisfl_operator.resources.claim import held_by
+from metisfl_operator.resources.claim import has_holder
 from metisfl_operator.resources.metadata import Manifest, Owner
 from metisfl_operator.resources.secrets import token_of
 
@@ -93,7 +93,7 @@ def _children(kube: Kube, owner: Owner, spec: FederationSpec) -> dict[tuple[str,
     children = {}
     for kind in OWNED_KINDS:
         for child in kube.list(kind, owner.namespace, labels=selector):
-            if owned_by(child, owner) or held_by(child, owner):
+            if owned_by(child, owner) or has_holder(child, owner):
                 children[kind, child["metadata"]["name"]] = {**child, "kind": kind}
     existing_claim = spec.controller.storage.existing_claim
     if existing_claim and (claim := kube.peek("PersistentVolumeClaim", owner.namespace, existing_claim)):

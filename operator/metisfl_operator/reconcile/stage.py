@@ -30,12 +30,12 @@ def check_prerequisites(kube: Kube, situation: Situation) -> Situation:
     if not situation.stage.learners_run:
         return situation
     problems = list(situation.refused)
-    is_held = situation.rollout.held
+    blocks_pods = situation.rollout.blocks_pods
     if model_problem := earlier_model_problem(kube, situation):
         problems.append(model_problem)
-        is_held = True
+        blocks_pods = True
     if key_problem := model_key_problem(kube, situation.owner, situation.federation):
         problems.append(key_problem)
         # Learners that run have read their key, and are left alone.
-        is_held = is_held or not situation.observed.pods
-    return replace(situation, rollout=replace(situation.rollout, held=is_held), refused=problems)
+        blocks_pods = blocks_pods or not situation.observed.pods
+    return replace(situation, rollout=replace(situation.rollout, blocks_pods=blocks_pods), refused=problems)

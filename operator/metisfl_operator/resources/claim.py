@@ -24,7 +24,7 @@ def holder_annotations(owner: Owner, federation: Federation, plan: PartitionPlan
     return {PLAN_ANNOTATION: guarded_plan(plan, federation.spec), HOLDER_ANNOTATION: holder(owner)}
 
 
-def held_by(claim: Manifest, owner: Owner) -> bool:
+def has_holder(claim: Manifest, owner: Owner) -> bool:
     return bool(claim["metadata"].get("annotations", {}).get(HOLDER_ANNOTATION) == holder(owner))
 
 

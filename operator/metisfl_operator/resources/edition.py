@@ -41,7 +41,7 @@ class Rollout:
     annotations: dict[str, str] = field(default_factory=dict)
     """The annotations that store this decision on the controller's ConfigMap."""
 
-    held: bool = False
+    blocks_pods: bool = False
     """Whether no pod may run now."""
 
     continuing: bool = False

@@ -58,7 +58,7 @@ def bootstrap_secrets(owner: Owner, bootstraps: Mapping[str, KeyPair], root: byt
     ]
 
 
-def held_certificates(children: Children, federation: str, groups: Iterable[str]) -> CertificateSet:
+def existing_certificates(children: Children, federation: str, groups: Iterable[str]) -> CertificateSet:
     """The certificates in the Secrets among `children`. A Secret without the expected keys counts as damaged, not as
     missing."""
     default_tls = TlsSpec()
@@ -66,11 +66,11 @@ def held_certificates(children: Children, federation: str, groups: Iterable[str]
         _pair(children, names.root_secret(federation)),
         _pair(children, names.issuer_secret(federation, default_tls)),
         _pair(children, names.server_secret(federation, default_tls)),
-        held_bootstraps(children, federation, groups),
+        existing_bootstraps(children, federation, groups),
     )
 
 
-def held_bootstraps(children: Children, federation: str, groups: Iterable[str]) -> dict[str, KeyPair]:
+def existing_bootstraps(children: Children, federation: str, groups: Iterable[str]) -> dict[str, KeyPair]:
     """Return the bootstrap certificate and key of each of the `groups` whose Secret is among `children`."""
     pairs = {group: _pair(children, names.bootstrap_secret(federation, group)) for group in groups}
     return {group: pair for group, pair in pairs.items() if pair is not None}

@@ -137,7 +137,7 @@ class Workers:
 
         If the worker is lost, its requests are handed to `_repeat`, and WorkerLostError is raised.
         """
-        held_version: Version | None = None
+        sent_version: Version | None = None
         while True:
             first = await self._queue.get()
             if first.answer.done():
@@ -147,14 +147,14 @@ class Workers:
             version = first.version
             try:
                 several = Several([request.job for request in requests], _TOGETHER_SECONDS)
-                self._distribute(await worker.run(several, None if version is held_version else version), requests)
+                self._distribute(await worker.run(several, None if version is sent_version else version), requests)
             except WorkerLostError as error:
                 for request in requests:
                     if len(requests) == 1:  # Among several requests, the one that caused the loss is not known.
                         request.attempts += 1
                     self._repeat(request, error)
                 raise
-            held_version = version or held_version
+            sent_version = version or sent_version
 
     def _take_batch(self, first: _Request) -> list[_Request]:
         """Return `first`, and the next requests for the same version that a worker can get with it."""

@@ -2,7 +2,7 @@
 
 import pytest
 
-from metisfl_analyses.course import Course
+from metisfl_analyses.runner import AnalysisRunner
 from metisfl_analyses.sums import Census, CensusOf, Step
 from tests.support import published
 from tests.support.derived_tables import federation, site_of, total
@@ -18,10 +18,10 @@ def results_of(spec, parameters, masked):
     min_sites, census = 3 if masked and len(sites) >= 3 else 1, total(sites, Census())
     for entry in spec.analyses:
         CensusOf(spec.analyses, spec.derived_table).contributors(census, entry, min_sites, judged=True)
-        course = Course(entry, spec.derived_table, masked=masked, min_sites=min_sites, study=spec.analyses)
-        found = course.first(results)
+        runner = AnalysisRunner(entry, spec.derived_table, masked=masked, min_sites=min_sites, study=spec.analyses)
+        found = runner.first(results)
         while isinstance(found, Step):
-            found = course.after(found, total(sites, found))
+            found = runner.after(found, total(sites, found))
         results[entry.name] = found
     return {name: result.model_dump(by_alias=True) for name, result in results.items()}
 

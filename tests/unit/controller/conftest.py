@@ -71,8 +71,8 @@ class Script:
 
     # What happens to a federation
 
-    def ready(self, *learners: str, held: tuple[str, ...] = (), running: str = "") -> list[str]:
-        return [line for learner in learners for line in self.do(m.LearnerReady(learner, held, running))]
+    def ready(self, *learners: str, kept: tuple[str, ...] = (), running: str = "") -> list[str]:
+        return [line for learner in learners for line in self.do(m.LearnerReady(learner, kept, running))]
 
     def requests(self, seconds: float = DEADLINE, **changes: bool) -> list[str]:
         """An aggregator asks for a round."""

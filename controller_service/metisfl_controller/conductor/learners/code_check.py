@@ -55,8 +55,8 @@ class CodeCheck:
         """
         if request.reads_source_partitions or request.framework == AGGREGATOR or not self._is_external(request.group):
             return False
-        known_editions = (self._code_at_start, self._edited_code)
-        return any(code.sha256 == request.code_sha256 and code.only_divides_tables for code in known_editions)
+        known_revisions = (self._code_at_start, self._edited_code)
+        return any(code.sha256 == request.code_sha256 and code.only_divides_tables for code in known_revisions)
 
     def check_partition(self, learner: str, request: pb.JoinRequest, partitions: int) -> None:
         """Warn if a site of an earlier release will use only a part of its own table, because it was told that there
@@ -154,9 +154,9 @@ class CodeCheck:
         is_already_reported = has_shared_warning and not self._is_external(request.group)
         entries = record.of(learner)
         if len(entries) > 1 and self._has_own_code and not is_already_reported:
-            editions = ", ".join(f"{entry.sha256[:SHOWN_DIGITS]} from round {entry.first_round}" for entry in entries)
+            revisions = ", ".join(f"{entry.sha256[:SHOWN_DIGITS]} from round {entry.first_round}" for entry in entries)
             warnings.add(
-                WarningReason.CODE_CHANGED, f"its code has changed during the run: {editions}", learner=learner
+                WarningReason.CODE_CHANGED, f"its code has changed during the run: {revisions}", learner=learner
             )
 
     def _compare(self, sha256: str, before: str) -> None:

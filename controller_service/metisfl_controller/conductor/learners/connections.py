@@ -576,13 +576,13 @@ def _shapes(layout: Layout, unsent: UnsentTensors) -> dict[str, tuple[str, tuple
 
 
 def _ready_event(
-    learner: Learner, running: str, held: Iterable[str] = (), opened: Iterable[pb.OpenedRounds] = ()
+    learner: Learner, running: str, kept: Iterable[str] = (), opened: Iterable[pb.OpenedRounds] = ()
 ) -> m.Event:
     """Return the event that says that a learner or an evaluator is ready, with the tasks that it has."""
     if learner.evaluator:
         return m.EvaluatorReady(learner.id, running)
     rounds = tuple(m.OpenedRounds(range(each.first, each.last + 1), frozenset(each.contributors)) for each in opened)
-    return m.LearnerReady(learner.id, tuple(held), running, learner.train_examples, rounds)
+    return m.LearnerReady(learner.id, tuple(kept), running, learner.train_examples, rounds)
 
 
 def _lost_event(learner: Learner) -> m.Event:

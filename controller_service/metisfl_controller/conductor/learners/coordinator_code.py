@@ -13,7 +13,7 @@ from metisfl.user_code.kept_code import code_in
 
 @dataclass(frozen=True)
 class CoordinatorCode:
-    """What the controller knows about one edition of the code. `sha256` is empty if the code cannot be read."""
+    """What the controller knows about one revision of the code. `sha256` is empty if the code cannot be read."""
 
     sha256: str = ""
     divides_tables: bool = False

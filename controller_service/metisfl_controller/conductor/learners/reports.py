@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from metisfl.metrics.pooled import sums_of
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl_controller.rounds.values.evaluation import EvaluationReport, HeldMetrics
+from metisfl_controller.rounds.values.evaluation import EvaluationReport, OfferedMetrics
 
 
 def evaluation_report(evaluation: pb.Evaluation) -> EvaluationReport:
     """Return the report for the state machine."""
     examples_of_metrics = {metric.name: metric.examples for metric in evaluation.metrics if metric.examples}
     examples_of_sums = {sums.name: sums.examples for sums in evaluation.sums if sums.examples}
-    held = None
+    offered = None
     if evaluation.HasField("held"):
         message = evaluation.held
-        held = HeldMetrics(
+        offered = OfferedMetrics(
             sizes=dict(message.sizes),
             first_sites=frozenset(message.first_sites),
             min_count=message.min_count,
@@ -28,6 +28,6 @@ def evaluation_report(evaluation: pb.Evaluation) -> EvaluationReport:
         metric_examples=examples_of_metrics | examples_of_sums,
         sums={sums.name: sums_of(sums.name, sums.values) for sums in evaluation.sums},
         undefined=tuple(evaluation.undefined_metrics),
-        held=held,
+        offered=offered,
         model=evaluation.model,
     )

@@ -26,7 +26,7 @@ from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.studies import analyses_json
 from metisfl.text import listed, plural, shortened
 from metisfl.wire.sums import SumError, Summands
-from metisfl_analyses.course import MIN_SITES, Course, covering_curves, small_differences, with_site_names
+from metisfl_analyses.runner import MIN_SITES, AnalysisRunner, covering_curves, small_differences, with_site_names
 from metisfl_analyses.sums import Asked, Census, CensusOf, Sizes, Step
 from metisfl_controller.conductor.learners.task_messages import stop_message
 from metisfl_controller.conductor.tables.sums.host import Services, SumsHost
@@ -140,11 +140,11 @@ class Analyses(SumsHost[Asked]):
         began_at = monotonic()
         min_sites = (self._plan().min_contributors or 1) if knows_rules else None
         study = list(self._entries.values())
-        course = await asyncio.to_thread(
-            Course, entry, self._table, masked=self._masked, min_sites=min_sites, study=study
+        runner = await asyncio.to_thread(
+            AnalysisRunner, entry, self._table, masked=self._masked, min_sites=min_sites, study=study
         )
 
-        result, steps = await self._take_steps(position, entry, course)
+        result, steps = await self._take_steps(position, entry, runner)
         result = self._with_sites(entry, result, await self._take_census())
         result = self._with_shared_problems(result)
 
@@ -154,11 +154,13 @@ class Analyses(SumsHost[Asked]):
         seconds = monotonic() - began_at
         self._log.info("analysis %s has its result after %s in %.2f s", entry.name, plural(steps, "step"), seconds)
 
-    async def _take_steps(self, position: int, entry: AnalysisSpec, course: Course) -> tuple[AnalysisResult, int]:
+    async def _take_steps(
+        self, position: int, entry: AnalysisSpec, runner: AnalysisRunner
+    ) -> tuple[AnalysisResult, int]:
         """Ask the questions of an analysis, from the stored one on. Returns the result and the number of steps."""
         write = partial(self._stored.write, position, entry.name)
         stored_question = await self._committed.in_store(lambda: self._stored.question(entry.name))
-        step = Step.model_validate_json(stored_question) if stored_question else await self._first_step(course)
+        step = Step.model_validate_json(stored_question) if stored_question else await self._first_step(runner)
         while True:
             storing = asyncio.create_task(self._committed.in_store(partial(write, question=step.to_json())))
             try:
@@ -167,7 +169,7 @@ class Analyses(SumsHost[Asked]):
                 if entry.entrypoint is not None:
                     await storing
                 total = await self._total(step)
-                step_or_result = await asyncio.to_thread(course.after, step, total)
+                step_or_result = await asyncio.to_thread(runner.after, step, total)
             finally:
                 await storing
 
@@ -185,7 +187,7 @@ class Analyses(SumsHost[Asked]):
         ]
         return result.model_copy(update={"problems": [*shared_problems, *result.problems]})
 
-    async def _first_step(self, course: Course) -> Step:
+    async def _first_step(self, runner: AnalysisRunner) -> Step:
         """Wait until the contributors of the census are connected, and return the first step of an analysis."""
         # A restarted controller knows the capabilities of a learner only after it has joined again.
         contributors = await self.rounds.wait_for_contributors(_CENSUS)
@@ -194,7 +196,7 @@ class Analyses(SumsHost[Asked]):
         counts_cells = all(site.model_cells and (self._masked or site.unmasked_cells) for site in sites)
         learners = by_number(contributors) if await self._all_know_model_reports() else []
         return await asyncio.to_thread(
-            course.first, self.document.root, pools_curves=pools_curves, counts_cells=counts_cells, learners=learners
+            runner.first, self.document.root, pools_curves=pools_curves, counts_cells=counts_cells, learners=learners
         )
 
     async def _all_know_model_reports(self) -> bool:

@@ -51,7 +51,7 @@ class LearnersPart:
         learners.discard_others(earlier_task_id, learners.take_reported(learner))
 
         self._lost.discard(learner)
-        self.evaluation.forget_held(learner)
+        self.evaluation.forget_offer(learner)
         self.request.ask(earlier_task or learners.task(Kind.EVALUATE, version, learner, 1), version)
 
     def lost(self, learner: str) -> None:

@@ -15,7 +15,7 @@ from metisfl.secure_aggregation.roster import alias_of
 from metisfl.text import listed, plural
 from metisfl.wire.masked_metrics import MetricsQuestion
 from metisfl_controller.rounds import messages as m
-from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport, HeldMetrics
+from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport, OfferedMetrics
 
 REMOVED_SITE = "a removed site"
 """Stands for a site of the first total that the federation does not have."""
@@ -38,7 +38,7 @@ class TotalWait:
 
     def waits_for(self, evaluation: Evaluation) -> bool:
         """Return whether an evaluation still lacks its total. The first call settles it, and asks for the total."""
-        if all(report.held is None for report in evaluation.reports.values()):
+        if all(report.offered is None for report in evaluation.reports.values()):
             return False
         if evaluation is not self._evaluation:
             self._evaluation = evaluation
@@ -66,7 +66,7 @@ class TotalChoice:
 
 def choose_total(
     version: int,
-    held: Mapping[str, HeldMetrics],
+    offered: Mapping[str, OfferedMetrics],
     names: Mapping[str, str],
     *,
     least: int,
@@ -78,27 +78,27 @@ def choose_total(
     `least` is minContributors, and `needed` are the metrics of the run's criteria. `names` has the learners' names
     by their aliases. `earlier_sites` have refused a first total with others, because of an earlier study.
     """
-    willing = {site for site in held if held[site].sizes}
-    with_needed = {site for site in willing if held[site].sizes.keys() >= set(needed)}
+    willing = {site for site in offered if offered[site].sizes}
+    with_needed = {site for site in willing if offered[site].sizes.keys() >= set(needed)}
     if len(with_needed) >= least:
         willing = with_needed
 
     # The sites remember the first total, so it also holds for a controller that was restored from a backup.
-    remembered = Counter(metrics.first_sites for metrics in held.values() if metrics.first_sites)
+    remembered = Counter(metrics.first_sites for metrics in offered.values() if metrics.first_sites)
     aliases = {site: alias_of(site) for site in willing}
     first_sites = remembered.most_common(1)[0][0] if remembered else frozenset(map(alias_of, earlier_sites or willing))
     absent = {names.get(alias, REMOVED_SITE) for alias in first_sites.difference(aliases.values())}
     sites = {site for site in willing if aliases[site] in first_sites}
 
     choice = TotalChoice(sites, absent=absent)
-    choice.gaps = {site: _LATE if site in willing else _WITHHELD for site in held.keys() - sites}
+    choice.gaps = {site: _LATE if site in willing else _WITHHELD for site in offered.keys() - sites}
     if absent:
         return choice
     if len(sites) < least:
         choice.gaps[""] = f"{plural(len(sites), 'site')} could add to the masked metrics, and {least} are needed"
         return choice
 
-    holders = Counter(metric for site in sites for metric in held[site].sizes.items())
+    holders = Counter(metric for site in sites for metric in offered[site].sizes.items())
     sizes = {name: size for (name, size), count in sorted(holders.items()) if count == len(sites)}
     if partial_names := sorted({name for name, _ in holders} - sizes.keys()):
         choice.gaps[""] = f"there is no total of {listed(partial_names)}, which not all sites allow and report alike"
@@ -120,9 +120,9 @@ def candidates_for_earlier_sites(refusing: Set[str], asked: Set[str], *, least: 
 
 
 def choose_voters(
-    version: int, rival: int | None, metric: str, held: Mapping[str, HeldMetrics], *, least: int
+    version: int, rival: int | None, metric: str, offered: Mapping[str, OfferedMetrics], *, least: int
 ) -> Set[str]:
     """Return the sites that can compare two versions by a metric, or none if they are fewer than `least`."""
     versions = {version} if rival is None else {version, rival}
-    voters = {site for site in held if metric in held[site].sizes and versions <= held[site].scored_versions}
+    voters = {site for site in offered if metric in offered[site].sizes and versions <= offered[site].scored_versions}
     return voters if len(voters) >= least else frozenset()

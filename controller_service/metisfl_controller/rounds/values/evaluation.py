@@ -14,7 +14,7 @@ from metisfl_controller.rounds.values.training_report import TrainingReport
 
 
 @dataclass(frozen=True)
-class HeldMetrics:
+class OfferedMetrics:
     """The metrics that a learner can add to a masked total, as in the message of this name."""
 
     sizes: Mapping[str, int]
@@ -44,7 +44,7 @@ class EvaluationReport:
     undefined: tuple[str, ...] = ()
     """Names of the metrics that were NaN or infinite."""
 
-    held: HeldMetrics | None = None
+    offered: OfferedMetrics | None = None
     """With masked metrics, this takes the place of all values."""
 
     sites: Mapping[str, int] = field(default_factory=dict)
@@ -204,9 +204,9 @@ class Evaluation:
         yet."""
         return task.base_version == self.version and task.learner not in self.reports
 
-    def forget_held(self, learner: str) -> None:
+    def forget_offer(self, learner: str) -> None:
         """Drop a report whose masked metrics the learner may have lost. If it still has them, it reports again."""
-        if not self.settled and learner in self.reports and self.reports[learner].held is not None:
+        if not self.settled and learner in self.reports and self.reports[learner].offered is not None:
             del self.reports[learner]
 
     def means(self) -> dict[str, Mean]:

@@ -118,7 +118,7 @@ class QuotaGate:
 
         placement = stored_placement or Placement()
         try:
-            if situation.rollout.held and situation.refused:
+            if situation.rollout.blocks_pods and situation.refused:
                 # The federation that has the initial model may need this very quota to start its controller.
                 self._release_quota(Lifecycle.SUSPENDED, complete)
                 obstacle = situation.refused[0]

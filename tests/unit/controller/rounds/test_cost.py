@@ -82,6 +82,6 @@ def test_ten_times_the_learners_cause_no_more_work(script: Scripts, cost: Callab
 def test_an_idle_learner_is_told_to_wait_once_until_it_takes_part_or_reconnects(script: Scripts) -> None:
     f = script(4, selection=RoundRobin(1), max_rounds=9)
     assert f.started(*names(4))[:3] == ["a-1 waits", "a-2 waits", "a-3 waits"]
-    f.ready("a-3", held=("old",))
+    f.ready("a-3", kept=("old",))
     f.uploads("a-0")
     assert f.committed(1)[:-1] == ["a-0 waits", "a-3 discards old", "a-3 waits", "begin 2"]

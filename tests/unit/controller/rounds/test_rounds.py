@@ -488,7 +488,7 @@ def test_a_newcomer_takes_part_in_a_second_attempt(script: Scripts) -> None:
 
 def test_earlier_results_of_a_newcomer_are_discarded(script: Scripts) -> None:
     f = script(learners=2)
-    f.ready("a-0", held=("nonsense", train_task("a-0", 7)), running=train_task("a-0", 3, federation="another"))
+    f.ready("a-0", kept=("nonsense", train_task("a-0", 7)), running=train_task("a-0", 3, federation="another"))
     f.ready("a-1")
     f.uploads("a-0")
     assert f.committed(0) == [
@@ -506,7 +506,7 @@ def test_earlier_results_of_a_newcomer_are_discarded(script: Scripts) -> None:
 
 def test_a_restarted_controller_asks_for_what_learners_hold(script: Scripts) -> None:
     f = script(learners=3, max_rounds=9, incarnation=2, resumed=Resumed(version=4, started_at=900.0))
-    assert f.ready("a-0", held=(train_task("a-0", 3), train_task("a-0", 4))) == ["a-0 waits"]
+    assert f.ready("a-0", kept=(train_task("a-0", 3), train_task("a-0", 4))) == ["a-0 waits"]
     assert f.ready("a-1", running=train_task("a-1", 4)) == ["a-1 waits"]
     assert f.ready("b-0") == [
         "b-0 waits",
@@ -528,13 +528,13 @@ def test_a_version_made_anew_is_not_the_one_that_an_earlier_controller_made(scri
     f.ready("a-0", "a-1")
     f.uploads("a-0", "a-1")
     f.lost("a-1")
-    f.ready("a-1", held=(train_task("a-1", 5, incarnation=1),))
+    f.ready("a-1", kept=(train_task("a-1", 5, incarnation=1),))
     assert not f.machine.will_expect(TaskId.parse(train_task("a-1", 5, incarnation=1)))
     assert f.committed(5) == ["begin 6", "a-0 trains 5", "a-1 trains 5", "a-1 discards 5"]
     # Its own tasks are still asked for.
     mine = str(f.tasks["a-1"])
     f.lost("a-1")
-    assert f.ready("a-1", held=(mine,)) == ["a-1 resends 5"]
+    assert f.ready("a-1", kept=(mine,)) == ["a-1 resends 5"]
 
 
 def test_a_restarted_controller_gives_everybody_time_to_return(script: Scripts) -> None:
@@ -543,9 +543,9 @@ def test_a_restarted_controller_gives_everybody_time_to_return(script: Scripts) 
     f = script(
         learners=4, evaluate_every=5, min_learners=2, quorum_percent=50, max_rounds=9, incarnation=2, resumed=resumed
     )
-    f.ready("a-0", "a-1", held=())
+    f.ready("a-0", "a-1", kept=())
     assert f.machine.phase is Phase.BETWEEN
-    f.ready("a-2", held=(train_task("a-2", 4),))
+    f.ready("a-2", kept=(train_task("a-2", 4),))
     assert f.after(GRACE - 1) == []
     assert f.after(1) == ["begin 5", "a-0 trains 4", "a-1 trains 4", "a-2 resends 4"]
     # That was once: later rounds begin as soon as they can.
@@ -567,7 +567,7 @@ def test_a_restarted_controller_gives_everybody_time_to_return(script: Scripts) 
 )
 def test_held_results_that_do_not_fit_the_open_round_are_discarded(script: Scripts, stale: str) -> None:
     f = script(learners=1, max_rounds=9, incarnation=2, resumed=Resumed(version=4, started_at=900.0))
-    lines = f.ready("a-0", held=(stale,))
+    lines = f.ready("a-0", kept=(stale,))
     assert lines[:3] == ["a-0 waits", "begin 5", "a-0 trains and evaluates 4"]
     assert [line for line in lines if "discards" in line] == lines[3:]
     assert len(lines) == 4
@@ -592,16 +592,16 @@ def test_a_version_whose_held_model_reaches_the_target_is_evaluated_itself(scrip
 def test_an_evaluation_sent_again_before_the_round_begins_counts(script: Scripts) -> None:
     """A learner repeats its last evaluation when it reconnects; the others may still be on their way."""
     f = script(learners=2, max_rounds=9, incarnation=2, resumed=Resumed(version=4, started_at=900.0))
-    f.ready("a-0", held=(train_task("a-0", 4),))
+    f.ready("a-0", kept=(train_task("a-0", 4),))
     assert f.evaluates(4, a_0=0.5) == []
-    f.ready("a-1", held=(train_task("a-1", 4),))
+    f.ready("a-1", kept=(train_task("a-1", 4),))
     assert f.evaluates(4, a_1=1.0) == ["metrics 4 accuracy=0.75/20"]
 
 
 def test_a_controller_restarted_after_the_last_round_evaluates_the_last_version(script: Scripts) -> None:
     f = script(learners=2, max_rounds=4, resumed=Resumed(version=4, started_at=900.0))
     assert f.after(0) == []
-    assert f.ready("a-0", held=(train_task("a-0", 3),)) == ["a-0 discards 3", "a-0 evaluates 4"]
+    assert f.ready("a-0", kept=(train_task("a-0", 3),)) == ["a-0 discards 3", "a-0 evaluates 4"]
     # The first to return does not speak for all.
     assert f.evaluates(4, a_0=0.5) == []
     assert f.ready("a-1") == ["a-1 evaluates 4"]

@@ -393,7 +393,7 @@ class Misfortune(RuleBasedStateMachine):
         if not hasattr(self, "world") or self.world.machine.phase is not Phase.TRAINING:
             return
         training = self.world.machine._training
-        if isinstance(training, BufferTraining) and training._balance.held:
+        if isinstance(training, BufferTraining) and training._balance.resting:
             assert any(map(training._is_busy, self.world.machine.ready))
 
     def teardown(self) -> None:

@@ -132,7 +132,7 @@ def test_a_restarted_controller_asks_those_of_the_open_round_again(script: Scrip
     resumed = Resumed(version=1, started_at=900.0, learners={"a-0": History(1, 1), "a-1": History(1, 1)})
     f = script(learners=4, selection=RoundRobin(2), incarnation=2, max_rounds=9, resumed=resumed)
     f.ready("a-0", "a-1", "a-2")
-    assert f.ready("a-3", held=(train_task("a-3", 1),)) == [
+    assert f.ready("a-3", kept=(train_task("a-3", 1),)) == [
         "a-3 waits",
         "a-0 waits",
         "a-1 waits",

@@ -19,7 +19,7 @@ from metisfl.sites.policy import PolicySpec
 from metisfl.sites.record import Record
 from metisfl.sites.row_sets import RowSetComparison, Snapshot, UsedRows
 from metisfl.spec.studies import read_analyses
-from metisfl_analyses.course import Course
+from metisfl_analyses.runner import AnalysisRunner
 from metisfl_analyses.sums import Census
 from metisfl_cli.main import main
 from metisfl_learner.exits import FatalError
@@ -104,7 +104,9 @@ class Site:
 
         def answer(index=None):
             entry = None if index is None else read_analyses(terms.analyses)[index]
-            asked = Course(entry, terms.table_spec, masked=False).first(counts_cells=False) if entry else Census()
+            asked = (
+                AnalysisRunner(entry, terms.table_spec, masked=False).first(counts_cells=False) if entry else Census()
+            )
             question = asked.to_json()
             sums.begin_answer(question, rows.rows)
             sums.release_answer(question, rows.answer(question))

@@ -10,7 +10,7 @@ import pytest
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.codecs import Codec, Encoding
 from metisfl.wire.layout import Layout
-from metisfl.wire.limits import MAX_HELD_TASKS
+from metisfl.wire.limits import MAX_KEPT_RESULTS
 from metisfl.wire.sections import Sections
 from metisfl_learner.session.task_tracker import Accepted, Answer, Cancel, Forget, Log, Send, Start, Stop, TaskTracker
 from metisfl_learner.updates.encoder import Content
@@ -34,7 +34,7 @@ def result(task_id: str = "t", base: int = 0, produces: int | None = None) -> Re
 
 
 def holding(*results: Result) -> TaskTracker:
-    return TaskTracker(held={r.task_id: r for r in results})
+    return TaskTracker(kept={r.task_id: r for r in results})
 
 
 @pytest.mark.parametrize("kind", ["INITIALISE", "TRAIN", "EVALUATE"])
@@ -77,13 +77,13 @@ def test_committed_result_is_forgotten(kind: str) -> None:
     forgotten, _ = tracker.receive(task(kind, "next", version=2))
     assert isinstance(forgotten, Forget)
     assert forgotten.task_id == "a"
-    assert list(tracker.held) == ["b"]
+    assert list(tracker.kept) == ["b"]
 
 
 def test_initial_model_is_forgotten_once_version_0_exists() -> None:
     tracker = holding(result("init", base=0, produces=0))
     tracker.receive(task("TRAIN", "first", version=0))
-    assert tracker.held == {}
+    assert tracker.kept == {}
 
 
 def test_resend_uploads_the_held_result() -> None:
@@ -113,33 +113,33 @@ def test_discard_of_the_running_task_cancels_it() -> None:
 def test_discard_of_a_held_result_forgets_it() -> None:
     tracker = holding(result())
     assert tracker.receive(task("DISCARD", reason="committed")) == [Forget("t", "committed")]
-    assert tracker.held == {}
+    assert tracker.kept == {}
 
 
 def test_discard_of_something_unknown_changes_nothing() -> None:
     tracker = holding(result())
     assert tracker.receive(task("DISCARD", "other")) == []
-    assert list(tracker.held) == ["t"]
+    assert list(tracker.kept) == ["t"]
 
 
 @pytest.mark.parametrize("outcome", [pb.OUTCOME_ACCEPTED, pb.OUTCOME_DUPLICATE])
 def test_accepted_result_stays_held(outcome: Any) -> None:
     tracker = holding(result())
     assert tracker.received("t", pb.Receipt(outcome=outcome)) == []
-    assert list(tracker.held) == ["t"]
+    assert list(tracker.kept) == ["t"]
 
 
 def test_late_result_is_forgotten() -> None:
     tracker = holding(result())
     assert tracker.received("t", pb.Receipt(outcome=pb.OUTCOME_LATE)) == [Forget("t", "the round had closed")]
-    assert tracker.held == {}
+    assert tracker.kept == {}
 
 
 def test_rejection_is_logged_with_the_controllers_reason() -> None:
     tracker = holding(result())
     _, note = tracker.received("t", pb.Receipt(outcome=pb.OUTCOME_REJECTED, message="not finite"))
     assert note == Log("the update was rejected: not finite", warning=True)
-    assert tracker.held == {}
+    assert tracker.kept == {}
 
 
 def test_receipt_for_something_forgotten_changes_nothing() -> None:
@@ -148,13 +148,13 @@ def test_receipt_for_something_forgotten_changes_nothing() -> None:
 
 def test_the_oldest_result_is_forgotten_when_too_many_are_held() -> None:
     tracker = TaskTracker()
-    for number in range(MAX_HELD_TASKS):
+    for number in range(MAX_KEPT_RESULTS):
         tracker.trained(result(str(number)))
     forgotten, sent = tracker.trained(result("last"))
     assert isinstance(forgotten, Forget)
     assert forgotten.task_id == "0"
     assert isinstance(sent, Send)
-    assert len(tracker.held) == MAX_HELD_TASKS
+    assert len(tracker.kept) == MAX_KEPT_RESULTS
 
 
 def test_evaluation_asked_for_again_is_answered_from_memory() -> None:
@@ -195,7 +195,7 @@ def test_results_are_held_while_the_controller_says_that_they_are_in_no_version(
     order.uncommitted.append("two")
     accepted, forgotten, _ = tracker.receive(order)
     assert (accepted, forgotten) == (Accepted("two"), Forget("one", "version 4 is committed"))
-    assert list(tracker.held) == ["two"]
+    assert list(tracker.kept) == ["two"]
     assert tracker.receive(task("TRAIN", "later", version=5))[0] == Forget("two", "version 5 is committed")
 
 

@@ -21,7 +21,7 @@ from metisfl.tables.preparation import Preparation
 from metisfl.tables.questions import Moments
 from metisfl.wire.capabilities import DATE_PARTS, announced, refusal
 from metisfl.wire.model_files import PREPARATION_FILE
-from metisfl_analyses.course import Course
+from metisfl_analyses.runner import AnalysisRunner
 from metisfl_analyses.sums import Census
 from metisfl_cli.trial.releases import obstacles
 from metisfl_driver.local.inputs import mock
@@ -265,7 +265,7 @@ def analyse(folder, dates, analysis):
     gate.accept(terms := terms_of(spec), Mock())
     site = site_of(spec, folder / "site.csv")
     sums = gate.begin_sums(terms, site.rows, Mock(), Mock(), site.used_rows)
-    for question in (Census(), Course(spec.analyses[0], spec.derived_table, masked=False).first()):
+    for question in (Census(), AnalysisRunner(spec.analyses[0], spec.derived_table, masked=False).first()):
         sums.release_answer(question.to_json(), site.answer(question.to_json()))
     return site.used_rows()
 

@@ -25,7 +25,7 @@ from metisfl.tables.questions import Excluded
 from metisfl.wire.capabilities import EXPRESSIONS, announced, refusal
 from metisfl.wire.model_files import PREPARATION_FILE
 from metisfl.wire.sums import SumError
-from metisfl_analyses.course import Course
+from metisfl_analyses.runner import AnalysisRunner
 from metisfl_analyses.sums import Census, CensusOf, Step
 from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy.approval import Approval
@@ -75,10 +75,10 @@ def test_the_published_study_has_the_values_of_r(masked):
     sites = [site_of(spec, EXAMPLE / each["data"], each, masked=masked) for each in groups]
     census = CensusOf(spec.analyses, spec.derived_table)
     for entry in (each for each in spec.analyses if each.name in EXPECTED):
-        course = Course(entry, spec.derived_table, masked=masked)
-        found = course.first()
+        runner = AnalysisRunner(entry, spec.derived_table, masked=masked)
+        found = runner.first()
         while isinstance(found, Step):
-            found = course.after(found, total(sites, found))
+            found = runner.after(found, total(sites, found))
         estimates = [[term.estimate, term.standard_error] for term in found.terms]
         np.testing.assert_allclose(estimates, EXPECTED[entry.name], rtol=0, atol=1e-6)
         excluded = census.excluded(total(sites, Census()), entry)
@@ -244,7 +244,7 @@ def take_part(file, policy=None, person=None, questions=2, min_count=11, **field
         return
     site = site_of(spec, file)
     sums = gate.begin_sums(terms, site.rows, Mock(), Mock(), site.used_rows)
-    for question in (Census(), Course(spec.analyses[0], spec.derived_table, masked=False).first())[:questions]:
+    for question in (Census(), AnalysisRunner(spec.analyses[0], spec.derived_table, masked=False).first())[:questions]:
         sums.release_answer(question.to_json(), site.answer(question.to_json()))
 
 

@@ -14,8 +14,8 @@ With this constant, equally fast learners take steps of exactly p_k. No step exc
 learners shrink while a slow learner's update is outstanding. FedRec has the same effect, but it stores every learner's
 model, and a learner that has left holds its mean back for ever.
 
-Training for a tiny step is wasted, so a learner that is ahead is *held* until the clock has advanced. Somebody always
-trains: the mean above is more than 1/2, so the learner that is furthest behind is never held.
+Training for a tiny step is wasted, so a learner that is ahead is *resting* until the clock has advanced. Somebody
+always trains: the mean above is more than 1/2, so the learner that is furthest behind is never resting.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ MIN_ROUNDS = 1e-3
 """The fewest rounds that an update stands for, so that its step is large enough to change a float32 model."""
 
 WORTHWHILE_ROUNDS = 0.25
-"""A learner is held until its next update is expected to stand for this many rounds. It must be at most 1/2."""
+"""A learner is resting until its next update is expected to stand for this many rounds. It must be at most 1/2."""
 
 
 class _Member(NamedTuple):
@@ -81,9 +81,9 @@ class Balance:
         self._clock = 0.0
         self._members: dict[str, _Member] = {}
         self._working: OrderedDict[str, _Work] = OrderedDict()
-        """The members that are not held, ordered by `since`."""
+        """The members that are not resting, ordered by `since`."""
         self._due: dict[str, float] = {}
-        """The clock at which each held member gets its next task."""
+        """The clock at which each resting member gets its next task."""
         self._due_order: list[tuple[float, str]] = []
         """A heap of the entries of `_due`. It may also contain former entries."""
         self._steps = _Steps()
@@ -113,11 +113,11 @@ class Balance:
         """Count a working member's time without a result from `now`."""
         self._working[learner] = self._working.pop(learner)._replace(since=now)
 
-    def step(self, learner: str, weight: float, now: float, *, may_hold: bool = False) -> float:
+    def step(self, learner: str, weight: float, now: float, *, may_rest: bool = False) -> float:
         """Record that an update has arrived, and return its step size, which is above 0 and at most 1.
 
         The step size is the learner's share of all weights, times the rounds since its previous update. `weight` must
-        be positive. With `may_hold`, a learner that is ahead is then held until `resume` returns it.
+        be positive. With `may_rest`, a learner that is ahead is then resting until `resume` returns it.
         """
         member = self._members.get(learner)
         work = self._working.get(learner, _Work(now, self._steps))
@@ -138,12 +138,12 @@ class Balance:
 
         if member is None:
             self.release(learner)  # Its update was not expected, so it is a member only for this step.
-        elif may_hold:
+        elif may_rest:
             self._hold_after_update(learner, likely_rounds)
         return step
 
     @property
-    def held(self) -> Set[str]:
+    def resting(self) -> Set[str]:
         """The learners that have to wait for others before they train again."""
         return self._due.keys()
 

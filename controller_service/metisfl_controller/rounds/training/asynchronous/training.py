@@ -181,7 +181,7 @@ class BufferTraining:
 
         if self._plan.evaluates(version) and self._evaluations.version is None:
             self._evaluations.open(Evaluation(version, dict(reports)), self._plan.deadline(now))
-            self._maybe_idle.update(self._balance.held)  # They get no training task that could ask for metrics.
+            self._maybe_idle.update(self._balance.resting)  # They get no training task that could ask for metrics.
         self._fold_waiting()
 
     def _warn_of_smaller_buffer(self) -> None:
@@ -211,10 +211,14 @@ class BufferTraining:
             why = failures_in_words(self._failed)
             return GiveUp(RunReason.LEARNERS_FAILED, f"every learner failed before any update had arrived: {why}")
 
-        self._resume_held(now)
-        # While learners are held, the wait is limited by `_stop_waiting`, after which they train again.
+        self._resume_resting(now)
+        # While learners are resting, the wait is limited by `_stop_waiting`, after which they train again.
         is_due = now >= self._deadline.at
-        if self.awaited or self._deadline.extend(now, lambda: self._may_finish(now)) or (is_due and self._balance.held):
+        if (
+            self.awaited
+            or self._deadline.extend(now, lambda: self._may_finish(now))
+            or (is_due and self._balance.resting)
+        ):
             self._restart_deadline(now)
         elif is_due or all_failed:
             if self._attempt >= self._plan.max_attempts:
@@ -234,9 +238,9 @@ class BufferTraining:
             self._waited_until = now
         return any(progress.may_finish(learner, now) for learner in busy)
 
-    def _resume_held(self, now: float) -> None:
-        """Let the held learners train whose turn has come, and give them a whole deadline for that."""
-        if self._balance.held:
+    def _resume_resting(self, now: float) -> None:
+        """Let the resting learners train whose turn has come, and give them a whole deadline for that."""
+        if self._balance.resting:
             self._stop_waiting(now)
         if resumed := self._balance.resume(now):
             self._maybe_idle.update(resumed)
@@ -340,7 +344,7 @@ class BufferTraining:
             self._evaluations.stop_waiting_for(task.learner)  # A learner evaluates before it trains.
 
         weight = self._plan.weigh(report)
-        step = self._balance.step(task.learner, weight, now, may_hold=self._arrivals.buffering.holds_learners)
+        step = self._balance.step(task.learner, weight, now, may_rest=self._arrivals.buffering.holds_learners)
         self._arrivals.add(Arrival(task, weight, report.batches, step))
 
         self._begin_deadline(now)
@@ -445,13 +449,13 @@ class BufferTraining:
 
     def _give_work(self, learner: str, now: float) -> None:
         """Ask an idle learner for missing metrics that its next training would not report, or else to train from the
-        newest version, unless it is held."""
+        newest version, unless it is resting."""
         self._expect_update(learner, now)
-        is_held = learner in self._balance.held
-        if self._evaluations.lacks(learner) and (is_held or self._evaluations.version != self._newest):
+        is_resting = learner in self._balance.resting
+        if self._evaluations.lacks(learner) and (is_resting or self._evaluations.version != self._newest):
             self._evaluations.ask(learner, self._newest + 1)
             return
-        if is_held:
+        if is_resting:
             self._emit(m.Wait(learner, "waiting for slower learners, without which another update would hardly count"))
             return
 

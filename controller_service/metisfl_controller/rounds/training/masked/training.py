@@ -515,7 +515,7 @@ class MaskedTraining(RoundTraining):
             return
 
         # The new task reuses the training of a task that the learner holds, or else of the one that it was last given.
-        usable_ids = (held_id for held_id in reported.tasks if self._usable(held_id, learner, None))
+        usable_ids = (kept_id for kept_id in reported.tasks if self._usable(kept_id, learner, None))
         fallback_id = previous_id if previous_id != task_id else ""
         continues = next(usable_ids, fallback_id)
         self._dispatch(open_round, task, continues=continues)

@@ -275,7 +275,7 @@ class RoundTraining:
         if self._open is not None and learner in self._open.participants:
             self._open.stands(learner, Standing.LOST)
             if self._open.evaluation is not None:
-                self._open.evaluation.forget_held(learner)
+                self._open.evaluation.forget_offer(learner)
             if self._open.participants[learner].standing is Standing.LOST and not self._is_member(learner):
                 self._open.release(learner)
 

@@ -54,7 +54,7 @@ class Play:
             case ["returns", "at", "work"]:
                 return list(self.f.ready(names[0], running=str(self.f.tasks[names[0]])))
             case ["returns", "holding", "its", "result"]:
-                return list(self.f.ready(names[0], held=(str(self.f.tasks[names[0]]),)))
+                return list(self.f.ready(names[0], kept=(str(self.f.tasks[names[0]]),)))
             case ["fails"]:
                 return list(self.f.fails(names[0]))
             case ["is", "refused"]:

@@ -309,7 +309,7 @@ def test_the_version_of_a_lost_learner_is_kept_for_three_deadlines_and_its_resul
     assert 0 in f.machine.versions
     steps_of(f, "a-0", 1, seconds=90)
     assert 0 not in f.machine.versions
-    assert f.ready("a-1", held=(str(held),)) == ["a-1 resends 0"]
+    assert f.ready("a-1", kept=(str(held),)) == ["a-1 resends 0"]
 
 
 @pytest.mark.parametrize("later_updates", [1, 100])
@@ -317,7 +317,7 @@ def test_without_a_limit_no_update_counts_twice(script: Callable[..., Any], late
     f = with_defaults(script)
     first = f.tasks["a-0"]
     steps_of(f, "a-0", 1 + later_updates)
-    f.ready("a-0", held=(str(first),))
+    f.ready("a-0", kept=(str(first),))
     assert not f.machine.expects(first)
 
 
@@ -511,7 +511,7 @@ def test_a_restarted_controller_gives_other_seeds_than_those_of_the_results_that
         f.uploads("a-0")
         running = f.tasks["a-0"]
         f = restarted(script, incarnation)
-        assert f.ready("a-0", held=tuple(held), running=str(running)) == ["a-0 resends 0"] * len(held) + ["begin 1"]
+        assert f.ready("a-0", kept=tuple(held), running=str(running)) == ["a-0 resends 0"] * len(held) + ["begin 1"]
         for order in f.dispatched.copy():
             f.do(m.UpdateVerified(order.task, m.TrainingReport(10)))
         f.tasks["a-0"] = running
@@ -531,7 +531,7 @@ def test_of_two_processes_of_one_learner_the_same_work_counts_once(script: Calla
     second = f.tasks["a-0"]
     assert (second.attempt, second != first) == (first.attempt, True)
     f.uploads("a-0")
-    f.ready("a-0", held=(str(first),))
+    f.ready("a-0", kept=(str(first),))
     assert not f.machine.expects(first)
     assert f.machine.why_late(first) == "this update was already accepted"
 
@@ -540,7 +540,7 @@ def test_what_learners_of_earlier_releases_hold_twice_counts_once(script: Callab
     """Controllers of those gave the same work out again after a restart."""
     f = restarted(script, incarnation=3)
     twice = [TaskId("uid", incarnation, Kind.TRAIN, 0, "a-0", 1) for incarnation in (1, 2)]
-    said = f.ready("a-0", held=tuple(map(str, twice)))
+    said = f.ready("a-0", kept=tuple(map(str, twice)))
     assert said == ["a-0 resends 0", "a-0 discards 0", "begin 1"]
     assert [f.machine.expects(task) for task in twice] == [True, False]
 
@@ -556,7 +556,7 @@ def test_a_too_stale_update_stays_so_when_max_staleness_is_raised(script: Callab
     f.changes(**buffering(max_staleness=5))
     f.uploads("a-0")
     f.committed(4)
-    f.ready("a-0", held=(str(first),))
+    f.ready("a-0", kept=(str(first),))
     assert not f.machine.expects(first)
 
 
@@ -566,7 +566,7 @@ def test_a_restarted_controller_refuses_updates_older_than_its_record(script: Ca
     f = script(learners=2, min_learners=2, max_rounds=20, resumed=resumed, incarnation=2, **buffering(max_staleness=1))
     f.changes(**buffering(max_staleness=20))
     old = TaskId("uid", 1, Kind.TRAIN, 3, "a-0", 1)
-    assert f.ready("a-0", held=(str(old),))[0] == "a-0 discards 3"
+    assert f.ready("a-0", kept=(str(old),))[0] == "a-0 discards 3"
     f.ready("a-1")
     assert not f.machine.expects(old)
 

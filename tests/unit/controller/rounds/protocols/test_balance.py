@@ -72,8 +72,8 @@ def steps_with_holding(balance, weights, seconds, until):
     due = sorted((time, learner) for learner, time in enumerate(seconds))
     while due[0][0] <= until:  # This fails if nobody trains.
         now, learner = heapq.heappop(due)
-        found[learner].append(balance.step(str(learner), weights[learner], now, may_hold=True))
-        continuing = [] if str(learner) in balance.held else [learner]
+        found[learner].append(balance.step(str(learner), weights[learner], now, may_rest=True))
+        continuing = [] if str(learner) in balance.resting else [learner]
         for each in [*continuing, *map(int, balance.resume(now))]:
             heapq.heappush(due, (now + seconds[each], each))
     return found
@@ -107,8 +107,8 @@ def test_learners_that_keep_arriving_do_not_prolong_a_turn():
     turns = EqualTurns()
     for learner in ("fast", "slow"):
         turns.expect(learner, 10, now=0)
-    turns.step("fast", 10, now=1, may_hold=True)
+    turns.step("fast", 10, now=1, may_rest=True)
     turns.expect("new", 10, now=2)
     assert turns.resume(now=2) == []
-    turns.step("slow", 10, now=3, may_hold=True)
+    turns.step("slow", 10, now=3, may_rest=True)
     assert turns.resume(now=3) == ["fast", "slow"]

@@ -23,10 +23,10 @@ from metisfl_analyses.regression.pooled_curve import CURVE, CoxWithPooledCurve, 
 from metisfl_analyses.regression.site_estimates import with_site_names
 from metisfl_analyses.sums import Step
 
-__all__ = ["MIN_SITES", "Course", "covering_curves", "small_differences", "with_site_names"]
+__all__ = ["MIN_SITES", "AnalysisRunner", "covering_curves", "small_differences", "with_site_names"]
 
 
-class Course:
+class AnalysisRunner:
     """Leads one analysis from each total to the next question.
 
     The constructor and the methods may run a user's code, and raise AnalysisError.
