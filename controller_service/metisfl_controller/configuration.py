@@ -1,6 +1,11 @@
 """The controller's configuration files, which may change while it runs.
 
 In a cluster, they come from a mounted ConfigMap, which the kubelet updates within about a minute.
+
+A controller never sees images, volumes and other settings of pods. `ConfigurationFiles` removes them on one machine
+too, so that no test can rely on them. Instead, the operator describes each group's mounts (`resources/mounts.py`), and
+`metisfl.federation.locations` resolves a path with that description. Everything that depends on who reads the same data
+asks `Sources`. In tests, `tests/support/deployed.py` passes a spec through the real ConfigMap.
 """
 
 from __future__ import annotations

@@ -3,6 +3,8 @@
 Each value of the enums in `_FIELDS` is an option. Unless `_SPECIAL` has a row for it, it must learn as much as the
 defaults. So a new value is tested at once, and a lower bound needs a reason. An option that is meant to weigh the sites
 differently, or to clip and add noise, is compared with a plain loop that does the same.
+
+To test one option, run `pytest -s tests/outcomes/test_options.py -k Int8`.
 """
 
 from collections.abc import Callable, Mapping

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import re
 import shlex
 from collections.abc import Iterator
@@ -137,13 +138,13 @@ def test_the_help_and_the_readme_show_the_same_first_steps() -> None:
         assert {word for word in in_help if word.startswith("-")} | {in_help[0]} <= set(in_readme)
 
 
-def test_the_architecture_names_each_package_and_subpackage() -> None:
+def test_the_architecture_names_each_package_and_each_subpackage_has_a_docstring() -> None:
     page = (ROOT / "docs" / "internals" / "architecture.md").read_text()
-    named = {part for name in re.findall(r"`([\w/]+)`", page) for part in name.split("/")}
-    packages = [file.parent for file in ROOT.glob("*/metisfl*/__init__.py")]
-    subpackages = [file.parent for package in packages for file in package.glob("*/__init__.py")]
-    described = [*packages, *(each for each in subpackages if each.parent.name != "metisfl_bench")]
-    assert [folder.relative_to(ROOT) for folder in described if folder.name not in named] == []
+    packages = [file.parent.relative_to(ROOT) for file in ROOT.glob("*/metisfl*/__init__.py")]
+    assert packages
+    assert [package for package in packages if f"`{package.as_posix()}`" not in page] == []
+    subpackages = [file for package in packages for file in (ROOT / package).glob("*/**/__init__.py")]
+    assert [file for file in subpackages if not ast.get_docstring(ast.parse(file.read_text()))] == []
 
 
 def test_every_page_is_in_the_navigation() -> None:

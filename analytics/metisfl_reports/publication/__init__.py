@@ -2,6 +2,8 @@
 
 Each published number is the true value at ordinary precision, or a range that contains it, or absent. Private
 statistics have noise instead, and say so.
+
+Each numeric field declares a kind of quantity (`metisfl/api/kinds.py`), which determines how it is rounded.
 """
 
 from __future__ import annotations

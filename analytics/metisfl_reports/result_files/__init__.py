@@ -1,1 +1,1 @@
-"""The files that hold the results of analyses, in a local folder or at `spec.output`."""
+"""The CSV files with the results of analyses, and the files of a publication, in a local folder or at `spec.output`."""

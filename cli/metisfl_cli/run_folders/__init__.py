@@ -1,1 +1,1 @@
-"""Lets the commands for federations in a cluster work on the output folder of `metisfl run`."""
+"""Lets the commands for federations in a cluster, such as `resume` and `export`, work on the folder of a local run."""

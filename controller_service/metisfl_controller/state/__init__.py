@@ -19,6 +19,10 @@ The class `Store` commits versions and rounds, and reads their files. `opening.p
 `Store.history` reads the records. The methods of `Store` block, so `CommittedState` runs them in order on a separate
 thread.
 
+A file lock keeps a second controller out of the directory, and the stored UID of the Federation keeps out another
+federation. If the disk is full or broken, or the directory is damaged, the controller exits with status 3. At its next
+start, it removes unfinished files, and continues from the last committed version.
+
 `history.sqlite` has a format number, which archives share. For each format of the state directory and of
 bundles, `core/metisfl/formats.py` has a function that converts the previous format. It also explains how to add one.
 `tests/integration/released` opens what earlier releases stored, and checks that the first release reads today's state.

@@ -1,1 +1,5 @@
-"""What follows from a Federation's spec: its groups' federations, data partitions, terms and object names. Pure."""
+"""What follows from a Federation's spec. Pure.
+
+This includes its groups' federations, who reads which data, the partitions, the settings that learners receive (terms),
+and the names of objects.
+"""

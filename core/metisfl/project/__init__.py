@@ -1,4 +1,4 @@
-"""The files of a user's project: which of them are code or settings, and the copy of these that a run keeps."""
+"""The files of a user's project: which are code or settings and not data or secrets, and the copy that a run keeps."""
 
 RUNS_FOLDER = "metisfl-runs"
 """The folder for the output of runs that name no other."""

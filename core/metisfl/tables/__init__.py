@@ -1,1 +1,4 @@
-"""What controller and learners both compute about tables (`spec.table`). Files are read by `metisfl_learner.tables`."""
+"""What controller and learners both compute about tables (`spec.table`), such as their statistics.
+
+Files are read by `metisfl_learner.tables`.
+"""

@@ -4,6 +4,9 @@ A DataLoader has the examples that its sampler can draw, however many draws an e
 those are. Any other sampler is copied and run, which reads no example.
 
 A stream is read to find out whether its length counts examples or batches. If that remains open, the length is used.
+Its batches are added up if it has a `batch_size`, or if a `DataLoader(stream, batch_size=None)` yields batches with a
+label for each row, of which only the last is shorter. Other batches look like single sequences. A wrapper of a
+DataLoader counts as that loader.
 """
 
 from __future__ import annotations
