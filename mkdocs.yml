@@ -102,5 +102,5 @@ nav:
       - Warnings: reference/warnings.md
       - File formats: reference/formats.md
       - Disclosure rules: reference/disclosure.md
-      - Alerts: reference/alerts.md
+      - Alerts and states: reference/alerts.md
       - Prometheus metrics: reference/metrics.md
