@@ -148,7 +148,8 @@ dashboards:
     # Labels of the Grafana objects that get the dashboards. If empty, all get them.
     instanceLabels: {}
 
-# Resource requests and limits of the operator. The limit is enough for 1,000 federations (docs/measurements/benchmarks.md).
+# Resource requests and limits of the operator. The limit is enough for 1,000 federations. Raise it if you submit many
+# large projects, which the operator keeps in memory.
 resources:
   requests: {cpu: 50m, memory: 128Mi}
   limits: {memory: 512Mi}

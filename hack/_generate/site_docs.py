@@ -26,8 +26,8 @@ _POLICY = """\
 
 ## SitePolicy
 
-These are the fields in the `spec` of a [site's policy](../privacy/site-policy.md). A field that you leave out restricts
-nothing, except `analyses` and `expressions`.
+These are the fields in the `spec` of a [site's policy](../privacy/site-policy.md). A limit that you leave out restricts
+nothing, and a permission that you leave out allows nothing.
 """
 _SETTINGS = """\
 ## Site settings

@@ -129,8 +129,8 @@ class TablePolicy(SpecModel):
 
 
 class PolicySpec(SpecModel):
-    """A field that is not set restricts nothing, except `analyses`, `regressionDetails`, `expressions`,
-    `maskedMetrics`, `maskedVotes`, `receivedValues`, `sentValues`, `table.otherValues` and `table.reportUnits`."""
+    """A limit that is not set restricts nothing, and a permission that is not set allows nothing.
+    docs/privacy/site-policy.md lists the permissions."""
 
     dataset: ObjectName | None = None
     """Name of the site's data. Learners with the same name share one record of what has been spent."""
