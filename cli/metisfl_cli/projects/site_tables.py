@@ -33,6 +33,7 @@ from metisfl_learner.tables.reading import TableRows, read_rows
 Json: TypeAlias = dict[str, Any]
 
 _WHOLE_NUMBER = re.compile(r"-?[0-9]+")
+_DIGITS = re.compile(r"[0-9]+")
 _LEADING_ZERO = re.compile(r"0[0-9]")
 _RARE_SHARE = 0.25
 _NEGATIVE = ("0", "no", "n", "false", "negative")
@@ -251,6 +252,7 @@ def _merged_column(of_sites: Sequence[Json], notes: Notes) -> Json:
         return first
 
     values = list(first["values"])
+    spellings: list[str] = []
     for column in others:
         find_known = finder(values)
         own_values = set(column["values"])
@@ -262,17 +264,26 @@ def _merged_column(of_sites: Sequence[Json], notes: Notes) -> Json:
             if value not in matches or (matches[value] != value and matches[value] in own_values)
         ]
         has_only_new_values = new_values == column["values"]
-        if values and new_values and has_only_new_values:
-            text = (
-                f"has {listed(values)} in one file, and {listed(new_values)} in another. "
-                "If they mean the same, declare one spelling, and map the others with the site's parameter table.values"
-            )
-            notes.add(Note(text, first["name"]))
+        # Sites have their own postcodes and wards. Values that differ only in their digits are not other spellings.
+        if values and new_values and has_only_new_values and _forms(values).isdisjoint(_forms(new_values)):
+            spellings = spellings or [f"has {listed(values)} in one file"]
+            spellings.append(f"{listed(new_values)} in another")
         values += new_values
+
+    if spellings:
+        text = (
+            f"{', and '.join(spellings)}. "
+            "If they mean the same, declare one spelling, and map the others with the site's parameter table.values"
+        )
+        notes.add(Note(text, first["name"]))
 
     are_numbers = all(map(_WHOLE_NUMBER.fullmatch, values))
     pooled = {"other": OTHER} if any("other" in column for column in of_sites) else {}
     return {**first, "values": sorted(values, key=int) if are_numbers else sorted(values), **pooled}
+
+
+def _forms(values: Sequence[str]) -> set[str]:
+    return {_DIGITS.sub("0", value) for value in values}
 
 
 def _columns_by_name(drafts: Sequence[Json]) -> dict[str, list[Json]]:

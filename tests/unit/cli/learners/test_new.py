@@ -331,6 +331,16 @@ def test_each_table_becomes_a_site_and_the_declaration_fits_all() -> None:
     assert {name: len(table.frame) for name, table in tables.items()} == {"north-0": 200, "south-0": 100}
 
 
+def test_other_spellings_get_one_note_and_a_sites_own_codes_get_none() -> None:
+    write_site("a", 60, district=["005", "006"], ward=["W8", "W9"], sex=["f", "m"], ill=["no", "yes"])
+    write_site("b", 60, district=["019", "020"], ward=["W10", "W11"], sex=["female", "male"], ill=["no", "yes"])
+    write_site("c", 60, district=["028", "029"], ward=["W20", "W21"], sex=["man", "woman"], ill=["no", "yes"])
+    result = new("mine", "--data", "a/rows.csv", "--data", "b/rows.csv", "--data", "c/rows.csv", "--target", "ill")
+    assert result.exit_code == 0, result.output
+    (note,) = (line for line in result.output.splitlines() if "one spelling" in line)
+    assert "'sex' has f, m in one file, and female, male in another, and man, woman in another." in note
+
+
 @pytest.mark.parametrize(("south", "person"), [({"patient_id": list(range(60))}, "patient_id"), ({}, None)])
 def test_persons_are_held_out_together_if_each_site_names_them(south: dict[str, Any], person: str | None) -> None:
     write_site("north", 200, patient_id=list(range(100)), ill=[0, 1])
