@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 import pytest
 
+from metisfl import read_model
+
 RULES = """
-from metisfl.extensions import Aggregation, Selection
+from metisfl.extensions import Aggregation, Instruction, Selection
 
 class Growing(Aggregation):
     def aggregate(self, model, updates):
@@ -18,6 +21,18 @@ class Growing(Aggregation):
 class Last(Selection):
     def select(self, candidates, count):
         return candidates[-count:]
+
+class Apart(Aggregation):
+    def instruct(self, learner):
+        return Instruction(model={"a-0": "low", "a-1": "high"}[learner] if self.models else None)
+
+    def aggregate(self, model, updates):
+        if not self.models:
+            self.models = {"low": {"w": model["w"] + 100}, "high": {"w": model["w"] + 200}}
+        for update in updates:
+            if update.model is not None:
+                self.models[update.model] = {"w": self.models[update.model]["w"] + update.change["w"]}
+        return model
 """
 
 
@@ -34,3 +49,27 @@ def test_the_controller_runs_the_classes_of_its_config_map(tiny: Any) -> None:
         controller={"sourceRef": {"name": "rules"}},
     )
     assert tiny.until_ended("own-rule", 2) == 10 + 100
+
+
+@pytest.mark.slow
+def test_pods_get_different_named_models(tiny: Any, tmp_path: Path) -> None:
+    """Round 1 creates the models at 100 and 200, and each pod adds 1 to its own in rounds 2 and 3."""
+    source = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "rules"}, "data": {"rules.py": RULES}}
+    tiny.lab.apply(source)
+    tiny.code("apart")
+    tiny.start(
+        "apart",
+        {"replicas": 2},
+        aggregation={"rule": "Custom", "custom": {"entrypoint": "rules:Apart", "minUpdates": 2}},
+        termination={"maxRounds": 3},
+        controller={"sourceRef": {"name": "rules"}},
+    )
+    assert tiny.until_ended("apart", 3) == (102 + 202) / 2
+
+    file = tmp_path / "model.safetensors"
+    assert "choose one of high, low" in tiny.lab.metisfl("model", "get", "apart", "-o", str(file))
+    for name, expected in (("low", 102), ("high", 202), ("global", 0)):
+        file = tmp_path / f"{name}.safetensors"
+        printed = tiny.lab.metisfl("model", "get", "apart", "--model", name, "-o", str(file))
+        assert file.exists(), printed
+        assert read_model(file)["w"].tolist() == [expected]
