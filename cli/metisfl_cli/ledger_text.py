@@ -39,9 +39,13 @@ def _action_and_details(entry: Entry) -> tuple[str, list[str]]:
         case "terms":
             return "joined", _terms_details(entry)
         case "training":
-            return "asked to train", _fields(entry, "round", "epochs", "steps", "batchSize", "learningRate")
+            settings = _fields(entry, "round", "epochs", "steps", "batchSize", "learningRate")
+            return "asked to train", [*settings, *_model_and_values(entry.get("instruction", {}))]
         case "evaluating":
-            return "asked to evaluate", [f"version {entry['modelVersion']}"]
+            return "asked to evaluate", [
+                f"version {entry['modelVersion']}",
+                *_model_and_values(entry.get("instruction", {})),
+            ]
         case "merging":
             return "asked to merge", [*_fields(entry, "round"), plural(entry["updates"], "update")]
         case "charge":
@@ -119,7 +123,12 @@ def _upload_details(entry: Entry) -> list[str]:
         details.append("initial model")
     details += [name for name in ("merged", "encrypted") if entry.get(name)]
     details += [size(entry["bytes"]), f"sha256 {entry['sha256'][:12]}"]
-    return [*details, *_fields(entry, "examples"), *_metric_details(entry)]
+    return [*details, *_fields(entry, "examples"), *_metric_details(entry), *_model_and_values(entry)]
+
+
+def _model_and_values(entry: Entry) -> list[str]:
+    """Return the named model and the names of the values in an instruction or an upload."""
+    return [*_fields(entry, "model"), _listed("values", entry.get("values", []), "name")]
 
 
 def _shortened(question: str) -> str:

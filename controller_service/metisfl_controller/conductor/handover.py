@@ -71,20 +71,31 @@ class Handover:
         return sorted(learner.id for learner in present if learner.wants_model)
 
     def offered_to(self, learner: str) -> list[StoredVersion]:
-        """Return the learner's own model in each offered version, or none at all if the rule fails to name one."""
+        """Return the learner's own model in each offered version, or none at all if the rule fails to name one.
+
+        A learner that got a named model only after the best version, for example because it joined late, ends with its
+        final model. The best version's global model may be untrained.
+        """
         offered = self.offered
         models = [model for version in offered if (model := self.own_model(learner, version))]
-        return models if len(models) == len(offered) else []
+        if not models or len(models) < len(offered):
+            return []
+        final, result = models[0], models[-1]
+        was_left_out = final.name and not result.name and self.committed.store.named_models.of(result.version)
+        return [final] if was_left_out else models
 
     def stop(self, learner: str) -> pb.Task:
         """Return the STOP task, which tells a learner the run's outcome and which models it may download."""
         assert self.committed.outcome is not None
         task = stop_message(self.committed.outcome)
-        for announcement, version in zip((task.published, task.best), self.offered_to(learner), strict=False):
+        models = self.offered_to(learner)
+        for announcement, version in zip((task.published, task.best), models, strict=False):
             file = version.published
             announcement.CopyFrom(pb.PublishedModel(version=version.version, sha256=file.sha256, size=file.bytes))
             announcement.model = version.name
         if self.committed.outcome.state == FederationState.COMPLETE and (result := self.committed.result) is not None:
+            if 0 < len(models) < len(self.offered):
+                result = models[0]
             task.result.version = result.version
             task.result.metric, task.result.maximise = baseline_criterion(self.spec().best)
             if (best := self.committed.best) is not None and best.version == result.version:

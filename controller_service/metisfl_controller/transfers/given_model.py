@@ -17,7 +17,15 @@ from metisfl.host.downloads import RESULT_HEADER, SHA256_HEADER, VERSION_HEADER,
 from metisfl.host.urls import redacted
 from metisfl.logs import ContextLogger
 from metisfl.spec.initial_model import InitialModelSource, InitialModelSpec, InitialVersion
-from metisfl.wire.model_files import ModelOrigin, find_version, is_of_mock_run, is_trained_version, origin_in
+from metisfl.wire.model_files import (
+    NAMED_FOLDER,
+    ModelOrigin,
+    find_version,
+    is_of_mock_run,
+    is_trained_version,
+    named_files,
+    origin_in,
+)
 from metisfl.wire.tensor_files import read_header
 
 _PIECE_BYTES = 1 << 20
@@ -70,7 +78,12 @@ async def _fetch(
     if spec.from_ is InitialModelSource.FILE:
         path = Path(spec.file or "")
         file = await asyncio.to_thread(_open, path, spec.sha256)
-        if result_file := await asyncio.to_thread(_other_result_beside, path):
+        if await asyncio.to_thread(named_files, path):
+            warn(
+                "spec.initialModel is the global model of a run whose learners had their own models, so it may be "
+                f"untrained; theirs are in {path.with_name(NAMED_FOLDER)}"
+            )
+        elif result_file := await asyncio.to_thread(_other_result_beside, path):
             warn(
                 f"spec.initialModel is the final version of a run whose result is {result_file}; name that file or, "
                 "with from: Federation, set initialModel.version to Result"
@@ -91,7 +104,8 @@ async def _fetch(
         raise GivenModelError(f"there is no federation '{spec.federation}' in this namespace") from error
     except GivenModelError as error:
         raise GivenModelError(
-            f"{error}. Federation '{spec.federation}' must have a trained model, and its controller must still run"
+            f"{error}. Federation '{spec.federation}' must have a trained model, and its controller must still run. "
+            "If it has named models, fetch one with `metisfl model get --model`, and name that file"
         ) from error
     version = headers.get(VERSION_HEADER)
     if (result := headers.get(RESULT_HEADER, version)) != version:

@@ -10,6 +10,7 @@ from metisfl.display.warnings import warning_lines
 from metisfl.display.work import work_status
 from metisfl.result import UNTRAINED
 from metisfl.spec import Federation
+from metisfl.text import listed
 from metisfl_driver.cluster.sites import absences
 from metisfl_driver.display.columns import in_columns
 from metisfl_driver.local.results.metrics import metric_texts
@@ -49,6 +50,8 @@ class FolderStatus(NamedTuple):
                 facts.append(("result", f"version {result.version}: {document.best.remark}"))
             elif result and last and result.version != last.version:
                 facts.append(("result", f"version {result.version}, the best one"))
+            if document.named_models:
+                facts.append(("models", f"{listed(document.named_models)}; the metrics are of each learner's own"))
             if document.trained_on:
                 facts.append(("data", str(document.trained_on)))
             facts += rows_facts(rows_status(document, has_stopped=not is_running))

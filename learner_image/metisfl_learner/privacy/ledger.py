@@ -224,6 +224,8 @@ def fields_of(message: Message) -> dict[str, Any]:
         for value, entry in zip(message.values, fields.get("values", []), strict=True):
             if "array" in entry:  # Its name, dtype and shape stay readable.
                 entry["array"]["data"] = f"sha256:{hashlib.sha256(value.array.data).hexdigest()}"
+        if isinstance(digest := _digest_if_long(fields.get("values")), str):
+            fields |= {"values": [{"name": value.name} for value in message.values], "valuesDigest": digest}
     for sums in fields.get("sums", []):
         sums["values"] = _digest_if_long(sums.get("values", []))  # so that the name stays readable
     return {name: _digest_if_long(value) for name, value in fields.items()}

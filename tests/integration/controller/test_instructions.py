@@ -7,14 +7,16 @@ import json
 import httpx
 import numpy as np
 import pytest
-from safetensors.numpy import load
+from safetensors.numpy import load, save_file
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.ledger import FILE, read_ledger
 from metisfl.sites.policy import PolicySpec
+from metisfl.wire.values import encode_values
+from metisfl_cli.ledger_text import ledger_lines
 from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy.gate import Gate
-from metisfl_learner.privacy.ledger import Ledger
+from metisfl_learner.privacy.ledger import Ledger, fields_of
 from metisfl_learner.privacy.rules import PolicyRules
 from tests.integration.controller import instructing
 from tests.integration.controller.instructing import Stepper, WithFrozen
@@ -78,6 +80,17 @@ async def test_the_best_version_keeps_its_named_models_and_its_instructions(tmp_
     (lineage,) = (tmp_path / "delivered").glob("*/lineage.json")
     delivered = json.loads(lineage.read_text())["versions"][2]["namedModels"]["odd"]["file"]
     assert load(lineage.with_name(delivered).read_bytes())["w"][0] == 202
+
+
+async def test_a_global_model_beside_named_ones_gives_a_warning_as_the_initial_model(tmp_path):
+    named = tmp_path / "run/named-models/even/best.safetensors"
+    named.parent.mkdir(parents=True)
+    for file, warnings in ((named, 0), (tmp_path / "run/best.safetensors", 1)):
+        save_file(Stepper.initial_weights(None), file)
+        spec = with_rule("Mean", learners=1, rounds=1, initialModel={"from": "File", "file": str(file)})
+        async with controller(tmp_path / str(warnings), spec) as addresses:
+            status = await train(addresses, tmp_path / str(warnings), sites=1)
+        assert ["may be untrained" in each["message"] for each in status["warnings"]] == [True] * warnings
 
 
 async def test_a_selection_reads_the_state_of_the_rule(tmp_path):
@@ -162,3 +175,15 @@ async def test_the_ledger_has_the_values_in_both_directions(tmp_path):
         "shape": ["1"],
         "data": f"sha256:{hashlib.sha256(np.zeros(1).tobytes()).hexdigest()}",
     }
+    lines = list(ledger_lines(entries))
+    assert [line for line in lines if "asked to train" in line][1].endswith(
+        "model even, values step and round and seen"
+    )
+    assert [line for line in lines if "sent model" in line][-1].endswith("model even, values start")
+
+
+def test_the_ledger_names_values_that_are_too_long_for_it():
+    values = {f"class-{label}": np.zeros(8) for label in range(100)} | {"note": "a" * 9000}
+    fields = fields_of(pb.TrainingReport(values=encode_values(values)))
+    assert [value["name"] for value in fields["values"]] == list(values)
+    assert fields["valuesDigest"].startswith("sha256:")

@@ -144,6 +144,8 @@ def test_clustered_training_equals_a_plain_loop_through_a_killed_controller(tmp_
     with pytest.raises(ValueError, match="choose one of"):
         metisfl.find_model(output)
     assert metisfl.find_model(output, "global") == output / "model.safetensors"
+    assert "global   " in printed
+    assert "cluster-0, cluster-1; the metrics are of each learner's own" in command("status", output).output
     assert "site-3     cluster-1" in command("status", output, "--sites").output
 
 
@@ -191,6 +193,10 @@ def test_each_site_ends_with_its_own_model_of_the_result(tmp_path, monkeypatch, 
 
     # A site's weight grows by its step in each round, and its loss is 0 at two steps.
     assert (result.best.version, result.best.value) == (2, 0)
+    for version in (result, result.best):
+        with pytest.raises(ValueError, match="choose one of site-0, site-1"):
+            _ = version.model
+    assert "  global   out/best.safetensors\n" in result.summary
     for site, step in enumerate((1, 2)):
         assert metisfl.read_model(metisfl.find_model("out", f"site-{site}"))["weight"] == 2 * step
         assert metisfl.read_model(f"out/named-models/site-{site}/model.safetensors")["weight"] == 4 * step
@@ -218,3 +224,25 @@ def test_a_run_continues_from_its_archive_and_predicts_with_the_chosen_model(tmp
             expected = np.c_[x, np.ones(len(x))] @ federated_averaging(sites, rounds)
             predicted = metisfl.predict(result, "../digits.npy", model=name)
             np.testing.assert_allclose(predicted.columns["prediction"], expected[:, 0], atol=1e-6)
+
+
+@pytest.mark.slow
+def test_a_site_without_a_model_in_the_best_version_ends_with_its_final_one(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    loss_at_site_0_only = SCRIPT.replace('2 * context.values["step"])', '2) * (context.values["step"] == 1)')
+    late_for_site_1 = RULE.replace("if self.models", 'if self.round > {"site-0": 1, "site-1": 3}[learner]')
+    (tmp_path / "own.py").write_text(loss_at_site_0_only)
+    (tmp_path / "rule.py").write_text(late_for_site_1)
+    spec = {
+        "learner": {"command": ["python", "own.py"]},
+        "learnerGroups": [{"name": "site", "replicas": 2}],
+        "aggregation": {"rule": "Custom", "custom": {"entrypoint": "rule:Own"}},
+        "evaluation": {"best": {"metric": "loss", "goal": "Minimise"}},
+        "termination": {"maxRounds": 4},
+    }
+    federation = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "own"}, "spec": spec}
+
+    assert metisfl.run(federation, output="out", progress=False).best.version == 2
+
+    # In version 2, site 1 still has the global model, which is 0. It makes a step of 2 in rounds 3 and 4.
+    assert [(tmp_path / f"site-{site}.txt").read_text() for site in (0, 1)] == ["2.0", "4.0"]

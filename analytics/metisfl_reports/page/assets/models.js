@@ -33,6 +33,7 @@ export class ModelsSection {
     this.table.update([
       { title: "version", cell: ({ version }) => versionName(state, version) },
       ...[...names].slice(0, MAX_METRICS).map((name) => ({ title: name, number: true, cell: (model) => decimals(metric(model, name)) })),
+      ...(models.some((model) => model.namedModels) ? [{ title: "metrics of", cell: evaluatedModels }] : []),
       ...new Coverage(state).columns(models),
       { title: "size", number: true, cell: ({ bytes }) => size(bytes) },
       { title: "SHA-256", kind: "checksum", cell: ({ sha256 }) => ({ text: sha256, title: sha256 }) },
@@ -56,6 +57,10 @@ export class ModelsSection {
 function versionName({ result, federation }, version) {
   const roles = [version === result?.version && "result", version === federation.best?.version && "best"].filter(Boolean);
   return roles.length ? `${version} (${roles.join(", ")})` : version;
+}
+
+function evaluatedModels({ namedModels }) {
+  return namedModels ? "the named models, not this file" : "this file";
 }
 
 function fileNames({ globalModel, best }, version) {

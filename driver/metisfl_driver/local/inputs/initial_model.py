@@ -8,6 +8,7 @@ from pathlib import Path
 from metisfl.api import FederationState
 from metisfl.spec import Federation, SpecError
 from metisfl.spec.initial_model import InitialModelSource, InitialModelSpec, InitialVersion
+from metisfl.text import listed
 from metisfl_driver.local.folder.ending import RunEnding
 from metisfl_driver.local.folder.marker import RunIdentity
 from metisfl_driver.local.folder.run_folder import RunFolder
@@ -26,6 +27,7 @@ def with_initial_model(federation: Federation, folder: Path, runs: Path) -> Fede
         model_file = _last_model(initial.federation, runs)
         if initial.version is InitialVersion.RESULT:
             model_file = _result_of(model_file.parent)
+        _require_single_model(model_file)
     else:
         return federation
     from_file = InitialModelSpec(from_=InitialModelSource.FILE, file=str(model_file), sha256=initial.sha256)
@@ -66,14 +68,9 @@ def _last_model(federation: str, runs: Path) -> Path:
 
 def _result_of(run: Path) -> Path:
     """Return the file of a run's result. Raises SpecError if it is untrained."""
-    # NumPy would delay the start of other runs.
-    from metisfl.wire.model_choice import ModelChoiceError
-    from metisfl.wire.model_files import NAMED_FOLDER, chosen_model, find_version, is_untrained_model
+    from metisfl.wire.model_files import find_version, is_untrained_model  # NumPy would delay the start of other runs.
 
-    try:
-        result = chosen_model(run, find_version(run), None, "initialModel.file")
-    except ModelChoiceError as error:
-        raise SpecError([f"spec.initialModel.federation: {error}; the files are in {run / NAMED_FOLDER}"]) from error
+    result = find_version(run)
     try:
         is_untrained = is_untrained_model(result)
     except (OSError, ValueError) as error:
@@ -81,6 +78,15 @@ def _result_of(run: Path) -> Path:
     if is_untrained:
         raise SpecError([f"spec.initialModel.federation: the result of {run} is untrained; remove initialModel"])
     return result
+
+
+def _require_single_model(file: Path) -> None:
+    """Raise SpecError if the version in a run's `file` has named models."""
+    from metisfl.wire.model_files import named_files
+
+    if named := named_files(file):
+        files = listed([str(each) for each in named.values()])
+        raise SpecError([f"spec.initialModel.federation: it has named models; use from: File with one of {files}"])
 
 
 class _Progress(IntEnum):

@@ -21,7 +21,7 @@ from metisfl.result import UNIMPROVED, UNTRAINED
 from metisfl.spec.protocol import ProtocolType
 from metisfl.spec.termination import MetricSource
 from metisfl.text import listed, plural
-from metisfl.wire.model_files import PERSONAL_FILE, PUBLISHED_FOLDER
+from metisfl.wire.model_files import NAMED_FOLDER, PERSONAL_FILE, PUBLISHED_FOLDER
 from metisfl_driver.display.analyses import analyses_lines
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.results.baseline import trivial_baseline
@@ -292,6 +292,8 @@ def _model_files(outcome: Outcome, record: RunRecord) -> dict[str, tuple[Path | 
     """Return the last and the best model file, each with a remark, by label. The run's result comes first."""
     document = record.document
     best, last = document.best, document.global_model
+    if document.named_models:  # The metrics do not describe this file, and `_named_lines` has the result.
+        return {"global": (outcome.best_model if record.has_earlier_result else outcome.model, "")}
     if best is None or last is None:
         return {"model": (outcome.model, "")}
     best_remark = best_text(best)
@@ -305,7 +307,9 @@ def _model_files(outcome: Outcome, record: RunRecord) -> dict[str, tuple[Path | 
     if coverage := partial_coverage(record.result).get(name):
         best_remark += f", {coverage}"
     last_remark = f"version {last.version}, the last one"
-    if (metric := by_shown_name(document).get(name)) and metric.version == last.version:
+    if any(model.version == last.version and model.named_models for model in record.models):
+        last_remark += f"; its named models are in {NAMED_FOLDER}"
+    elif (metric := by_shown_name(document).get(name)) and metric.version == last.version:
         last_remark += f", {name} {number(metric.value)}"
     return {"result": (outcome.best_model, f" ({best_remark})"), "model": (outcome.model, f" ({last_remark})")}
 

@@ -19,7 +19,8 @@ from rich.table import Table
 from metisfl.api import WarningDocument
 from metisfl.api.analyses import AnalysesDocument, AnalysisResult
 from metisfl.display.formatting import number
-from metisfl.wire.model_files import Model, read_model
+from metisfl.wire.model_choice import choose_model
+from metisfl.wire.model_files import Model, named_files, read_model
 from metisfl_driver.local.results.metrics import metrics_by_round
 from metisfl_driver.local.results.record import RunRecord
 from metisfl_reports.result_files.tables import tables_of
@@ -93,6 +94,10 @@ def _by_column(rows: Sequence[Mapping[str, Any]]) -> dict[str, list[Any]]:
     return columns
 
 
+def _only_model(file: Path) -> Model:
+    return read_model(choose_model(None, file, named_files(file), "read_model(find_model(result.folder, NAME))"))
+
+
 @dataclass(frozen=True)
 class BestModel:
     """The version with the best value of the metric of `spec.evaluation.best`. If the sites have voted for a version
@@ -106,7 +111,7 @@ class BestModel:
     @cached_property
     def model(self) -> Model:
         """Names of tensors to arrays, as `RunResult.model`."""
-        return read_model(self.model_file)
+        return _only_model(self.model_file)
 
 
 @dataclass(frozen=True, repr=False)
@@ -152,8 +157,9 @@ class RunResult:
 
     @cached_property
     def model(self) -> Model:
-        """The final version, as a mapping from tensor names to arrays, in the model's order."""
-        return read_model(self.model_file)
+        """The final version, as a mapping from tensor names to arrays, in the model's order. If it has named models,
+        this raises ValueError; choose one with `find_model`."""
+        return _only_model(self.model_file)
 
     def __repr__(self) -> str:
         return self.summary

@@ -85,3 +85,14 @@ def test_the_result_of_an_earlier_run_is_taken_on_request_unless_it_is_untrained
     save_file({"w": np.ones(1)}, best, {"metisfl.origin": "untrained"})
     with pytest.raises(SpecError, match="digits-1 is untrained"):
         located(tmp_path, **source)
+
+
+@pytest.mark.parametrize("version", ["Final", "Result"])
+def test_a_run_with_named_models_is_no_single_initial_model(tmp_path: Path, version: str) -> None:
+    model = finished(tmp_path / "runs/first-1", "first", 1)
+    named = model.parent / "named-models/even" / model.name
+    named.parent.mkdir(parents=True)
+    for file in (model, named):
+        save_file({"w": np.ones(1)}, file)
+    with pytest.raises(SpecError, match=r"it has named models; .*named-models/even/model.safetensors"):
+        located(tmp_path, **{"from": "Federation", "federation": "first", "version": version})
