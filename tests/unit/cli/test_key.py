@@ -151,7 +151,7 @@ def test_waiting_for_a_submitted_federation_decrypts_its_models_with_the_key(ser
         f"activities?limit={MAX_ACTIVITIES}",
         "evaluations?since=1&limit=1",
     ]
-    answers = dict.fromkeys(lists, b"[]") | dict.fromkeys(["models/latest", "models/1"], encrypted())
+    answers = dict.fromkeys(lists, b"[]") | {"models/1?model=global": encrypted()}
     answers["federation"] = document.model_dump_json(by_alias=True).encode()
     api = PROXY.format("lab", "").removesuffix("models/")
     server.answers = {api + path: (200, {}, body) for path, body in answers.items()}
