@@ -141,7 +141,7 @@ def test_the_final_model_is_that_of_all_rows_and_the_account_is_true(study, dead
     run.wait(HANG_SECONDS)
     run = study.run(list(ROWS), "--resume", code=code, **spec, **privacy)
     assert_account(study.document(), FIRST_SITES, version=2)
-    study.until(lambda: study.document()["awaited"] == ["east-0", "west-0"])
+    study.until(lambda: study.document()["awaited"] == ["west-0"])
     for process in staying:
         process.terminate()
         process.wait(HANG_SECONDS)
