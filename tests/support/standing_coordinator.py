@@ -38,7 +38,9 @@ class ServedConsortium(Consortium):
         self.folder.settings_file.write_text(yaml.safe_dump(document))
 
     def serve_coordinator(self):
-        prefix = self.prefix.get("coordinator", ())
+        # After a restart, the service's threads answer the sites while it starts the runs, so forking these could
+        # inherit a lock. Any prefix makes it a new interpreter, which does not fork.
+        prefix = self.prefix.get("coordinator", ("env",) if hasattr(self, "service") else ())
         self.service = self.start("service", "coordinator", "serve", "--dir", self.folder.root, prefix=prefix)
         self.until(self.folder.is_served, "the service runs")
 
