@@ -163,7 +163,8 @@ def run(
     except OSError as error:
         raise click.ClickException(f"the run cannot continue: {error}") from error
 
-    _print_result(console, folder, outcome, resume_command)
+    # A console that Ctrl-C has interrupted while it printed can hold back all later output.
+    _print_result(Console(stderr=as_json), folder, outcome, resume_command)
     if as_json:
         click.echo(json.dumps(outcome.as_json()))
     context.exit(outcome.exit_code)
