@@ -72,16 +72,17 @@ def prometheus(folder: Path, scrapes: Iterable[tuple[float, str, Mapping[str, st
 
 
 @contextmanager
-def running(folder: Path, configuration: Mapping[str, Any]) -> Iterator[Prometheus]:
-    """A server on loopback with this configuration."""
+def running(folder: Path, configuration: Mapping[str, Any], program: Path | None = None) -> Iterator[Prometheus]:
+    """A server on loopback with this configuration. By default, it is the `prometheus` on the path."""
     (folder / "prometheus.yaml").write_text(json.dumps(configuration))
     address = f"127.0.0.1:{free_ports(1)[0]}"
-    command = [require("prometheus"), f"--config.file={folder / 'prometheus.yaml'}", f"--web.listen-address={address}"]
+    program = program or Path(require("prometheus"))
+    command = [program, f"--config.file={folder / 'prometheus.yaml'}", f"--web.listen-address={address}"]
     with (folder / "prometheus.log").open("wb") as log:
         process = subprocess.Popen([*command, f"--storage.tsdb.path={folder / 'series'}"], stdout=log, stderr=log)
     try:
         server = Prometheus(address)
-        eventually(lambda: server.query("vector(1)", 0), "Prometheus answers")
+        eventually(lambda: server.query("vector(1)", 0), "Prometheus answers", needs=[process])
         yield server
     finally:
         process.terminate()

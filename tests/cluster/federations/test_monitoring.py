@@ -2,6 +2,8 @@
 
 import json
 import re
+import shutil
+import subprocess
 import time
 from pathlib import Path
 
@@ -14,6 +16,15 @@ ROOT = Path(__file__).resolve().parents[3]
 CHART_FILES = ROOT / "charts" / "metisfl" / "files"
 
 
+def prometheus_with_discovery(folder):
+    """Install the build of conda-forge, because Debian's cannot discover pods."""
+    installer = next(filter(None, map(shutil.which, ("micromamba", "mamba", "conda"))))
+    create = [installer, "create", "--yes", "--quiet", "--prefix", folder, "--channel", "conda-forge", "prometheus"]
+    subprocess.run(create, check=True, timeout=300)
+    return folder / "bin" / "prometheus"
+
+
+@pytest.mark.slow
 def test_a_plain_prometheus_has_what_the_dashboard_and_the_alerts_need(cluster, tiny, tmp_path):
     if not cluster.is_ours:
         pytest.skip("Prometheus runs on this machine, which only reaches the pods of hack/cluster")
@@ -26,7 +37,7 @@ def test_a_plain_prometheus_has_what_the_dashboard_and_the_alerts_need(cluster, 
     lab = tiny.lab
     tiny.code("scraped")
     tiny.start("scraped", {"replicas": 1}, seconds=1, termination={"maxRounds": 10_000})
-    with running(tmp_path, configuration) as prometheus:
+    with running(tmp_path, configuration, prometheus_with_discovery(tmp_path / "conda")) as prometheus:
 
         def labels_of(query):
             return [series["metric"] for series in lab.until(query, lambda: prometheus.query(query, time.time()), 240)]
