@@ -20,6 +20,7 @@ SIDE_BY_SIDE := --numprocesses 3 --dist worksteal
 TWO_WORKERS := --numprocesses 2 --dist worksteal
 # Targets select tests by folder and marker. tests/unit/test_targets.py fails if a test belongs to none.
 UNIT_TESTS := tests/unit tests/charts
+WITHOUT_EXTENDED := -p tests.support.extended_files -m "not extended and not slow"
 PROCESS_TESTS := tests/integration tests/combinations tests/promises tests/faults tests/tracking
 # Naming the files saves importing all others.
 WITH_QUICK_TESTS = $(sort $(shell grep -rlF --include='test_*.py' mark.quick $(PROCESS_TESTS)))
@@ -42,18 +43,18 @@ run: $(if $(wildcard $(READY)),$(READY),$(RUNNABLE)) ## Train the digits federat
 	$(BIN)/metisfl run examples/digits/federation.yaml
 
 # EXTENDED=1 adds the tests of `make extended`, so that CI collects the unit tests only once.
-test: ## Lint, types, unit and chart tests, and one real run of each kind (four to seven minutes)
-	$(MAKE) --no-print-directory --jobs 2 venv apiserver kernels
+test: ## Lint, types, unit and chart tests, and one real run of each kind (five minutes after the installation)
 	$(MAKE) --no-print-directory --jobs 1 first-checks quick-unit
 
-# The steps are targets, so that `make --keep-going` runs all of them. mypy works while the real runs wait.
-first-checks: $(READY)
-	$(MAKE) --no-print-directory --jobs 2 lint quick-processes
+# The steps are targets, so that `make --keep-going` runs all of them. The kernels compile during the installation, and
+# mypy works while the real runs wait. If nothing needs to be installed, mypy starts beside the kernels.
+first-checks:
+	$(MAKE) --no-print-directory --jobs 2 venv apiserver kernels lint quick-processes
 
 quick-unit: $(READY)
-	$(PYTEST) $(TWO_WORKERS) -m "$(if $(EXTENDED),,not extended and )not slow" $(UNIT_TESTS)
+	$(PYTEST) $(TWO_WORKERS) $(if $(EXTENDED),-m "not slow",$(WITHOUT_EXTENDED)) $(UNIT_TESTS)
 
-quick-processes: $(READY)
+quick-processes: $(READY) apiserver kernels
 	$(PYTEST) $(TWO_WORKERS) -m "quick and not slow" $(WITH_QUICK_TESTS)
 
 lint: $(READY) ## ruff, mypy, import rules
