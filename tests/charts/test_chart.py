@@ -64,6 +64,7 @@ def operator_pod(objects: list[dict[str, Any]]) -> dict[str, Any]:
     return pod
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("values", [{}, CUSTOM], ids=["default", "custom"])
 @pytest.mark.parametrize("version", [pytest.param(v, marks=[] if v in FEW else pytest.mark.slow) for v in VERSIONS])
 def test_objects_are_valid(render: Render, values: dict[str, Any], version: str) -> None:

@@ -27,6 +27,7 @@ def with_cells(*sizes):
     return frame.assign(both=frame.a * frame.b)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("sizes", "is_fitted"), [((10, 99), 0), ((11, 11), 1), ((8, 8), 0), ((10, 11), 0), ((1, 12), 0)]
 )

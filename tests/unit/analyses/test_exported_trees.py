@@ -7,6 +7,8 @@ from sklearn import metrics
 from tests.support.analyses_in_memory import run
 from tests.unit.analyses.boosted_trees import TREES, examples, loaded, matrix
 
+pytestmark = pytest.mark.extended
+
 
 def exported(frame):
     result, test = run(frame, **TREES, trees=3), frame[frame.held_out]

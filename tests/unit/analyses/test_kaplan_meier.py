@@ -11,6 +11,8 @@ from statsmodels.duration.survfunc import SurvfuncRight, survdiff
 from metisfl.extensions.analysis import AnalysisError
 from tests.support.analyses_in_memory import patients, reasons, run
 
+pytestmark = pytest.mark.extended
+
 CURVES = {"type": "KaplanMeier", "time": "time", "event": "died", "by": "stage"}
 
 
@@ -51,7 +53,6 @@ def test_points_and_tests_equal_those_of_the_pooled_rows(min_count):
     assert (result.stratified_log_rank.chi_square, result.stratified_log_rank.p) == pytest.approx(stratified)
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(20))
 def test_no_small_count_and_no_single_time_is_shown(seed):
     frame = patients(30 + 24 * seed, seed)

@@ -26,6 +26,8 @@ from tests.support.local_samples import record
 from tests.support.table_statistics import NUMBER, statistics
 from tests.support.true_numbers import is_rounding
 
+pytestmark = pytest.mark.extended
+
 CURVES = {"type": "KaplanMeier", "time": "time", "event": "died", "by": "arm", "times": ["30", "33", "365"]}
 TABLE = {"type": "Table", "by": "arm", "columns": ["age", "stage", "ill"]}
 COX = {"type": "Cox", "time": "time", "event": "died", "terms": ["arm", "age"], "heterogeneity": True}

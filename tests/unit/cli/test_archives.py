@@ -24,6 +24,8 @@ from tests.support.cluster_answers import answer
 from tests.support.scripted_api_server import Answer, ApiServer, federation, status
 from tests.unit.cli.archive_paths import CONTENT, OBJECT, PROXY
 
+pytestmark = pytest.mark.extended
+
 CLAIMS, PODS = "/api/v1/namespaces/lab/persistentvolumeclaims", "/api/v1/namespaces/lab/pods"
 POD = f"{PODS}/digits-restored-restore"
 RECEIVER = f"{POD}:8080/proxy/archive"

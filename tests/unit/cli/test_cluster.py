@@ -38,6 +38,8 @@ from tests.support.cluster_answers import COLLECTION, OBJECT, PROXY, SERVING, an
 from tests.support.local_samples import learner
 from tests.support.scripted_api_server import Answer, ApiServer, status
 
+pytestmark = pytest.mark.extended
+
 Metisfl = Callable[..., Result]
 
 NOW = datetime(2024, 5, 1, 10, tzinfo=UTC)
@@ -701,7 +703,6 @@ def test_what_a_bundle_lacks_is_told(
 # ---- install, names
 
 
-@pytest.mark.extended
 def test_install_prints_what_the_chart_would_make(metisfl: Metisfl) -> None:
     output = metisfl("install", "-n", "fl", "--operator-image", "r/op:1", "--learner-image", "r/learner:1").output
     objects = list(yaml.safe_load_all(output))

@@ -19,6 +19,8 @@ from metisfl_driver.cluster.put.job import job_name
 from tests.support.pod_security import violations
 from tests.support.scripted_api_server import Answer, ApiServer, status
 
+pytestmark = pytest.mark.extended
+
 CLAIMS = "/api/v1/namespaces/lab/persistentvolumeclaims"
 PODS = "/api/v1/namespaces/lab/pods"
 JOBS = "/apis/batch/v1/namespaces/lab/jobs"

@@ -14,6 +14,8 @@ from tests.support.local_samples import overfitted
 from tests.support.scripted_api_server import Answer, ApiServer, federation, status
 from tests.unit.cli.model_files import MODEL, OBJECT, PROXY, model
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.fixture
 def get(metisfl: Callable[..., Result], tmp_path: Path) -> Callable[..., Result]:

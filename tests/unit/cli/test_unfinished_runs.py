@@ -21,6 +21,8 @@ from metisfl_driver.prediction import PredictionError
 from metisfl_driver.prediction.stored import open_result
 from tests.support.committed_versions import record
 
+pytestmark = pytest.mark.extended
+
 FEDERATION = """apiVersion: metisfl.dev/v1alpha1
 kind: Federation
 metadata: {name: study}

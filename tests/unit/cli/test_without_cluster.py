@@ -3,6 +3,10 @@
 import subprocess
 import sys
 
+import pytest
+
+pytestmark = pytest.mark.extended
+
 MODULES = ["metisfl_cli.offer_making", "metisfl_cli.study_requests", "metisfl_cli.trial.sites"]
 
 

@@ -159,6 +159,7 @@ def test_a_connection_that_has_outlasted_the_handshake_does_not_count(port):
     assert all(map(echoes, [served.join() for _ in range(4)]))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("host", "name"), [("127.0.0.1", ""), ("localhost", "localhost")])
 def test_a_site_needs_only_the_coordinators_key_to_read_the_inbox(port, tmp_path, monkeypatch, host, name):
     monkeypatch.setenv("no_proxy", "*")

@@ -21,6 +21,8 @@ from metisfl_learner.checks.example_sets.records import TrainedExamples, compare
 from metisfl_learner.tasks.execution import prepare
 from tests.conformance.rounds import context
 
+pytestmark = pytest.mark.extended
+
 X, Y = np.random.default_rng(0).normal(size=(200, 3)).astype(np.float32), np.arange(200) % 2
 ALL = np.arange(200)
 
@@ -72,7 +74,6 @@ def reasons(compare, *examples):
     return list(site.warnings.messages)
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("form", FORMS.values(), ids=FORMS)
 def test_a_new_split_and_an_overlap_are_noticed_in_each_form_of_data(form):
     assert reasons(compare_with_earlier, split(0, form), split(0, form)) == []
@@ -86,7 +87,6 @@ def test_new_rows_and_another_order_are_no_new_split():
     assert reasons(compare_with_earlier, grown, described(X[:100], X[170:])) == []
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("form", FORMS.values(), ids=FORMS)
 @pytest.mark.parametrize(
     "rows", [ALL, ALL[20:150], ALL[40:], ALL[ALL % 17 > 0]], ids=["added", "removed", "both at the ends", "both within"]
@@ -156,7 +156,6 @@ def test_numbers_alone_show_that_examples_have_moved():
     assert reasons(compare_with_earlier, now, earlier) == ["SplitChanged"]
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("rows", [20, 200, 1000])
 @pytest.mark.parametrize("columns", [1, 4, 8, 12])
 def test_rows_that_are_equal_by_chance_cause_no_warning(rows, columns):

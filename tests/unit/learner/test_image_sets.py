@@ -18,6 +18,8 @@ from metisfl_learner.image_sets import ImageFiles, split_images
 from metisfl_learner.images import image_reader, read_image
 from tests.support.torch_samples import task
 
+pytestmark = pytest.mark.extended
+
 CLASSES = ["0", "1"]
 
 

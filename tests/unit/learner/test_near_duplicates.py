@@ -15,6 +15,8 @@ from metisfl_learner.image_sets.near_duplicates import find_near_duplicates
 from metisfl_learner.images import read_image
 from tests.support.bursts import add_burst
 
+pytestmark = pytest.mark.extended
+
 CLASSES = ["0", "1"]
 
 

@@ -18,6 +18,8 @@ from metisfl_site.offers.table_jobs import site_copy
 from metisfl_site.offers.table_jobs.site_copy import copy_columns
 from tests.unit.offers.staged import SITE
 
+pytestmark = pytest.mark.extended
+
 FRAME = pd.DataFrame(
     {"name": ["Ann", "Bo", "Cy"], "Age": [61.5, None, 47.25], "note": ['a "b"; c', "ü,\nx", "z"], "ill": [1, 0, 0]}
 )
@@ -112,7 +114,6 @@ def test_a_study_that_cannot_get_a_copy_cannot_be_approved(staged):
     assert "table.columns: " in stage.command("approve", "one", study.offer.short_digest, status=1)
 
 
-@pytest.mark.extended
 def test_the_steward_reads_which_columns_the_copy_really_has(staged):
     stage = staged()
     (stage.root / f"{SITE}.txt").write_text("id,sex,Age,weight\n1,0,61,70\n")

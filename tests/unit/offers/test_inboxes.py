@@ -11,6 +11,8 @@ from metisfl_site.offers import OfferError
 from metisfl_site.offers.format.inbox import Inbox, checksum
 from tests.unit.offers.staged import SITE
 
+pytestmark = pytest.mark.extended
+
 
 class Store(BaseHTTPRequestHandler):
     def answer(self, status, body=b""):

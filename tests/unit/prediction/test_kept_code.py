@@ -26,6 +26,8 @@ from metisfl_driver.submission.objects import zipped
 from metisfl_learner.tables import read_inputs
 from tests.unit.prediction.stored_runs import command, edit, federation, inputs, network, project, table, train
 
+pytestmark = pytest.mark.extended
+
 TABLE = table(["no", "yes"])
 EXPORT_OF_ACTIVATION = """
     def export_model(self, weights, folder, *, merge):

@@ -41,6 +41,7 @@ def test_an_allocated_array_is_not_copied(ends):
     assert received[-1] == 7
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("least", [0, shared_memory.SEGMENT_BYTES])
 @pytest.mark.parametrize("seed", range(5))
 def test_arrays_stay_intact_while_a_view_refers_to_them(ends, seed, least, monkeypatch):

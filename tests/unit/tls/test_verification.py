@@ -99,6 +99,7 @@ def chain(request: pytest.FixtureRequest, tmp_path: Path) -> tuple[KeyPair, byte
     return KeyPair(issuer.certificate + maker.certificate(*above), issuer.key), maker.certificate(*roots), flaw
 
 
+@pytest.mark.extended
 def test_learners_below_an_issuer(chain: tuple[KeyPair, bytes, str | None]) -> None:
     issuer, ca, flaw = chain
     authority, key = issuer.authority(), new_key()
@@ -110,6 +111,7 @@ def test_learners_below_an_issuer(chain: tuple[KeyPair, bytes, str | None]) -> N
     assert grpc_connects(server, ca, pair([learner, *authority.chain], key), root) == (flaw is None)
 
 
+@pytest.mark.extended
 def test_a_controller_below_an_issuer(chain: tuple[KeyPair, bytes, str | None]) -> None:
     issuer, ca, flaw = chain
     authority, key = issuer.authority(), new_key()

@@ -140,6 +140,7 @@ def test_topk_keeps_the_largest_exactly_and_nothing_else(values: Any, fraction: 
     assert encoding.flaw(content) is None
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("codec", LOSSY)
 @given(data=st.data())
 def test_of_several_tiles_the_same_holds_as_of_one(codec: Codec, data: st.DataObject) -> None:

@@ -40,6 +40,7 @@ def bits(array: np.ndarray) -> bytes:
     return array.tobytes()
 
 
+@pytest.mark.extended
 @given(models, st.data())
 def test_what_is_packed_comes_back_bit_for_bit(model: dict[str, np.ndarray], data: st.DataObject) -> None:
     frozen = data.draw(st.sets(st.sampled_from(sorted(model))))
@@ -68,6 +69,7 @@ def test_segments_are_aligned_ordered_and_disjoint(specs: list[TensorSpec]) -> N
     assert layout.parameters == sum(math.prod(t.shape) for t in specs)
 
 
+@pytest.mark.extended
 @given(models)
 def test_a_segment_holds_its_tensors_one_after_the_other(model: dict[str, np.ndarray]) -> None:
     layout = Layout.of(model)

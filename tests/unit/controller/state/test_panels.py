@@ -19,6 +19,8 @@ from metisfl_controller.state.records import RoundRecord
 from metisfl_controller.state.store import Store
 from tests.support.committed_versions import LAYOUT, model
 
+pytestmark = pytest.mark.extended
+
 PLAN = Plan(3, 1, 50, 100.0, 1000, plateau=Plateau("loss", 3, Goal.MINIMISE))
 SAMPLED = replace(PLAN, selection=RoundRobin(2), group_sizes={"a": 1, "b": 1, "c": 1})
 

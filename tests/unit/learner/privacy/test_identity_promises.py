@@ -27,6 +27,8 @@ from tests.unit.learner.privacy.identity_stories import (
 )
 from tests.unit.learner.privacy.masking_sites import BASE, LAYOUT
 
+pytestmark = pytest.mark.extended
+
 STRICT = MaskingPolicy(require_attestations=True)
 
 
@@ -69,7 +71,6 @@ async def test_all_answer_if_one_site_keeps_the_split_of_an_earlier_release(stor
     assert (await Controller(stories).collect()).answering(range(4)) == {0, 1, 2, 3}
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("name", OTHER_TRAININGS | OTHER_SUMS)
 async def test_nobody_answers_if_one_contributor_was_told_something_else(name):
     usual, other = (SUM, OTHER_SUMS[name]) if name in OTHER_SUMS else (Story(), OTHER_TRAININGS[name])

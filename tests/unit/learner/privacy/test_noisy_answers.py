@@ -33,6 +33,8 @@ from metisfl_learner.warnings.pending_warnings import PendingWarnings
 from tests.support import accountant
 from tests.unit.learner.privacy.policy_terms import LOG, terms
 
+pytestmark = pytest.mark.extended
+
 COLUMNS = [{"name": "age", "min": "0", "max": "100"}, {"name": "sex", "type": "Category", "values": ["f", "m"]}]
 TABLE = {"columns": COLUMNS, "statistics": "Private"}
 PLAN = TrainingPlan(rounds=10, batch_size=20)

@@ -39,6 +39,8 @@ from metisfl_learner.user_code.loading import EntrypointError
 from metisfl_site.record_text import left_lines, left_of
 from tests.support.persons import person_terms
 
+pytestmark = pytest.mark.extended
+
 COLUMNS = [{"name": "age", "min": "0", "max": "1000"}, {"name": "ill", "type": "Category", "values": ["no", "yes"]}]
 TABLE = {"columns": COLUMNS, "target": "ill", "person": "Patient", "scaling": "Range", "statistics": "Disabled"}
 FOR_PERSONS = {"differentialPrivacy": {"maxEpsilon": "8", "unit": "Person"}}

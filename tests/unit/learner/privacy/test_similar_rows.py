@@ -33,6 +33,8 @@ from metisfl_learner.tables.group_rows import GroupRows
 from metisfl_learner.tables.options import FileOptions
 from metisfl_learner.terms import Terms
 
+pytestmark = pytest.mark.extended
+
 SAYS, SILENT = f"{__name__}:Says", f"{__name__}:Silent"
 DISTINCT = {"rowSets": "Distinct"}
 

@@ -39,6 +39,8 @@ from metisfl_site.offers.table_jobs.site_columns import described
 from tests.support.analyses_in_memory import run
 from tests.support.derived_tables import federation, site_of
 
+pytestmark = pytest.mark.extended
+
 DATE = {"name": "seen", "type": "Date", "parts": ["Hour", "Weekday", "Month", "Year"], "min": "1800", "max": "2199"}
 UNSCALED = {"statistics": "Disabled", "scaling": "None"}
 SPEC = federation([DATE], UNSCALED).spec

@@ -41,6 +41,8 @@ from metisfl_learner.terms import Terms
 from metisfl_site.offers.conflicts import conflicts
 from tests.support.derived_tables import federation, site_of, total
 
+pytestmark = pytest.mark.extended
+
 EXAMPLE = Path(__file__).parents[4] / "examples/published-study"
 EXPECTED = json.loads(Path(__file__).with_name("breast.json").read_text())
 """Coefficients and standard errors of R's coxph, on the pooled rows of the example."""

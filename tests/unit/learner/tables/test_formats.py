@@ -16,6 +16,8 @@ from metisfl_learner.tables import files
 from metisfl_learner.tables.errors import TableError
 from tests.unit.learner.tables.sites import category, context_for, drafted, read, text_file, workbook
 
+pytestmark = pytest.mark.extended
+
 FRAME = pd.DataFrame({"dose": [1.005, None, 72.5, 3.0], "ward": ["a", "a", "b", "b"], "ill": [0, 0, 1, 1]})
 COLUMNS = ["dose", category("ward", "a", "b"), category("ill", "0", "1")]
 EXPECTED = {"dose": [1.005, None, 72.5, 3], "ward": ["a", "a", "b", "b"], "ill": ["0", "0", "1", "1"]}
@@ -161,7 +163,6 @@ def test_a_table_beyond_the_limit_is_refused(name, tmp_path):
         read(tmp_path / "site", ["dose"], {"table.limit": "0.001"})
 
 
-@pytest.mark.extended
 def test_gzip_is_refused_before_its_end(tmp_path, monkeypatch):
     """The end is damaged, so a reader that got there would report that instead."""
     monkeypatch.setattr(files, "_STEP_BYTES", 1 << 20)

@@ -24,6 +24,8 @@ from metisfl_learner.privacy.rules import PolicyError, PolicyRules
 from metisfl_learner.tables.errors import TableError
 from tests.unit.learner.tables.sites import category, context_for, drafted, read, text_file
 
+pytestmark = pytest.mark.extended
+
 GENES = {"name": "genes", "names": [f"g{number}" for number in range(600)], "min": "-9", "max": "9"}
 POOLED = {**category("airline", "AA", "UA", "rest"), "other": "rest"}
 
@@ -158,7 +160,6 @@ def test_a_value_of_one_person_is_not_common(tmp_path):
     assert columns["street"]["values"] == ["Main", "(other)"]
 
 
-@pytest.mark.extended
 def test_thousands_of_values_are_declared(tmp_path):
     items = [f"item{number}" for number in range(3000)] * 11
     columns, _ = created(tmp_path, a=site(0, len(items), item=items))
@@ -263,7 +264,6 @@ def test_a_column_that_one_file_lacks_is_optional(tmp_path):
     assert note.startswith("Note: island.csv: column 'crp' is not there")
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("lowest", [0, -0.5])
 def test_a_target_that_is_never_negative_gets_no_negative_prediction(lowest, tmp_path):
     torch = pytest.importorskip("torch")

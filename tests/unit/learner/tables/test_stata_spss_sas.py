@@ -12,6 +12,8 @@ import pytest
 from metisfl_learner.tables.errors import TableError
 from tests.unit.learner.tables.sites import category, context_for, drafted, read, workbook
 
+pytestmark = pytest.mark.extended
+
 GRADES = category("ecog", "0", "1", "2", "3", "4")
 ENCODED = {1: "0", 2: "1", 3: "2"}
 

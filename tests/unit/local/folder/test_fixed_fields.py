@@ -20,6 +20,8 @@ from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
 from tests.support.committed_versions import LAYOUT, model
 from tests.support.in_process import federation as document
 
+pytestmark = pytest.mark.extended
+
 MASKS = {"privacy": {"secureAggregation": {"type": "Masks"}}}
 MEDIAN = {"aggregation": {"rule": "Median"}}
 CHANGES = [

@@ -30,7 +30,7 @@ FAST = settings(max_examples=15, deadline=None, suppress_health_check=WITH_FIXTU
 LAYOUT = Layout.of({"w": np.zeros(1000, np.float32), "wide": np.zeros(33), "n": np.zeros(5, np.int64)})
 ENCODING = Encoding(LAYOUT, Codec.FLOAT32)
 
-pytestmark = pytest.mark.usefixtures("kernels")
+pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("kernels")]
 
 
 def fed_rec(folder: Path, encoding: Encoding = ENCODING, options: MeanOptions = PLAIN, every: int = 1000) -> FedRec:

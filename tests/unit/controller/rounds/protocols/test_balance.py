@@ -7,6 +7,8 @@ import pytest
 
 from metisfl_controller.rounds.training.asynchronous.balance import Balance, EqualTurns
 
+pytestmark = pytest.mark.extended
+
 
 def steps(weights, seconds, until, *, announced=True):
     """The step sizes of each learner's updates. `seconds`: the time that each learner needs for one."""
