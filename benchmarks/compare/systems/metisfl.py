@@ -4,10 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 import os
-import subprocess
-import sys
 import tempfile
 from collections.abc import Sequence
 from functools import partial
@@ -17,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 from numpy.typing import NDArray
 
-from benchmarks.compare import arrays
+from benchmarks.compare import arrays, times
 from benchmarks.compare.children import CompareError
 from benchmarks.compare.output import tell
 from benchmarks.compare.systems.main import main
@@ -27,6 +24,8 @@ from metisfl.spec.aggregation_rules import AggregationRule
 from metisfl.wire.codecs import Codec, Encoding
 from metisfl.wire.layout import Buffer, Layout, TensorSpec
 from metisfl.wire.transport import LOSSLESS
+from metisfl_bench.processes import BenchError
+from metisfl_bench.rounds import RoundBench, _rounds, cycles
 from metisfl_controller import kernel_cache
 
 if TYPE_CHECKING:
@@ -136,25 +135,31 @@ async def _ready(engine: Engine) -> None:
 
 
 def rounds(work: Work, *options: str) -> dict[str, Any]:
-    """`metisfl bench round`: the real controller, and one load process with all learners."""
-    command = [
-        str(Path(sys.executable).parent / "metisfl"), "bench", "round", "--json", "--no-stream",
-        "--learners", str(work.learners), "--parameters", str(work.parameters),
-        "--layout", work.layout, "--rounds", str(work.repetitions), *options,
-    ]  # fmt: skip
+    """The rounds of `metisfl bench round --connection own`: the real controller, and one process with all learners.
+
+    The command itself is not used, because with --tls it also runs all rounds in clear text.
+    """
+    bench = RoundBench(
+        learners=work.learners,
+        parameters=work.parameters,
+        layout=work.layout,
+        rounds=work.repetitions,
+        shared_connection=False,
+        checkpoint="--checkpoint" in options,
+        tls="--tls" in options,
+        timeout_seconds=work.seconds,
+    )
     try:
-        done = subprocess.run(command, stdout=subprocess.PIPE, text=True, timeout=work.seconds)
-    except subprocess.TimeoutExpired:
-        raise CompareError(f"`metisfl bench round` took longer than {work.seconds:g} s") from None
-    if done.returncode:
-        raise CompareError(f"`metisfl bench round` ended with status {done.returncode}")
-    result = json.loads(done.stdout.splitlines()[-1])
+        with tempfile.TemporaryDirectory(prefix="compare-rounds-") as folder:
+            measured = _rounds(bench, Path(folder), tell)
+    except BenchError as error:
+        # The error may name this machine's paths, so it is only printed, and not stored in the results.
+        tell(str(error))
+        raise CompareError(f"its rounds failed, or took longer than {work.seconds:g} s") from error
     return {
-        "seconds_min": result["round_seconds_min"],
-        "seconds_median": result["round_seconds_median"],
-        "seconds": result["round_seconds"],
-        "server_cpu_seconds": result["controller_cpu_seconds_mean"],
-        "server_peak_bytes": 1e6 * result["controller_peak_rss_mb"],
+        **times.seconds_of_rounds(cycles(measured.documents)[1:]),
+        "server_cpu_seconds": measured.cpu_seconds / work.repetitions,
+        "server_peak_bytes": measured.peak_bytes,
     }
 
 
