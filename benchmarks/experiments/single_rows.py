@@ -1,4 +1,4 @@
-"""The time to predict one row from Python, for docs/measurements/benchmarks.md.
+"""The time to predict one row from Python.
 
 python -m benchmarks.experiments.single_rows RUN TABLE.csv
 """

@@ -16,7 +16,7 @@ from benchmarks.report import comparisons, stress, words
 from benchmarks.report.comparisons import Comparison
 
 _STYLE = {"svg.hashsalt": "metisfl", "svg.fonttype": "none", "font.size": 10, "axes.axisbelow": True}
-_COLOURS = ("#0b4f8a", "#7fb2dd", "#7b3294", "#f2a55f", "#a4cf7c")
+_COLOURS = ("#0b4f8a", "#7fb2dd", "#7b3294")
 """One colour for each set-up of the stress test."""
 _WIDTH = 0.86
 """Of a group of bars; groups are 1 apart."""

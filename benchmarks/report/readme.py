@@ -6,12 +6,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from benchmarks.compare import plan
-from benchmarks.compare.training.cases import DEPLOYMENTS, SIMULATORS, Case
+from benchmarks.compare.training.cases import DEPLOYMENTS, PLAN, SIMULATORS, Case
 from benchmarks.report import comparisons, stress, words
 from benchmarks.report.comparisons import Comparison
 from benchmarks.report.training import Systems, Training, label
-
-CASES = (Case(10, "100k"), Case(10, "10M"))
 
 STRESS_SIZE = "50 × 1M"
 """The size in the middle of the stress test's range."""
@@ -33,7 +31,7 @@ class Row:
 def training_rows(training: Training) -> list[Row]:
     """A row for each case in which this project and another simulator or deployment were measured."""
     kinds = {"Simulated": SIMULATORS, "Deployed with TLS": DEPLOYMENTS}
-    rows = [_beside_fastest(training, kind, systems, case) for kind, systems in kinds.items() for case in CASES]
+    rows = [_beside_fastest(training, kind, systems, case) for kind, systems in kinds.items() for case in PLAN]
     return [row for row in rows if row]
 
 

@@ -60,11 +60,11 @@ def _of_training(results: Path) -> Iterator[_Result]:
 
 
 def _of_suite(results: Path) -> Iterator[_Result]:
-    for measurement in plan.measurements():
-        record = read(results, measurement.name)
+    labels = {measurement.name: f"`bench {measurement.arguments[0]}`" for measurement in plan.measurements()}
+    for name, label in {**labels, plan.MANY_CLIENTS: "`experiments.simulators`"}.items():
+        record = read(results, name)
         if record and record.result:
-            command = measurement.arguments[0]
-            yield _Result(_source(record.day, record.commit, record.result["machine"]), f"`bench {command}`")
+            yield _Result(_source(record.day, record.commit, record.result["machine"]), label)
 
 
 def _of_comparisons(results: Path) -> Iterator[_Result]:

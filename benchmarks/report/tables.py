@@ -15,6 +15,23 @@ Result = dict[str, Any]
 Cells = Callable[[Result], list[str]]
 
 
+def limits(results: Path) -> str:
+    """What the controller's event loop costs, and the rates at which it would be busy all the time."""
+    head = ["Size", "Round", "Loop per learner", "Loop per GB", "Share", "Ceiling, learners/s", "Ceiling, GB/s"]
+
+    def cells(result: Result) -> list[str]:
+        per_learner = result["event_loop_seconds_per_learner"]
+        per_gigabyte = result["event_loop_seconds_per_gigabyte"]
+        times = map(words.seconds, (result["round_seconds_median"], per_learner, per_gigabyte))
+        return [*times, words.percent(result["event_loop_share"]), f"{1 / per_learner:,.0f}", f"{1 / per_gigabyte:.2f}"]
+
+    rows = []
+    for row in plan.LIMITS:
+        size = _size(row) + (", TLS" if "--tls" in row.options else "")
+        rows.append(_row([size], read(results, row.name), cells, len(head)))
+    return words.table(head, rows)
+
+
 def lines(results: Path) -> str:
     head = ["Sites × parameters", "Link", "Limit", "Round", "Round / limit"]
 
@@ -25,8 +42,7 @@ def lines(results: Path) -> str:
     rows = []
     for row in plan.LINES:
         size = f"{row.sites} × {words.count(row.parameters)}" + (", masked" if row.masked else "")
-        rates = " / ".join(f"{mbit:,}" for mbit in row.mbit)
-        rows.append(_row([size, f"{rates} Mbit/s, {row.rtt_ms} ms"], read(results, row.name), cells, len(head)))
+        rows.append(_row([size, f"{row.mbit:,} Mbit/s, {row.rtt_ms} ms"], read(results, row.name), cells, len(head)))
     return words.table(head, rows, left=2)
 
 
@@ -36,24 +52,14 @@ def large(results: Path) -> str:
     def cells(result: Result) -> list[str]:
         return [
             words.bytes_(result["model_bytes"]),
-            _connections(result),
+            "one for all" if result["shared_connection"] else "one each",
             result["memory_budget"] or "default",
             f"{result['memory_limit'] >> 20}Mi" if result["memory_limit"] else "none",
             words.seconds(result["round_seconds_median"]),
             words.bytes_(1e6 * result["controller_peak_rss_mb"]),
         ]
 
-    rows = [
-        _row([f"{learners} × {size}"], read(results, plan.large_name(which)), cells, len(head))
-        for which, (learners, size, _, _) in plan.LARGE.items()
-    ]
-    return words.table(head, rows)
-
-
-def _connections(result: Result) -> str:
-    if result["shared_connection"]:
-        return "one for all"
-    return "one each, mutual TLS" if result["tls"] else "one each"
+    return words.table(head, [_row([_size(row)], read(results, row.name), cells, len(head)) for row in plan.LARGE])
 
 
 def codecs(results: Path) -> str:
@@ -72,22 +78,8 @@ def codecs(results: Path) -> str:
     return words.table(["Codec", "Learner encodes", "Learner decodes", "Round"], rows)
 
 
-def fanin(results: Path) -> str:
-    record = read(results, "fanin")
-    if record is None or record.result is None:
-        return _absent(record)
-    result = record.result
-    everyone = f"{result['connections']:,} learners"
-    some = f"{result['participants']:,} learners"
-    rows = [
-        [f"Time until {everyone} are connected", words.seconds(result["connect_seconds"])],
-        ["Controller's memory for an idle connection", words.kib(result["bytes_per_connection_idle"])],
-        ["The same after two rounds", words.kib(result["bytes_per_connection_after_round"])],
-        [f"First round of {everyone}", words.seconds(result["round_of_all_seconds"])],
-        [f"Second round of {everyone}", words.seconds(result["second_round_of_all_seconds"])],
-        [f"Round of {some}", words.seconds(result["round_seconds_median"])],
-    ]
-    return words.table([f"With {words.count(result['parameters'])} parameters", "Result"], rows)
+def _size(row: plan.Rounds) -> str:
+    return f"{row.learners:,} × {row.size}"
 
 
 def _absent(record: Record | None) -> str:

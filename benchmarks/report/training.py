@@ -12,6 +12,8 @@ from benchmarks.compare.training import records
 from benchmarks.compare.training.cases import TIMED_TASKS, Case
 from benchmarks.compare.training.records import Run
 from benchmarks.report import words
+from benchmarks.suite.plan import MANY_CLIENTS
+from benchmarks.suite.records import figures_of
 
 _SINGLE_RUN = "†"
 
@@ -35,6 +37,9 @@ class Training:
     def has(self, system: str) -> bool:
         return any(run.system == system for run in self.runs)
 
+    def has_model(self, model: str) -> bool:
+        return any(run.model == model for run in self.runs)
+
     def rounds(self, systems: Systems) -> str:
         """The time of a round in each system that was measured, and as a multiple of this project's time."""
         own = next(iter(systems))
@@ -56,11 +61,17 @@ class Training:
         ]
         return f"At {label(cases[0])}, the start and the first round take {words.listed(times)}."
 
-    def run_against_flower(self) -> str:
-        return self._against("run", "flower", "Flower's *simulation*")
-
     def simulate_against_pfl(self) -> str:
-        return self._against("simulate", "pfl", "pfl-research, which only simulates")
+        """A sentence that says where each is faster; empty without results of both."""
+        labels = defaultdict(list)
+        for case in self._cases("simulate"):
+            ratio = self._ratio(case, "pfl", "simulate")
+            if ratio is not None:
+                labels[_standing(ratio)].append(label(case))
+        if not labels:
+            return ""
+        clauses = [f"{standing} at {words.listed(cases)}" for standing, cases in labels.items()]
+        return f"Compared with pfl-research, which only simulates, `metisfl simulate` is {words.listed(clauses)}."
 
     def repeats(self) -> str:
         """A sentence that says of how many runs the figures are medians."""
@@ -89,18 +100,6 @@ class Training:
         values = [getattr(run, figure) for run in self.runs if run.case == case and run.system == system]
         return statistics.median(values) if values else None
 
-    def _against(self, own: str, other: str, title: str) -> str:
-        """A sentence that compares a command of this project with another system; empty without results of both."""
-        labels = defaultdict(list)
-        for case in self._cases(own):
-            ratio = self._ratio(case, other, own)
-            if ratio is not None:
-                labels[_standing(ratio)].append(label(case))
-        if not labels:
-            return ""
-        clauses = [f"{standing} at {words.listed(cases)}" for standing, cases in labels.items()]
-        return f"Compared with {title}, `metisfl {own}` is {words.listed(clauses)}."
-
     def _cases(self, *systems: str) -> list[Case]:
         """The cases that any of these systems has run, by the number of learners and in the order of the models."""
         models = list(TIMED_TASKS)
@@ -124,6 +123,21 @@ class Training:
         if counts[case, system] == 1 and max(counts.values()) > 1:
             text += f" {_SINGLE_RUN}"
         return text
+
+
+def many_clients(results: Path) -> str:
+    """Sentences on `python -m benchmarks.experiments.simulators`; empty without results of pfl-research."""
+    result = figures_of(results, MANY_CLIENTS)
+    times = result.get("round_seconds", {})
+    if "pfl" not in times:
+        return ""
+    own = statistics.median(times["metisfl"])
+    other = statistics.median(times["pfl"])
+    return (
+        f"In `python -m benchmarks.experiments.simulators`, {result['per_round']:,} of {result['clients']:,} clients "
+        f"train a perceptron of 200k parameters, without evaluation. A round takes {words.seconds(own)}, and "
+        f"{words.seconds_and_factor(other, other / own)} in pfl-research. {words.runs([result['runs']])}"
+    )
 
 
 def _standing(ratio: float) -> str:

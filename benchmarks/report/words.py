@@ -29,10 +29,6 @@ def bytes_(value: float) -> str:
     return f"{value:.0f} B"
 
 
-def kib(value: float) -> str:
-    return f"{value / 1024:.1f} KiB"
-
-
 def rate(bytes_per_second: float) -> str:
     return f"{bytes_(bytes_per_second)}/s"
 
@@ -51,13 +47,16 @@ def seconds_and_factor(value: float, ratio: float) -> str:
 
 def runs(counts: Collection[int]) -> str:
     """A sentence that says of how many runs some figures are medians, given that number for each figure."""
-    fewest = min(counts)
-    most = max(counts)
-    if most == 1:
+    if max(counts) == 1:
         return "Each figure is from one run."
-    if fewest == most:
-        return f"Each figure is the median of {most} runs."
-    return f"Each figure is the median of {fewest} to {most} runs."
+    return f"Each figure is the median of {span(counts)} runs."
+
+
+def span(numbers: Collection[float]) -> str:
+    """Such as "2 to 5", or "3" if all numbers are the same."""
+    least = min(numbers)
+    most = max(numbers)
+    return f"{least}" if least == most else f"{least} to {most}"
 
 
 def machine(description: Mapping[str, Any]) -> str:
@@ -74,7 +73,7 @@ def listed(items: Sequence[str]) -> str:
 
 
 def count(number: int) -> str:
-    for size, unit in ((10**9, "B"), (10**6, "M"), (10**3, "k")):
+    for size, unit in ((10**6, "M"), (10**3, "k")):
         if number >= size:
             return f"{number / size:.3g}{unit}"
     return str(number)

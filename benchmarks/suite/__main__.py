@@ -12,6 +12,7 @@ import click
 
 from benchmarks.suite.plan import Measurement, measurements
 from benchmarks.suite.records import RESULTS, Record
+from metisfl_controller import open_files
 
 METISFL = Path(sys.executable).with_name("metisfl")
 SECONDS = 4500.0
@@ -26,12 +27,13 @@ SECONDS = 4500.0
 def main(only: tuple[str, ...], listed: bool, output: Path) -> None:
     """Run the benchmarks of docs/measurements/benchmarks.md and write what each of them printed to a file of its name.
 
-    It takes about half an hour, and needs root for memory limits and shaped links, and 45 GB of disk. Nothing else
-    should run meanwhile.
+    It takes about ten minutes, and needs root for memory limits and shaped links. Nothing else should run meanwhile.
     """
     chosen = [each for each in measurements() if not only or _matches(each.name, only)]
     if not chosen:
         raise click.BadParameter("no benchmark has such a name; --list tells them", param_hint="--only")
+    # One process holds the connections of thousands of learners.
+    open_files.raise_limit()
     failed = []
     for measurement in chosen:
         click.echo(f"{measurement.name:32} {measurement.command}")

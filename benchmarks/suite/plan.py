@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-_COUNTS = {"k": 10**3, "M": 10**6, "B": 10**9}
+_COUNTS = {"k": 10**3, "M": 10**6}
+
+MANY_CLIENTS = "compare-clients"
+"""The name under which `python -m benchmarks.experiments.simulators` records its times."""
 
 
 @dataclass(frozen=True)
@@ -14,7 +17,7 @@ class Lines:
 
     sites: int
     size: str
-    mbit: tuple[int, ...]
+    mbit: int
     rtt_ms: int
     rounds: int
     masked: bool = False
@@ -29,22 +32,38 @@ class Lines:
 
 
 LINES = (
-    Lines(4, "10M", (100,), 60, 2),
-    Lines(20, "10M", (100,), 60, 3),
-    Lines(2, "10M", (1000,), 150, 5),
-    Lines(100, "2500k", (10,), 60, 2),
-    Lines(12, "10M", (100, 300, 1000), 60, 2),
-    Lines(8, "10M", (100,), 60, 2, masked=True),
+    Lines(20, "10M", 100, 60, 3),
+    Lines(2, "10M", 1000, 150, 5),
+    Lines(8, "10M", 100, 60, 3, masked=True),
 )
 
-_STRESS_TEST = ("--layout", "housing", "--connection", "own", "--no-stream")
 
-LARGE = {
-    "500x10M": (500, "10M", 1, (*_STRESS_TEST, "--memory-limit", "2Gi", "--tls")),
+@dataclass(frozen=True)
+class Rounds:
+    """A run of `metisfl bench round`."""
+
+    name: str
+    learners: int
+    size: str
+    rounds: int
+    options: tuple[str, ...]
+
+
+_OWN = ("--connection", "own")
+_SECURE = (*_OWN, "--tls", "--checkpoint")
+
+LIMITS = (
+    Rounds("limit-100x100k", 100, "100k", 20, _OWN),
+    Rounds("limit-100x100k-tls", 100, "100k", 20, _SECURE),
+    Rounds("limit-25x1M", 25, "1M", 20, _OWN),
+    Rounds("limit-25x1M-tls", 25, "1M", 20, _SECURE),
+)
+
+LARGE = (
     # A budget, and a memory cgroup of 512 MiB more.
-    "10x100M": (10, "100M", 5, ("--memory-budget", "3Gi", "--memory-limit", "3584Mi", "--no-stream")),
-    "4x1B": (4, "1B", 1, ("--memory-budget", "2Gi", "--memory-limit", "2560Mi", "--no-stream")),
-}
+    Rounds("large-10x100M", 10, "100M", 3, ("--memory-budget", "3Gi", "--memory-limit", "3584Mi")),
+    Rounds("large-5000x10k", 5000, "10k", 3, _OWN),
+)
 
 
 @dataclass(frozen=True)
@@ -60,33 +79,24 @@ class Measurement:
 
 def measurements() -> list[Measurement]:
     """All measurements, from the quickest kind to the slowest."""
-    return [*_others(), *_lines(), *_large()]
-
-
-def large_name(which: str) -> str:
-    return f"large-{which}"
+    return [*map(_rounds, LIMITS), *_others(), *map(_lines, LINES), *map(_rounds, LARGE)]
 
 
 def _others() -> Iterator[Measurement]:
     yield Measurement("aggregate-25x10M-uniform16", ("aggregate", *_size(25, "10M", 7), "--layout", "uniform16"))
     yield Measurement("codecs", ("codecs", *_size(10, "1M", 5)))
-    yield Measurement("fanin", ("fanin", "--learners", "10000", "--participants", "1000", "--parameters", "10000"))
 
 
-def _lines() -> Iterator[Measurement]:
-    for row in LINES:
-        arguments = ["lines", "--sites", str(row.sites), "--parameters", str(row.parameters)]
-        for mbit in row.mbit:
-            arguments += ["--mbit", str(mbit)]
-        arguments += ["--rtt", str(row.rtt_ms), "--rounds", str(row.rounds)]
-        if row.masked:
-            arguments.append("--masked")
-        yield Measurement(row.name, tuple(arguments))
+def _lines(row: Lines) -> Measurement:
+    arguments = ["lines", "--sites", str(row.sites), "--parameters", str(row.parameters)]
+    arguments += ["--mbit", str(row.mbit), "--rtt", str(row.rtt_ms), "--rounds", str(row.rounds)]
+    if row.masked:
+        arguments.append("--masked")
+    return Measurement(row.name, tuple(arguments))
 
 
-def _large() -> Iterator[Measurement]:
-    for which, (learners, size, rounds, options) in LARGE.items():
-        yield Measurement(large_name(which), ("round", *_size(learners, size, rounds), *options))
+def _rounds(row: Rounds) -> Measurement:
+    return Measurement(row.name, ("round", *_size(row.learners, row.size, row.rounds), *row.options, "--no-stream"))
 
 
 def _size(learners: int, size: str, rounds: int) -> tuple[str, ...]:

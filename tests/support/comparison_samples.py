@@ -50,4 +50,4 @@ def rounds(**seconds: float) -> Results:
 
 def _entry(system: str, seconds: float, **fields: str) -> dict[str, Any]:
     size = {"learners": 50, "parameters": 1_000_000, "layout": "uniform16"}
-    return {"system": system, "setup": "", **size, "seconds_median": seconds, **fields}
+    return {"system": system, "setup": "", **size, "seconds_median": seconds, "repetitions": 3, **fields}

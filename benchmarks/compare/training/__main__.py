@@ -10,12 +10,12 @@ import click
 from benchmarks.compare.children import CompareError, exit_on_sigterm
 from benchmarks.compare.output import tell
 from benchmarks.compare.training import records, reference
-from benchmarks.compare.training.cases import CASES, SYSTEMS, Case
+from benchmarks.compare.training.cases import PLAN, SYSTEMS, Case, planned
 from benchmarks.compare.training.measuring import measure
 from benchmarks.compare.training.systems import System, installed
 from benchmarks.suite.records import RESULTS, current_commit
 
-_CASE_NAMES = ", ".join(case.name for case in CASES)
+_CASE_NAMES = ", ".join(case.name for case in PLAN)
 
 
 def _parse_cases(context: click.Context, option: click.Parameter, names: Sequence[str]) -> list[Case]:
@@ -29,7 +29,13 @@ def _parse_cases(context: click.Context, option: click.Parameter, names: Sequenc
 @click.option(
     "--case", "cases", multiple=True, callback=_parse_cases, metavar="LEARNERSxMODEL", help=f"[default: {_CASE_NAMES}]"
 )
-@click.option("--system", "names", multiple=True, type=click.Choice(list(SYSTEMS)), help="[default: all]")
+@click.option(
+    "--system",
+    "names",
+    multiple=True,
+    type=click.Choice(list(SYSTEMS)),
+    help="[default: those on the page of benchmarks; all for other cases]",
+)
 @click.option("--repeats", type=click.IntRange(1), default=3, show_default=True, help="Runs of each system and case.")
 @click.option(
     "--output", type=click.Path(path_type=Path, file_okay=False), default=RESULTS, help="[default: benchmarks/results]"
@@ -47,13 +53,15 @@ def main(cases: Sequence[Case], names: Sequence[str], repeats: int, output: Path
     else should run meanwhile.
     """
     try:
-        systems = {name: installed(name, tell) for name in names or SYSTEMS}
+        plan = {
+            case: {name: installed(name, tell) for name in chosen} for case, chosen in planned(cases, names).items()
+        }
     except CompareError as error:
         raise click.ClickException(str(error)) from error
 
     commit = current_commit()
     problems = []
-    for case in cases or CASES:
+    for case, systems in plan.items():
         for repeat in range(1, repeats + 1):
             click.echo(f"{case.name}, run {repeat} of {repeats}")
             problems += _run_in_turn(systems, case, commit, output)

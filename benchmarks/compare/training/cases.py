@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 SIMULATORS = {
@@ -91,5 +92,15 @@ def package_of(system: str) -> str:
     return system.partition("-")[0]
 
 
-CASES = (Case(10, "100k"), Case(10, "10M"), Case(10, RESNET))
-"""The cases that are measured by default."""
+PLAN = {
+    Case(10, "100k"): ("simulate", "pfl"),
+    Case(16, "1M"): ("simulate", "pfl"),
+    Case(10, "10M"): ("simulate", "pfl", "flower"),
+    Case(10, "1M"): ("run", "flower-legacy", "nvflare-deployment"),
+}
+"""The cases that are measured by default, each with its systems."""
+
+
+def planned(cases: Sequence[Case], systems: Sequence[str]) -> dict[Case, Sequence[str]]:
+    """The systems to run in each case. What is not given comes from PLAN; other cases get all systems."""
+    return {case: systems or PLAN.get(case, SYSTEMS) for case in cases or PLAN}

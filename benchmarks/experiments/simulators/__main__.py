@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import sys
 import time
+from dataclasses import asdict
 from pathlib import Path
 from statistics import median
 from tempfile import TemporaryDirectory
@@ -16,6 +17,9 @@ from benchmarks.compare.children import CompareError, children, exit_on_sigterm
 from benchmarks.compare.environments import ROOT, torchrun
 from benchmarks.compare.isolation import in_namespace, offline_settings
 from benchmarks.experiments.simulators.sizes import Sizes
+from benchmarks.suite.plan import MANY_CLIENTS
+from benchmarks.suite.records import Record
+from metisfl_bench.machine import machine
 
 LIMIT_SECONDS = 600.0
 
@@ -46,6 +50,12 @@ def measure(python: str, module: str, sizes: Sizes) -> Times:
             return Times(median(json.loads(result.read_text())), time.monotonic() - began)
 
 
+def _record(sizes: Sizes, runs: int, found: dict[str, list[Times]]) -> Record:
+    seconds = {module.removeprefix("with_"): [each.round for each in times] for module, times in found.items()}
+    result = {"machine": machine(), **asdict(sizes), "runs": runs, "round_seconds": seconds}
+    return Record.today(f"python -m {__package__}", result)
+
+
 @click.command()
 @click.option("--flower", metavar="PYTHON", help="An interpreter that has flwr[simulation] and torch.")
 @click.option("--pfl", metavar="PYTHON", help="An interpreter that has pfl and torch.")
@@ -55,7 +65,8 @@ def measure(python: str, module: str, sizes: Sizes) -> Times:
 @click.option("--workers", default=2, show_default=True, help="The processes that train, in each simulator.")
 @click.option("--parameters", default=0, help="Use a model of this size that is hardly trained. Not for pfl-research.")
 @click.option("--runs", default=3, show_default=True, help="Of each simulator, in turn. The median is shown.")
-def main(flower: str | None, pfl: str | None, runs: int, **options: int) -> None:
+@click.option("--output", type=click.Path(path_type=Path, file_okay=False), help="Record the times in this folder.")
+def main(flower: str | None, pfl: str | None, runs: int, output: Path | None, **options: int) -> None:
     """Train the same perceptron with each simulator, and without one."""
     exit_on_sigterm()
     sizes = Sizes(**options)
@@ -70,6 +81,8 @@ def main(flower: str | None, pfl: str | None, runs: int, **options: int) -> None
             except CompareError as error:
                 raise click.ClickException(f"{module}: {error}") from error
             click.echo(f"run {run} of {runs}, {module}: {times[-1].round:.3f} s for a round", err=True)
+    if output:
+        _record(sizes, runs, found).write(output, MANY_CLIENTS)
     medians = {module: Times(*map(median, zip(*times, strict=True))) for module, times in found.items()}
     training = medians.pop("alone").round
     ours = medians["with_metisfl"].round

@@ -14,7 +14,7 @@ from benchmarks.report import comparisons, page, sources, stress, tables, words
 from benchmarks.report.__main__ import PAGE, README
 from benchmarks.report.comparisons import Comparison
 from benchmarks.suite import plan
-from benchmarks.suite.records import RESULTS, Record
+from benchmarks.suite.records import RESULTS, Record, figures_of
 from tests.support import comparison_samples as samples
 from tests.support.comparison_samples import MACHINE
 
@@ -23,21 +23,15 @@ CODEC = {
     "learner_decode_bytes_per_second": 6e9,
     "shaped_round_seconds_median": 0.8,
 }
-FANIN = {
-    "connections": 10_000,
-    "parameters": 10_000,
-    "participants": 1_000,
-    "connect_seconds": 31.0,
-    "bytes_per_connection_idle": 50 * 1024,
-    "bytes_per_connection_after_round": 201 * 1024,
-    "round_of_all_seconds": 9.0,
-    "second_round_of_all_seconds": 8.0,
-    "round_seconds_median": 1.0,
+LIMIT = {
+    "round_seconds_median": 0.3,
+    "event_loop_seconds_per_learner": 0.002,
+    "event_loop_seconds_per_gigabyte": 2.5,
+    "event_loop_share": 0.7,
 }
 LARGE = {
     "model_bytes": 40_000_000,
     "shared_connection": True,
-    "tls": False,
     "memory_budget": None,
     "memory_limit": None,
     "round_seconds_median": 2.0,
@@ -58,35 +52,33 @@ def row(table: str, start: str) -> list[str]:
 def test_figures_come_from_the_files(tmp_path: Path) -> None:
     fold = {"fraction_of_bandwidth": 0.93, "engine_fraction": 0.41, "read_bytes_per_second": 3e10}
     write(tmp_path, "aggregate-25x10M-uniform16", fold)
-    write(tmp_path, "fanin", FANIN)
+    write(tmp_path, "limit-100x100k-tls", LIMIT)
     write(tmp_path, "codecs", {"codecs": {"Float32": CODEC}})
 
     text = page.render(tmp_path, tmp_path / "images")
 
     assert all(figure in text for figure in ("93 % of the rate", "30 GB/s", "aggregation reaches 41 %"))
-    assert row(text, "Round of 1,000 learners")[1] == "1 s"
+    assert row(text, "100 × 100k, TLS")[1:] == ["300 ms", "2 ms", "2.5 s", "70 %", "500", "0.40"]
     assert row(text, "Float32")[1:] == ["1 GB/s", "6 GB/s", "800 ms"]
 
 
 def test_large_models_show_their_limits_and_memory(tmp_path: Path) -> None:
     limited = {**LARGE, "model_bytes": 400_000_000, "memory_budget": "3Gi", "memory_limit": 3584 << 20}
     write(tmp_path, "large-10x100M", limited)
-    write(tmp_path, "large-4x1B", {**LARGE, "shared_connection": False})
-    write(tmp_path, "large-500x10M", {**LARGE, "shared_connection": False, "tls": True})
+    write(tmp_path, "large-5000x10k", {**LARGE, "shared_connection": False})
 
     table = tables.large(tmp_path)
 
     assert row(table, "10 × 100M")[1:] == ["400 MB", "one for all", "3Gi", "3584Mi", "2 s", "512 MB"]
-    assert row(table, "4 × 1B")[1:] == ["40 MB", "one each", "default", "none", "2 s", "512 MB"]
-    assert row(table, "500 × 10M")[2] == "one each, mutual TLS"
+    assert row(table, "5,000 × 10k")[1:] == ["40 MB", "one each", "default", "none", "2 s", "512 MB"]
 
 
 def test_what_is_missing_or_failed_says_so(tmp_path: Path) -> None:
-    Record("metisfl bench …", "2026-01-02", failed="exit status 1").write(tmp_path, "large-4x1B")
+    Record("metisfl bench …", "2026-01-02", failed="exit status 1").write(tmp_path, "large-5000x10k")
 
     table = tables.large(tmp_path)
 
-    assert row(table, "4 × 1B")[1] == "Did not complete: exit status 1."
+    assert row(table, "5,000 × 10k")[1] == "Did not complete: exit status 1."
     assert row(table, "10 × 100M")[1] == "Not measured yet."
     assert len({line.count("|") for line in table.splitlines()}) == 1
     assert comparisons.aggregation(Comparison([])) == comparisons.rules(Comparison([])) == "Not measured yet."
@@ -94,14 +86,14 @@ def test_what_is_missing_or_failed_says_so(tmp_path: Path) -> None:
 
 
 def test_rounds_on_links_stand_beside_their_limit(tmp_path: Path) -> None:
-    for name in ("lines-4x10M", "lines-8x10M-masked"):
+    for name in ("lines-20x10M", "lines-8x10M-masked"):
         write(tmp_path, name, LINES)
 
     table = tables.lines(tmp_path)
 
-    assert row(table, "4 × 10M")[1:] == ["100 Mbit/s, 60 ms", "6.5 s", "7 s", "1.08"]
+    assert row(table, "20 × 10M")[1:] == ["100 Mbit/s, 60 ms", "6.5 s", "7 s", "1.08"]
     assert row(table, "8 × 10M, masked")[3] == "7 s"
-    assert row(table, "100 × 2.5M")[2] == "Not measured yet."
+    assert row(table, "2 × 10M")[2] == "Not measured yet."
 
 
 def test_aggregation_of_other_systems_is_relative_to_the_engine() -> None:
@@ -121,11 +113,34 @@ def test_rules_stand_beside_the_same_ones_of_other_systems() -> None:
 
 
 def test_another_system_is_compared_with_this_project_in_the_same_run() -> None:
-    rounds = Comparison(
-        [samples.rounds(flower=0.01), samples.rounds(metisfl=0.1), samples.rounds(metisfl=0.25, nvflare=0.2)]
+    together = stress_at_50x1m([0.5], [2.0])
+    together.results += samples.rounds(metisfl=2.5).results
+    rounds = Comparison([stress_at_50x1m([0.1], []), samples.rounds(metisfl=0.1), together])
+
+    assert stress.against_original(rounds) == (
+        "MetisFL 1.0 takes 4.0 times as long as this project, "
+        "and 0.8 times as long as this project with TLS and storage."
+    )
+    assert stress.against_original(Comparison([stress_at_50x1m([0.1], [])])) == ""
+
+
+def test_the_stress_test_says_how_many_runs_and_rounds_it_has() -> None:
+    run = stress_at_50x1m([0.4, 0.5, 0.6], [2.0, 3.0])
+    run.results += 3 * [{**run.results[0], "learners": 200, "parameters": 10_000_000, "repetitions": 1}]
+
+    assert stress.repeats(Comparison([run])) == (
+        "Each figure is the median of 2 to 3 runs. A run takes the median of 3 rounds, but has only one at 200 × 10M."
     )
 
-    assert stress.ahead(rounds, compared.DEFAULT) == "NVIDIA FLARE is faster at 50 × 1M"
+
+def test_many_clients_are_compared_by_their_medians(tmp_path: Path) -> None:
+    times = {"alone": [0.1, 0.1, 0.1], "metisfl": [0.2, 9.0, 0.25], "pfl": [0.1, 0.3, 0.2]}
+    write(tmp_path, plan.MANY_CLIENTS, {"clients": 1000, "per_round": 50, "runs": 3, "round_seconds": times})
+
+    text = page.render(tmp_path, tmp_path / "images")
+
+    assert "50 of 1,000 clients" in text
+    assert "A round takes 250 ms, and 200 ms (0.8 ×) in pfl-research. Each figure is the median of 3 runs." in text
 
 
 def test_runs_of_another_machine_are_left_out(tmp_path: Path) -> None:
@@ -136,7 +151,7 @@ def test_runs_of_another_machine_are_left_out(tmp_path: Path) -> None:
 
 
 def stress_at_50x1m(own: list[float], original: list[float]) -> Results:
-    size = {"learners": 50, "parameters": 1_000_000, "server_cpu_seconds": 0.4, "server_peak_bytes": 3e8}
+    size = {"learners": 50, "parameters": 1_000_000, "repetitions": 3, "server_peak_bytes": 3e8}
     times = {compared.SAME_WORK: own, compared.ORIGINAL: original}
     entries = [{**comparisons.of(setup), **size, "seconds_median": each} for setup in times for each in times[setup]]
     return samples.run(entries)
@@ -162,30 +177,29 @@ def test_the_readme_does_not_compare_with_the_stress_test_of_another_machine(tmp
 
 
 def write_stress(folder: Path) -> None:
-    figures = {"learners": 10, "parameters": 10_000_000, "server_cpu_seconds": 0.4, "server_peak_bytes": 3e8}
+    figures = {"learners": 10, "parameters": 10_000_000, "repetitions": 3, "server_peak_bytes": 3e8}
     found = [
-        {**comparisons.of(compared.SAME_WORK), **figures, "seconds_median": 0.9, "server_cpu_seconds": 0.1},
+        {**comparisons.of(compared.SAME_WORK), **figures, "seconds_median": 0.9, "server_peak_bytes": 1e8},
         {**comparisons.of(compared.DEFAULT), **figures, "seconds_median": 1.5},
-        {"system": "flower", "setup": "simulation engine", **figures, "seconds_median": 1.2, "server_peak_bytes": 2e9},
+        {**comparisons.of(compared.ORIGINAL), **figures, "seconds_median": 1.2, "server_peak_bytes": 2e9},
     ]
     write_runs(file_of(folder, "stress"), [samples.run(found)])
 
 
-def test_the_stress_test_shows_each_server_and_names_a_faster_system(tmp_path: Path) -> None:
+def test_the_stress_test_shows_each_controller_even_if_the_original_is_faster(tmp_path: Path) -> None:
     write_stress(tmp_path)
 
     text = page.render(tmp_path, tmp_path / "images")
 
-    assert "| 10 × 10M | 400 ms | 300 MB | — | 2 GB | — |" in text
-    assert "Without TLS and storage, no other system is faster" in text
-    assert "With them, Flower is faster at 10 × 10M." in text
+    assert "| 10 × 10M | 300 MB | 2 GB |" in text
+    assert "takes 1.3 times as long as this project, and 0.8 times as long as this project with TLS" in text
 
 
 def test_each_result_is_listed_with_its_commit_and_machine(tmp_path: Path) -> None:
-    write(tmp_path, "fanin", FANIN)
+    write(tmp_path, "codecs", {})
     write(tmp_path, "large-10x100M", LARGE)
-    write(tmp_path, "large-4x1B", LARGE)
-    write(tmp_path, "lines-4x10M", LINES, commit="def5678")
+    write(tmp_path, "large-5000x10k", LARGE)
+    write(tmp_path, "lines-20x10M", LINES, commit="def5678")
     newer = samples.rounds(metisfl=0.1, flower=1.0)
     newer.commit = "fff0000"
     write_runs(file_of(tmp_path, "stress"), [newer, samples.rounds(metisfl=0.2, flower=2.0, nvflare=3.0)])
@@ -193,7 +207,7 @@ def test_each_result_is_listed_with_its_commit_and_machine(tmp_path: Path) -> No
     table = sources.describe(tmp_path)
 
     machine = "Some CPU, 2 cores, 8.0 GiB, Linux 6.1, Python 3.11.7"
-    assert row(table, "`bench fanin`, `bench round`")[1:] == ["2026-01-02", "abc1234", machine]
+    assert row(table, "`bench codecs`, `bench round`")[1:] == ["2026-01-02", "abc1234", machine]
     assert row(table, "`bench lines`")[2] == "def5678"
     assert row(table, "`compare-stress` (metisfl-operator, flwr 1.42.0)")[2] == "fff0000"
     assert row(table, "`compare-stress` (nvflare 2.9.0)")[1:] == ["2026-01-31", "0123abc", machine]
@@ -237,6 +251,19 @@ def test_all_results_belong_to_the_plan() -> None:
     assert len(names) == len(set(names))
     files = {path.stem for path in RESULTS.glob("*.json") if not path.stem.startswith("compare-")}
     assert files <= set(names), "results of benchmarks that are not in benchmarks/suite/plan.py"
+
+
+def test_benchmarks_that_run_once_have_at_least_three_rounds() -> None:
+    """The page says so."""
+    rounds = []
+    for measurement in plan.measurements():
+        rounds.append(int(measurement.arguments[measurement.arguments.index("--rounds") + 1]))
+        if recorded := figures_of(RESULTS, measurement.name):
+            rounds.append(recorded["rounds"])
+    for part in ("aggregate", "rules"):
+        rounds += Comparison.read(RESULTS, part).values("repetitions")
+
+    assert min(rounds) >= 3
 
 
 def test_the_page_and_the_readme_are_those_of_the_results(tmp_path: Path) -> None:

@@ -20,6 +20,14 @@ def test_the_stress_test_repeats_each_chosen_size() -> None:
     assert len(plan.stress([], rounds=3, runs=1, quick=False)) == len(plan.STRESS_SIZES)
 
 
+def test_only_the_two_largest_sizes_have_a_single_round_by_default() -> None:
+    def single(rounds: int | None) -> list[str]:
+        return [work.name for work in plan.stress([], rounds, runs=1, quick=False) if work.repetitions < 3]
+
+    assert single(None) == ["50 × 10M", "200 × 10M"]
+    assert single(3) == []
+
+
 def test_runs_come_back_as_they_were_written(tmp_path: Path) -> None:
     runs = [samples.rounds(metisfl=0.1), samples.rounds(metisfl=0.2, flower=1.0)]
 

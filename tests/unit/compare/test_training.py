@@ -10,7 +10,7 @@ from dataclasses import replace
 import pytest
 
 from benchmarks.compare.training import records, usage
-from benchmarks.compare.training.cases import CASES, DEPLOYMENTS, SIMULATORS, SYSTEMS, Case
+from benchmarks.compare.training.cases import DEPLOYMENTS, PLAN, SIMULATORS, SYSTEMS, Case, planned
 from benchmarks.compare.training.records import Run
 from benchmarks.report import page, sources
 from benchmarks.report.training import Training
@@ -49,7 +49,13 @@ def rows(table):
 
 def test_each_case_is_found_by_its_name():
     assert Case.parse("200x1M") == Case(200, "1M")
-    assert [Case.parse(case.name) for case in CASES] == list(CASES)
+    assert [Case.parse(case.name) for case in PLAN] == list(PLAN)
+
+
+def test_any_system_and_case_can_replace_those_of_the_plan():
+    assert planned([], []) == PLAN
+    assert planned([Case(16, "1M"), Case(3, "1M")], []) == {Case(16, "1M"): ("simulate", "pfl"), Case(3, "1M"): SYSTEMS}
+    assert planned([], ["nvflare"]) == {case: ["nvflare"] for case in PLAN}
 
 
 @pytest.mark.parametrize("name", ["1M", "x1M", "1x1M", "-3x1M", "10x2M"])
@@ -136,16 +142,21 @@ def test_the_tables_show_medians_and_leave_gaps_for_missing_runs():
 
 
 def test_the_page_says_where_this_project_is_no_faster_than_a_simulator(tmp_path):
-    for model, flower in {"100k": 2.0, "10M": 1.05, "ResNet-18": 0.8}.items():
-        records.append(tmp_path, run("run", 1.0, model=model))
-        records.append(tmp_path, run("flower", flower, model=model))
-    records.append(tmp_path, run("simulate", 1.0, model="10M"))
-    records.append(tmp_path, run("pfl", 0.7, model="10M"))
+    for model, pfl in {"100k": 2.0, "10M": 1.05, "ResNet-18": 0.8}.items():
+        records.append(tmp_path, run("simulate", 1.0, model=model))
+        records.append(tmp_path, run("pfl", pfl, model=model))
 
     text = page.render(tmp_path, tmp_path / "images")
 
-    assert "`metisfl run` is faster at 10 × 100k, about as fast at 10 × 10M and slower at 10 × ResNet-18." in text
-    assert "`metisfl simulate` is slower at 10 × 10M." in text
+    assert "`metisfl simulate` is faster at 10 × 100k, about as fast at 10 × 10M and slower at 10 × ResNet-18." in text
+
+
+def test_the_page_only_describes_a_model_that_was_measured(tmp_path):
+    records.append(tmp_path, run("simulate"))
+    assert "ResNet-18 takes" not in page.render(tmp_path, tmp_path / "images")
+    records.append(tmp_path, run("simulate", model="ResNet-18"))
+
+    assert "ResNet-18 takes" in page.render(tmp_path, tmp_path / "images")
 
 
 def readme(folder):
