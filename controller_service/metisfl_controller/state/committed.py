@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence, Set
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 from typing import BinaryIO, TypeVar
 
@@ -107,6 +107,8 @@ class CommittedState:
         """The latest task of each learner whose result is in a version."""
         self.warnings = WarningList(logger(__name__))
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="store")
+        self._storing: Future[None] | None = None
+        """The outcome of the last `commit_in_background`."""
 
     @property
     def unknown_privacy(self) -> str:
@@ -117,8 +119,11 @@ class CommittedState:
     async def in_store(self, call: Callable[[], T]) -> T:
         """Run a blocking function in the store's thread, after all earlier ones, and when enough files can be opened.
         Raises StateError if the disk fails."""
+        storing = self._storing
 
         def run() -> T:
+            if storing is not None:
+                storing.result()  # Nothing may be recorded about a version that could not be stored.
             wait_for_free_files()
             return call()
 
@@ -331,6 +336,29 @@ class CommittedState:
         await self.in_store(lambda: self.store.commit_round(stored, record, state, keep, warnings, named_models))
         self._account_for_round(record)
 
+    def commit_in_background(
+        self, write_files: Callable[[], tuple[StoredVersion, StoredState | None]], record: RoundRecord, keep: Set[int]
+    ) -> None:
+        """Count a round as committed at once, although a crash can still lose it. This is only for simulations.
+
+        All later uses of the store wait until the round is stored, and raise its error if that fails.
+        """
+        warnings = self.warnings.unsaved()
+
+        def commit() -> None:
+            wait_for_free_files()
+            stored, state = write_files()
+            self.store.commit_round(stored, record, state, keep, warnings)
+            self.latest = stored
+
+        self._storing = self._thread.submit(commit)
+        self._account_for_round(record)
+
+    async def wait_until_stored(self) -> None:
+        """Wait for the last `commit_in_background`, if there was one. Raises StateError if the disk has failed."""
+        if self._storing is not None:
+            await self.in_store(lambda: None)
+
     def metrics_of(self, source: MetricSource) -> dict[int, dict[str, Mean]]:
         return self.version_metrics if source is MetricSource.LEARNERS else self.evaluator_metrics
 
@@ -522,6 +550,7 @@ class CommittedState:
         self.outcome = outcome
 
     async def close(self) -> None:
+        self._storing = None
         await self.in_store(self.store.close)
         self._thread.shutdown()
 

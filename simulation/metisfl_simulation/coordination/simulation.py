@@ -87,6 +87,8 @@ class Simulation:
         self._sessions: dict[Session, None] = {}
         """The sessions of the connected clients, oldest first."""
         self._inbox: list[tuple[Session, pb.Task | Exception]] = []
+        self._next_training: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        """This is done when the controller has sent a training task since its last commit began."""
         self._finished: list[Session] = []
         """Sessions whose task has ended since the last step."""
         self._waiting_since = 0.0
@@ -133,6 +135,7 @@ class Simulation:
         while True:
             if self._view.phase is Phase.COMMITTING:
                 self._tally.save()  # so that the round is counted even if the process is killed just after the commit
+                await self._finish_commit()
             # The controller's work takes no simulated time. Only updates of an open round are folded in the background.
             if self._view.phase is not Phase.TRAINING or self._view.version != self._settled_version:
                 await self._conductor.settle()
@@ -151,6 +154,20 @@ class Simulation:
             elif not await self._connect_clients():
                 self._tasks.submit_ahead()
                 return True
+
+    async def _finish_commit(self) -> None:
+        """Wait for the controller's commit, and let the workers begin the next round while the version is stored.
+
+        A job changes nothing until its result is taken. That takes simulated time, which only passes after `_step`.
+        """
+        self._next_training = asyncio.get_running_loop().create_future()
+        settled = asyncio.ensure_future(self._conductor.settle())
+        await asyncio.wait([settled, self._next_training], return_when=asyncio.FIRST_COMPLETED)
+        if self._view.phase is Phase.TRAINING and (self._view.version or 0) > self._version:
+            self._dismiss_idle()
+            await self._read_inbox()
+            self._tasks.submit_ahead()
+        await settled
 
     async def _tick(self) -> None:
         """Give the controller its periodic tick, and schedule the next one.
@@ -188,6 +205,8 @@ class Simulation:
         needs_action = isinstance(message, pb.Task) and message.kind not in (pb.TASK_KIND_WAIT, pb.TASK_KIND_STOP)
         if needs_action or isinstance(message, StreamRefusedError):
             self._inbox.append((session, message))
+        if isinstance(message, pb.Task) and message.kind == pb.TASK_KIND_TRAIN and not self._next_training.done():
+            self._next_training.set_result(None)
 
     async def _read_inbox(self) -> None:
         """Handle the controller's queued messages, which start or discard tasks. Raises SimulationError."""
@@ -285,7 +304,7 @@ class Simulation:
     def _dismiss_idle(self) -> None:
         """Let clients leave that have long been idle. Those that a selection avoids would otherwise take all places."""
         if self._scenario.rotates and self._view.phase is Phase.TRAINING:
-            cutoff_version = self._version - self._scenario.population.max_idle_rounds
+            cutoff_version = (self._view.version or 0) - self._scenario.population.max_idle_rounds
             self._finished += takewhile(lambda session: session.since <= cutoff_version, self._sessions)
 
     def _disconnect(self, session: Session) -> None:

@@ -1,7 +1,9 @@
 """A small learner for simulations. Parameter `quirk` makes one of them misbehave."""
 
+import errno
 import importlib
 import os
+import time
 from dataclasses import replace
 from pathlib import Path
 
@@ -52,6 +54,8 @@ class Client(NumpyLearner):
             return replace(super().train(weights, task), weights={"w": np.full(8, np.inf, np.float32)})
         if self.quirk == "attribute":
             self.trainings += 1
+        if self.quirk == "mark" and task.round == 3:
+            Path(self.context.parameters["marker"]).touch()
         on_doomed_node = self.context.integer("blockBelow", -1) == os.getppid()
         if (on_doomed_node and task.round >= 3) or (self.quirk in ("exit", "block") and task.round == 3):
             self._misbehave_once(Path(self.context.parameters["marker"]))
@@ -207,3 +211,21 @@ class WithOwnBase(Client):
 
     def measure(self, weights, inputs, targets):
         return {"base": float(self.base[0])}
+
+
+class SlowDisk(Momentum):
+    """The write of version 2 waits until a worker trains on it. The process is then killed, or its disk is full."""
+
+    def aggregate(self, model, updates):
+        marker = Path(self.parameters["marker"])
+        if self.round == 2 and not marker.exists():
+            store = importlib.import_module("metisfl_controller.state.store")
+            store.write_model = lambda *_: self._fail(marker)
+        return super().aggregate(model, updates)
+
+    def _fail(self, marker):
+        while not marker.exists():
+            time.sleep(0.01)
+        if marker.name == "killed":
+            os._exit(9)
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))

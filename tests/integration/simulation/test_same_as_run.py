@@ -130,6 +130,23 @@ def test_an_interrupt_and_a_lost_worker_change_nothing(tmp_path: Path) -> None:
         assert resumed["simulation"][key] == pytest.approx(expected["simulation"][key], abs=1e-5)
 
 
+@pytest.mark.parametrize(("fault", "status"), [("killed", 1), ("full", 3)])
+def test_training_on_a_version_that_is_never_stored_leaves_no_trace(tmp_path: Path, fault: str, status: int) -> None:
+    marker = {"marker": str(tmp_path / fault)}
+    project = Project.create(
+        tmp_path,
+        aggregation={"rule": "Custom", "custom": {"entrypoint": "clients:SlowDisk", "parameters": marker}},
+        transport=STATEFUL["transport"],
+        parameters={"quirk": "mark", "quirky": "0", **marker},
+    )
+    project.simulate("resumed", status=status)
+    assert (tmp_path / fault).exists()
+    assert project.query("resumed", "SELECT max(version) FROM versions") == [(1,)]
+    project.simulate("resumed", "--resume")
+    project.simulate("plain")
+    assert project.bits("resumed") == project.bits("plain")
+
+
 @pytest.mark.parametrize("options", [(), ("--no-training",)], ids=["training", "no-training"])
 def test_a_complete_simulation_continues_with_more_rounds(tmp_path: Path, options: tuple[str, ...]) -> None:
     """The simulated time of the first end is hours after the real time of the second start."""

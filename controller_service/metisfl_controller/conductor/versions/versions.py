@@ -211,6 +211,8 @@ class Versions:
         self.log.info("round begins", extra={"round": number})
 
         async with self._turn:
+            # A rule may then delete what it has kept for the version before.
+            await self.committed.wait_until_stored()
             beginning = self.engine.begin(self._rule, self.serving.base)
         await self.committed.in_store(lambda: self.committed.store.record_start(started_at))
         await beginning
@@ -311,6 +313,9 @@ class Versions:
 
         `keep` are the earlier versions whose files are still needed. `closed_at` is the time at which the round stopped
         waiting for learners.
+
+        In a simulation, this returns before the version is stored, so that workers can train meanwhile. The simulation
+        keeps none of their results before that. Instructions are read from the stored files, so they have to wait.
         """
         assert self.committed.layout is not None
         assert self._rule is not None
@@ -330,35 +335,44 @@ class Versions:
             stored = store.write_model(command.number, layout, model, self.committed.input_names)
             return stored, store.write_rule_state(command.number, rule.state())
 
-        # The files are written while the version is encoded for the learners.
-        writing = asyncio.ensure_future(self.committed.in_store(write_files))
+        # Unless they are left to the background, the files are written while the version is encoded for the learners.
+        in_background = self.serving.in_process and named_models is None
+        writing = None if in_background else asyncio.ensure_future(self.committed.in_store(write_files))
         try:
             version = await self.serving.encode(command.number, model, rule.control())
             await self.serving.check_named(named_models or {})
         except CodecError as error:
-            await writing
+            if writing is not None:
+                await writing
             return m.AggregationFailed(f"round {command.number}: {error}")
         # With instructions, learners may make progress in other models, or in what they keep themselves.
         if not may_hide_change and named_models is None:
             await self._warn_if_unchanged(version.travelling)
-        stored, state = await writing
-        named = None
-        if named_models is not None:
-            names = self.committed.input_names
-            named = await self.committed.in_store(
-                lambda: store.write_named_models(command.number, layout, named_models, names)
-            )
 
-        record = self._record_of(command, closed_at, aggregated_at)
-        if self.metrics.secret_rounds:
-            stored = replace(stored, created_at=self._federation_started_at)
-        await self.committed.commit_round(stored, record, state, keep, named)
+        if writing is None:
+            await self.committed.save_code()
+            record = self._record_of(command, closed_at, aggregated_at)
+            unstored = StoredVersion(command.number, sha256="", bytes=0, created_at=record.ended_at, stored=False)
+            self.serving.begin(unstored, version, keep_base=rule.needs_base)
+            self.committed.commit_in_background(write_files, record, keep)
+        else:
+            stored, state = await writing
+            named = None
+            if named_models is not None:
+                names = self.committed.input_names
+                named = await self.committed.in_store(
+                    lambda: store.write_named_models(command.number, layout, named_models, names)
+                )
+            record = self._record_of(command, closed_at, aggregated_at)
+            if self.metrics.secret_rounds:
+                stored = replace(stored, created_at=self._federation_started_at)
+            await self.committed.commit_round(stored, record, state, keep, named)
+            self.serving.begin(stored, version, keep_base=rule.needs_base)
 
         for task in command.tasks:
             staleness = command.number - 1 - task.base_version
             self.metrics.update_staleness.observe(staleness)
             del self.accepted[task]
-        self.serving.begin(stored, version, keep_base=rule.needs_base)
         self._log_round(record)
         return m.Committed(command.number)
 

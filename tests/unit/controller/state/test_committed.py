@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import errno
 from contextlib import closing
 from pathlib import Path
+
+import pytest
 
 from metisfl.spec.termination import MetricSource
 from metisfl.wire.transport import Transport
@@ -13,6 +16,7 @@ from metisfl_controller.rounds.bookkeeping.termination import Observed
 from metisfl_controller.rounds.values.evaluation import Mean
 from metisfl_controller.rounds.values.training_report import TrainingReport
 from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.records import DiskFailedError
 from metisfl_controller.state.store import Store
 from tests.support.committed_versions import LAYOUT, commit, model, record
 
@@ -65,5 +69,26 @@ async def test_a_version_whose_file_is_gone_is_not_published(tmp_path: Path) -> 
             "reached; that version is no longer stored, so version 4 is the final model",
         )
         assert await committed.publishable(None, "failed") == (None, "failed")
+    finally:
+        await committed.close()
+
+
+async def test_nothing_is_recorded_about_a_version_that_the_background_could_not_store(tmp_path: Path) -> None:
+    store = Store(tmp_path, "uid-1", "digits")
+    committed = CommittedState(store, ModelMemory(1 << 20, tmp_path / "staging"), Transport())
+
+    def full_disk():
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    try:
+        store.commit_initial(LAYOUT, model())
+        committed.commit_in_background(lambda: (store.write_model(1, LAYOUT, model(1)), None), record(1), set())
+        await committed.wait_until_stored()
+        assert committed.latest == store.history.version(1)
+
+        committed.commit_in_background(full_disk, record(2), set())
+        with pytest.raises(DiskFailedError):
+            await committed.in_store(lambda: store.record_metrics(2, {"accuracy": Mean(0.9, 10)}))
+        assert (store.history.newest_number(), store.history.metrics()) == (1, {})
     finally:
         await committed.close()
