@@ -737,6 +737,11 @@ class Learner(ABC):
         return self.initial_weights()
 
     @property
+    def _initial_weights_run_user_code(self) -> bool:
+        """Whether `initial_weights` may have effects on which later calls rely, such as building the model."""
+        return True
+
+    @property
     def _only_reads_weights(self) -> bool:
         """Whether a task is known to leave the given weights unchanged. `torch.from_numpy` can write even to read-only
         arrays."""

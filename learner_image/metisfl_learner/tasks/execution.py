@@ -231,7 +231,7 @@ def prepare(
     first: bool = True,
     kept: Learner | None = None,
     checksums: bool = True,
-    known_finite: bool = False,
+    known_layout: Layout | None = None,
     checks_predictor: bool = False,
 ) -> PreparedLearner:
     """Create a learner, check it, and return it ready for tasks. Raises EntrypointError.
@@ -239,7 +239,8 @@ def prepare(
     `first` is False if this thread has already prepared a learner with the same parameters, as in a simulation.
     Limiting threads, trying a batch and describing the examples are then skipped, because they can take longer than a
     task. `kept` is an instance to use instead of a new one. It must have loaded the client of this context.
-    `checksums` is passed to the UpdateEncoder. `known_finite` says that these initial weights have been checked before.
+    `checksums` is passed to the UpdateEncoder. `known_layout` is that of these initial weights, if they have been
+    checked before.
     With `checks_predictor`, the first evaluation of a trained version is compared with the learner's predictor.
     """
     predictor_check = PredictorCheck(context) if checks_predictor and has_predictor(learner_class) else None
@@ -251,18 +252,24 @@ def prepare(
         if first:
             threadpoolctl.threadpool_limits(limits=context.threads)
         own_state = _with_state("the constructor", lambda: OwnState(context))
-        weights = _call("initial_weights()", learner._initial_views, learner)
-        # An aggregator has no rows. Its learners report their persons.
-        person_ids = None if learner.framework == AGGREGATOR else context.person_ids
-        description = checks.describe(learner, weights, context.evaluator, person_ids, known_finite=known_finite)
-        examples = description.train_examples + description.test_examples
-        data_size = context.row_tally.size(examples, context.tables.taken, evaluator=context.evaluator)
-        description = replace(description, data_size=data_size)
 
         # See `PreparedLearner.untrained`.
         keeps_untrained = (transport.scheme.facts.masked or context.private_training) and not context.evaluator
         # An evaluator loads the decrypted versions, and the controller could make it a learner that trains.
         keeps_untrained |= transport.scheme.facts.encrypted
+        weights: Weights = {}
+        layout = known_layout
+        if layout is None or first or keeps_untrained or learner._initial_weights_run_user_code:
+            weights = _call("initial_weights()", learner._initial_views, learner)
+            layout = checks.layout_of(learner, weights, known_finite=known_layout is not None)
+
+        # An aggregator has no rows. Its learners report their persons.
+        person_ids = None if learner.framework == AGGREGATOR else context.person_ids
+        description = checks.describe(learner, layout, context.evaluator, person_ids)
+        examples = description.train_examples + description.test_examples
+        data_size = context.row_tally.size(examples, context.tables.taken, evaluator=context.evaluator)
+        description = replace(description, data_size=data_size)
+
         untrained = checks.copy_of("initial_weights()", weights) if keeps_untrained else None
         if first:
             _call("a first try with a few examples", documented(learner).check_one_batch, learner)

@@ -31,6 +31,9 @@ _METRIC_NAME = re.compile(METRIC_NAME)
 _BLOCK = 1 << 18
 """The number of values that are checked at a time, and that fit into a processor's cache."""
 
+_SMALL_MODEL = 1 << 21
+"""The number of values that fit into the cache that a processor's cores share."""
+
 
 class LearnerError(ReportedError):
     """The learner's code returned a value that can never be used. The message says what and where."""
@@ -65,31 +68,28 @@ class Description:
     """The gate decides how much of it is sent."""
 
 
-def describe(
-    learner: Learner,
-    weights: Weights,
-    evaluator: bool = False,
-    ids: PersonIds | None = None,
-    *,
-    known_finite: bool = False,
-) -> Description:
-    """Return the layout and data sizes of a learner whose `initial_weights()` returned `weights`. An `evaluator` needs
-    held-out data, and other learners need training data. Raises LearnerError."""
-    class_name = type(learner).__name__
+def layout_of(learner: Learner, weights: Weights, *, known_finite: bool = False) -> Layout:
+    """Check the `weights` that a learner's `initial_weights()` returned, and return their layout. Raises
+    LearnerError."""
     arrays = _arrays("initial_weights()", weights)
     try:
         layout = Layout.of(arrays, learner.not_trainable)
     except LayoutError as error:
-        raise LearnerError(f"{class_name}.initial_weights(): {error}") from error
+        raise LearnerError(f"{type(learner).__name__}.initial_weights(): {error}") from error
     if not known_finite:
         _require_finite("initial_weights()", arrays)
+    return layout
 
+
+def describe(learner: Learner, layout: Layout, evaluator: bool = False, ids: PersonIds | None = None) -> Description:
+    """Return the description of a learner with this layout. An `evaluator` needs held-out data, and other learners need
+    training data. Raises LearnerError."""
     train_rows = 0 if evaluator else _size(learner, "train_examples", minimum=1)
     test_rows = _size(learner, "test_examples", minimum=1 if evaluator else 0)
     try:
         persons = None if ids is None else ids.resolve(train_rows, test_rows)
     except ValueError as error:
-        raise LearnerError(f"{class_name}: {error}") from error
+        raise LearnerError(f"{type(learner).__name__}: {error}") from error
 
     return Description(
         layout,
@@ -142,7 +142,7 @@ def pack(layout: Layout, source: str, weights: Weights, into: Buffer | None = No
     findings: list[bool] = []
     try:
         # A small model is still in the cache after it was copied, and its segments take fewer calls than its tensors.
-        if layout.parameters <= _BLOCK:
+        if layout.parameters <= _SMALL_MODEL:
             buffer = layout.pack(arrays, into)
             findings += (_is_finite(segment.of(buffer)) for segment in layout.segments)
         else:

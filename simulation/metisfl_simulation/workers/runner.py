@@ -15,7 +15,7 @@ from metisfl import logs
 from metisfl.federation.terms import training_of, transport_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.capabilities import announced
-from metisfl.wire.layout import Buffer, aligned_zeros
+from metisfl.wire.layout import Buffer, Layout, aligned_zeros
 from metisfl.wire.limits import ALIGNMENT
 from metisfl.wire.reused_memory import REUSED_RESULT_BYTES, ReusedMemory
 from metisfl_learner.context.devices import free_memory_of, step_deviation
@@ -69,6 +69,8 @@ class Runner:
         """The kept instance of each group, or the reason why it has none."""
         self._states_after_import: dict[GlobalGenerator, object] = {}
         """The states of the global generators after the import of a `Reusable` class."""
+        self._layout: Layout | None = None
+        """The layout of a learner without a state. `Measure` requires that it is the same for all of them."""
         self._model: ReceivedModel | None = None
         self._model_memory = ReusedMemory(REUSED_RESULT_BYTES)
         self._allocate_result: Callable[[int], Buffer] = ReusedMemory(REUSED_RESULT_BYTES).allocate
@@ -192,7 +194,10 @@ class Runner:
         done = jobs.Executed(failures=job.failures)
         task = job.task
         # Without a state, the learner is the same as when it was measured, which has checked its initial weights.
-        with self._prepared_learner(job.learner, job.state, reuses=True, known_finite=not job.state) as prepared:
+        known_layout = None if job.state else self._layout
+        with self._prepared_learner(job.learner, job.state, reuses=True, known_layout=known_layout) as prepared:
+            if not job.state:
+                self._layout = prepared.description.layout
             if task.without_ties or job.initial_weights:
                 prepared = replace(prepared, without_ties=task.without_ties, untrained=job.initial_weights)
             prepared.context.warnings.round = task.round
@@ -272,7 +277,13 @@ class Runner:
 
     @contextmanager
     def _prepared_learner(
-        self, learner: str, state: jobs.State, *, noise: bool = True, reuses: bool = False, known_finite: bool = False
+        self,
+        learner: str,
+        state: jobs.State,
+        *,
+        noise: bool = True,
+        reuses: bool = False,
+        known_layout: Layout | None = None,
     ) -> Iterator[PreparedLearner]:
         """Yield a learner with these files in its state directory. Raises FatalError.
 
@@ -306,7 +317,7 @@ class Runner:
                 first=is_first,
                 kept=reused_learner,
                 checksums=False,
-                known_finite=known_finite,
+                known_layout=known_layout,
             )
             self._tried.add(trial)
             self._threads = context.parameters.get("threads")

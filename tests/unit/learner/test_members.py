@@ -10,6 +10,7 @@ from sklearn.linear_model import SGDClassifier
 
 import metisfl_learner
 from metisfl import read_model
+from metisfl.wire.layout import Layout
 from metisfl_cli.partition_chart import DataShare
 from metisfl_learner.adapters.numpy import NumpyLearner
 from metisfl_learner.adapters.sklearn import SklearnLearner
@@ -150,7 +151,7 @@ async def test_own_members_do_not_change_the_model(tmp_path, make_context, base,
 def test_a_list_of_input_names_is_ignored_with_a_warning(make_context):
     learner = Linear(make_context())
     learner.input_names = ["age", "weight"]
-    assert not describe(learner, learner.initial_weights()).input_names
+    assert not describe(learner, Layout.of(learner.initial_weights())).input_names
     assert "Linear.input_names" in learner.context.warnings.messages["MemberIgnored"]
 
 
@@ -162,6 +163,6 @@ def test_members_in_the_documented_form_override(make_context):
             return options
 
     learner = Declaring(make_context())
-    assert describe(learner, learner.initial_weights()).input_names.names("columns") == ("age", "weight")
+    assert describe(learner, Layout.of(learner.initial_weights())).input_names.names("columns") == ("age", "weight")
     assert documented(learner).export_model({}, Path(), merge=True) == {"merge": True}
     assert not learner.context.warnings.messages

@@ -506,3 +506,18 @@ class ReadsWeights(RandomWeights):
 
 def test_load_client_sees_the_weights_of_the_constructor(tmp_path, monkeypatch):
     assert answers(tmp_path / "kept", ReadsWeights) == of_new_instances(tmp_path / "new", ReadsWeights, monkeypatch)
+
+
+class BuildsInInitialWeights(RandomWeights):
+    def initial_weights(self):
+        self.is_built = True
+        return super().initial_weights()
+
+    def train(self, weights, task):
+        assert self.is_built
+        return super().train(weights, task)
+
+
+def test_a_subclass_is_asked_for_its_initial_weights_before_each_task(tmp_path, monkeypatch):
+    monkeypatch.setitem(TRAINING, "seed", 5)
+    assert answers(tmp_path / "kept", BuildsInInitialWeights) == answers(tmp_path / "plain", RandomWeights)

@@ -120,6 +120,12 @@ class ModuleLearner(Learner):
         is_overridden = self.initial_weights != self._own_initial_weights
         return self.initial_weights() if is_overridden else self._views()
 
+    @property
+    def _initial_weights_run_user_code(self) -> bool:
+        structure = self._model_structure
+        is_overridden = self.initial_weights != self._own_initial_weights
+        return is_overridden or structure.state is None or bool(structure.layers_with_own_train)
+
     def example_sets(self) -> tuple[Any, Any]:
         return self._train.source, self._test.source
 

@@ -20,7 +20,7 @@ def weights(rows, dtype):
 
 
 @pytest.mark.parametrize("dtype", [np.float32, np.float16, ml_dtypes.bfloat16])
-@pytest.mark.parametrize("rows", [2, 600])
+@pytest.mark.parametrize("rows", [2, 1300])
 class TestPack:
     def test_all_values_are_copied(self, rows, dtype):
         given = weights(rows, dtype)
