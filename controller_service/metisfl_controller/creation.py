@@ -122,7 +122,7 @@ async def create_conductor(
         committed=committed,
         resumed=resumed,
         # In clear text, the copier makes rounds on two cores a sixth slower. With TLS, it costs nothing.
-        uploads=Uploads(memory, log, with_copier=federation.spec.security.tls.enabled),
+        uploads=Uploads(memory, log),
         metrics=ControllerMetrics(CollectorRegistry(), federation.metadata.name, log, secret_rounds=secret_rounds),
         clock=clock,
         plan=plan,

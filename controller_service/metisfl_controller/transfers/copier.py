@@ -1,11 +1,11 @@
-"""The thread that verifies the chunks of large uploads, copies them into their slots and searches them for flaws.
+"""The thread that copies the chunks of uploads into their slots, and searches them for flaws in the same pass.
 
-Handing work to a thread costs the event loop nearly as much as that work does for one chunk, so chunks are handed over
-in batches. There is only one thread, which keeps their order: a chunk of an upload that was dropped or has started
-again cannot overwrite what was received later.
+Handing work to a thread costs the event loop nearly as much as that work does for one chunk. So chunks are handed over
+in batches, and the loop itself stores an upload that has only one. There is only one thread, which keeps their order: a
+chunk of an upload that was dropped or has started again cannot overwrite what was received later.
 
-The thread is used with TLS, for uploads above 4 MiB. The sender of a damaged chunk then only gets the error at the end
-of its upload. In clear text, and for uploads that are staged in files, the event loop verifies the chunks.
+The event loop verifies a chunk's checksum first, because the chunk is still in the cache of its core. Here, that would
+take longer, and the thread would have to get the interpreter lock back once more.
 """
 
 from __future__ import annotations

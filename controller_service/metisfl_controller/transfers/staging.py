@@ -20,7 +20,7 @@ from metisfl.wire.limits import CHUNK_BYTES
 from metisfl_controller.aggregation.mapped import PREFIX, WRITTEN_BACK_BYTES, MappedFile
 from metisfl_controller.aggregation.memory import MemoryPlan
 from metisfl_controller.transfers.admission import Admission, Admit, Decision, MoveToFile, Use
-from metisfl_controller.transfers.copier import BATCH, Copier
+from metisfl_controller.transfers.copier import Copier
 from metisfl_controller.transfers.load import LoadMeter
 
 T = TypeVar("T")
@@ -135,16 +135,12 @@ class Slot:
 
 
 class StagingPool:
-    """Provides the slots for uploads of one size, according to the memory plan.
+    """Provides the slots for uploads of one size, according to the memory plan. Create it on the event loop."""
 
-    With `with_copier`, a separate thread copies the chunks of large uploads into their slots.
-    """
-
-    def __init__(
-        self, directory: Path, plan: MemoryPlan, executor: Executor, log: ContextLogger, with_copier: bool = True
-    ) -> None:
+    def __init__(self, directory: Path, plan: MemoryPlan, executor: Executor, log: ContextLogger) -> None:
         self.plan = plan
-        self._copier = Copier() if with_copier and plan.slot_bytes > BATCH * CHUNK_BYTES else None
+        self._copier = Copier() if plan.slot_bytes > CHUNK_BYTES else None
+        self._loop = asyncio.get_running_loop()
         self._executor = executor
         self._directory = directory
         self._log = log
@@ -169,7 +165,7 @@ class StagingPool:
         `received` returns how many bytes of the upload have arrived.
         """
         slot = Slot(self, received)
-        self._admission.request(slot, self._now)
+        self._admission.request(slot, self._loop.time())
         self._decide()
         return slot
 
@@ -177,7 +173,7 @@ class StagingPool:
         self._unused.append(memory)
 
     def set_use(self, slot: Slot, use: Use) -> None:
-        self._admission.set_use(slot, use, self._now)
+        self._admission.set_use(slot, use, self._loop.time())
         self._decide()
 
     def leave(self, slot: Slot, *, reuse: bool = True) -> None:
@@ -207,22 +203,16 @@ class StagingPool:
             self._disk_calls -= 1
 
         self._disk_calls += 1
-        running = asyncio.get_running_loop().run_in_executor(self._executor, call)
+        running = self._loop.run_in_executor(self._executor, call)
         running.add_done_callback(ended)
         return running
 
-    @property
-    def _now(self) -> float:
-        return asyncio.get_running_loop().time()
-
     def _decide(self) -> None:
-        if not self._admission.waiting:
-            return
-        while decisions := self._admission.decide(self._now):
+        while self._admission.waiting and (decisions := self._admission.decide(self._loop.time())):
             self._carry_out(decisions)
         if self._timer is None and self._admission.waiting:
             self._load.restart()
-            self._timer = asyncio.get_running_loop().call_later(POLL_SECONDS, self._on_timer)
+            self._timer = self._loop.call_later(POLL_SECONDS, self._on_timer)
 
     def _carry_out(self, decisions: list[Decision[Slot]]) -> None:
         for decision in decisions:
@@ -235,7 +225,7 @@ class StagingPool:
     def _on_timer(self) -> None:
         """Admit more of the waiting uploads if the controller has time left, also to files if the disk keeps up."""
         self._timer = None
-        now = self._now
+        now = self._loop.time()
         if self._disk_calls > WRITERS:
             self._files_at = max(self._files_at, now + FILE_SECONDS)
         if self._load.has_time_left():
@@ -246,8 +236,8 @@ class StagingPool:
         self._decide()
 
     def _widen_in_files(self, room: int) -> None:
-        self._files_at = self._now + FILE_SECONDS
-        self._carry_out(self._admission.widen_in_files(self._now, room - self._disk_calls))
+        self._files_at = self._loop.time() + FILE_SECONDS
+        self._carry_out(self._admission.widen_in_files(self._loop.time(), room - self._disk_calls))
 
     def _files_that_fit(self) -> int:
         """Return how many more uploads fit on the disk, without using the space that the round's commit needs."""
@@ -292,7 +282,7 @@ class StagingPool:
     def _reject(self, slot: Slot, error: OSError) -> None:
         if slot.has_left:
             return
-        self._admission.not_admitted(slot, self._now)
+        self._admission.not_admitted(slot, self._loop.time())
         if self._admission.in_slots or self._admission.in_files:
             self._log.warning("an upload is waiting for memory: %s", error)
             return
@@ -319,7 +309,7 @@ class StagingPool:
 
     def _keep_in_memory(self, slot: Slot, error: OSError) -> None:
         self._log.warning("an upload stays in memory although others are waiting: %s", error)
-        self._admission.not_moved(slot, self._now)
+        self._admission.not_moved(slot, self._loop.time())
         self._blocked = self._blocked + 1 if self._admission.blocked else 0
         if self._blocked > 1:
             self.failure = error

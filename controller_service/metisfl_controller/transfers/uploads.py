@@ -8,8 +8,6 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
 
-import numpy as np
-
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
@@ -61,20 +59,18 @@ class Upload:
             await self.slot.settled()
 
     async def take(self, chunk: ChunkFrame) -> None:
-        """Store a chunk. Raises FrameError if it is not the next one, and OSError if the disk fails. The FrameError for
-        a damaged chunk may only come from `finish`."""
-        if self.slot.copier is not None:
-            self.arriving.take(chunk)
-            await self.slot.copier.add(partial(self._store_in_thread, chunk, self.slot.buffer))
-            return
+        """Store a chunk. Raises FrameError if it is damaged or is not the next one, and OSError if the disk fails."""
         chunk.verify()
         self.arriving.take(chunk)
-        writing = self.slot.write(self._offset(chunk), chunk.data)
-        if writing is None:
-            self._search(chunk, self.slot.buffer, unlocked=False)
-        else:
+        start = self.sections.starts[chunk.section]
+        section = self.slot.buffer[start:]
+        if self.slot.copier is not None:
+            await self.slot.copier.add(partial(self._store_in_thread, chunk, section))
+        elif (writing := self.slot.write(start + chunk.offset, chunk.data)) is not None:
             self.sound = False
             await writing
+        elif self.searches[chunk.section].finds(section, chunk.offset, chunk.offset + len(chunk.data)):
+            self.sound = False
 
     def borrow(self, content: Buffer, *, is_sound: bool = False) -> bool:
         """Use `content` as the only section without copying it, and search it for flaws unless it `is_sound`.
@@ -104,25 +100,12 @@ class Upload:
             self.arriving.start_again()
             raise FrameError(str(damage)) from damage
 
-    def _store_in_thread(self, chunk: ChunkFrame, buffer: Buffer) -> None:
+    def _store_in_thread(self, chunk: ChunkFrame, section: Buffer) -> None:
         try:
-            chunk.verify()
-            offset = self._offset(chunk)
-            data = np.frombuffer(chunk.data, np.uint8)
-            buffer[offset : offset + len(data)] = data  # NumPy releases the interpreter lock
-            self._search(chunk, buffer, unlocked=True)
+            if self.searches[chunk.section].finds_while_copying(section, chunk.offset, chunk.data):
+                self.sound = False
         except Exception as error:  # noqa: BLE001 - `check_stored` raises it
             self._damage = error
-
-    def _offset(self, chunk: ChunkFrame) -> int:
-        """Return the position of a chunk in bytes from the start of the slot."""
-        return self.sections.starts[chunk.section] + chunk.offset
-
-    def _search(self, chunk: ChunkFrame, buffer: Buffer, *, unlocked: bool) -> None:
-        """Search a chunk that is in `buffer` for flaws."""
-        section = buffer[self.sections.starts[chunk.section] :]
-        if self.searches[chunk.section].finds(section, chunk.offset, chunk.offset + len(chunk.data), unlocked=unlocked):
-            self.sound = False
 
 
 @dataclass(frozen=True)
@@ -135,13 +118,12 @@ class _Staging:
 
 
 class Uploads:
-    """All uploads that have started and not ended, by task. `with_copier`: as in StagingPool."""
+    """All uploads that have started and not ended, by task."""
 
-    def __init__(self, memory: ModelMemory, log: ContextLogger, *, with_copier: bool = True) -> None:
+    def __init__(self, memory: ModelMemory, log: ContextLogger) -> None:
         remove_left_overs(memory.directory)
         self._memory = memory
         self._log = log
-        self._with_copier = with_copier
         self._executor = ThreadPoolExecutor(WRITERS, thread_name_prefix="staging")
         self._staging: _Staging | None = None
         self._open: dict[TaskId, Upload] = {}
@@ -200,11 +182,12 @@ class Uploads:
             slot = staging.pool.request(lambda: sections.starts[arriving.section] + arriving.offset)
             upload = Upload(task, sections, arriving, slot, staging.searches, report)
             self._open[task] = upload
+        else:
+            upload.slot.set_use(Use.FILLING)
 
         upload.report = report
         upload.unsent = unsent
         upload.stream = stream
-        upload.slot.set_use(Use.FILLING)
         return upload
 
     def of(self, task: TaskId) -> Upload:
@@ -259,4 +242,4 @@ class Uploads:
         where = "on disk" if plan.on_disk else "in memory"
         sizes = {"slots": plan.slots, "spare_slots": plan.spare_slots, "bytes": plan.slot_bytes}
         self._log.info("uploads are staged %s", where, extra=sizes)
-        return StagingPool(self._memory.directory, plan, self._executor, self._log, self._with_copier)
+        return StagingPool(self._memory.directory, plan, self._executor, self._log)

@@ -23,7 +23,6 @@ from metisfl_controller.aggregation import memory as planning
 from metisfl_controller.server import upload_call
 from metisfl_controller.transfers import admission
 from metisfl_controller.transfers.load import LoadMeter
-from metisfl_controller.transfers.uploads import Uploads
 from tests.support.waiting import HANG_SECONDS
 
 LARGE = {"w": np.arange(1_000_000, dtype=np.float32)}
@@ -365,9 +364,7 @@ async def test_a_round_without_some_of_its_learners_is_committed_in_order(traini
         np.testing.assert_array_equal((await players[1].model(1))["w"], LARGE["w"] + 3)
 
 
-async def test_an_upload_that_a_thread_verifies_is_refused_for_a_damaged_chunk(training: Any, monkeypatch: Any) -> None:
-    # These tests run in clear text, where the controller would not use the thread.
-    monkeypatch.setattr("metisfl_controller.creation.Uploads", lambda memory, log, **_: Uploads(memory, log))
+async def test_an_upload_that_a_thread_stores_is_refused_for_a_damaged_chunk(training: Any) -> None:
     arrays = {"w": np.arange(1_500_000, dtype=np.float32)}
     async with training(arrays=arrays) as (_, (player,), (task,)):
         buffer = player.layout.pack(arrays)
@@ -376,7 +373,7 @@ async def test_an_upload_that_a_thread_verifies_is_refused_for_a_damaged_chunk(t
         damaged[-1] ^= 1
         await call.send(bytes(damaged))
         with pytest.raises(grpc.aio.AioRpcError, match="does not match its checksum") as error:
-            await end(call, buffer, 2 * CHUNK_BYTES)
+            await call.reply()
         assert error.value.code() is grpc.StatusCode.DATA_LOSS
         await player.delivers(task)
         await player.task("TRAIN")

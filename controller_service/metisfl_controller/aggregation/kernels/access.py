@@ -7,6 +7,7 @@ from typing import Any
 
 from llvmlite import ir
 from numba import njit, types
+from numba.core import cgutils
 from numba.extending import intrinsic
 
 from metisfl.wire.layout import Buffer
@@ -26,6 +27,17 @@ def pointer(typing_context: Any, address: Any) -> Any:
         return builder.inttoptr(arguments[0], context.get_value_type(types.voidptr))
 
     return types.voidptr(types.int64), generate
+
+
+@intrinsic
+def copy(typing_context: Any, target: Any, source: Any, nbytes: Any) -> Any:
+    """Copy `nbytes` between two pointers whose ranges do not overlap."""
+
+    def generate(context: Any, builder: Any, signature: Any, arguments: Any) -> Any:
+        cgutils.raw_memcpy(builder, *arguments, itemsize=1)
+        return context.get_dummy_value()
+
+    return types.void(types.voidptr, types.voidptr, types.int64), generate
 
 
 @intrinsic

@@ -3,28 +3,30 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from typing import NamedTuple
 
 import numpy as np
 from numba import carray, njit, prange, types
+from numpy.typing import NDArray
 
 from metisfl.wire.codecs import Encoding
 from metisfl.wire.layout import Buffer
 from metisfl_controller.aggregation.kernels import kinds
-from metisfl_controller.aggregation.kernels.access import address_of, pointer, take
+from metisfl_controller.aggregation.kernels.access import address_of, copy, pointer, take
 from metisfl_controller.aggregation.kernels.bits import bits_of
 from metisfl_controller.aggregation.kernels.inner_loops import InnerLoop, call, signature
 from metisfl_controller.aggregation.kernels.schedule import Blockwise, Form, Kernel
 from metisfl_controller.aggregation.mapped import tiles
 
 _BLOCK = 1 << 16
+_PIECE_BYTES = 1 << 16
+"""Data are copied in pieces of this size, so that each is still in the processor's cache when it is searched."""
 _INDICES = kinds.SPARSE
 """A kind that only exists in this module: increasing indices below a bound. Here, SCALED means scales. All others are
 kinds of elements."""
 
 
-@dataclass(frozen=True)
-class _Plane:
+class _Plane(NamedTuple):
     """The range that one loop searches: `elements` elements of `width` bytes, starting at byte `offset` of a
     section."""
 
@@ -100,15 +102,31 @@ def _count_blocks(ticket: int, step: int, stop: int, search: int, kind: int, add
 
 
 @njit(cache=True)
-def _flawed_here(search, *arguments):  # type: ignore[no-untyped-def]
-    """Keeps the interpreter lock, because this takes no longer than copying the same bytes, and getting the lock back
-    can take long."""
-    return call(search, arguments)
+def _flawed_in_range(search: int, planes: NDArray[np.int64], section: int, start: int, stop: int) -> bool:
+    """Whether bytes `start` … `stop` of the section at this address have a flaw. Each row of `planes` is a _Plane.
+
+    It keeps the interpreter lock, because it takes no longer than a copy, and getting the lock back can take long.
+    """
+    for row in range(len(planes)):
+        kind, offset, elements, width, bound = planes[row]
+        first = max(0, start - offset) // width
+        last = min(elements, (stop - offset) // width)
+        if first < last and call(search, (kind, section + offset, bound, first, last - first)):
+            return True
+    return False
 
 
 @njit(nogil=True, cache=True)
-def _flawed_unlocked(search, *arguments):  # type: ignore[no-untyped-def]
-    return call(search, arguments)
+def _flawed_while_copying(
+    search: int, planes: NDArray[np.int64], section: int, start: int, stop: int, source: int
+) -> bool:
+    """Fill that range from the address `source`, and return whether it has a flaw."""
+    has_flaw = False
+    for first in range(start, stop, _PIECE_BYTES):
+        last = min(first + _PIECE_BYTES, stop)
+        copy(pointer(section + first), pointer(source + first - start), last - first)
+        has_flaw |= _flawed_in_range(search, planes, section, first, last)
+    return has_flaw
 
 
 @njit(nogil=True, cache=True)
@@ -125,8 +143,9 @@ def _count_together(workers, *arguments):  # type: ignore[no-untyped-def]
 
 
 _ADDRESS_OF = Form(address_of, np.empty(0, np.uint8))
-_HERE = Form(_flawed_here, _SEARCH, kinds.FLOAT32, 0, 0, 0, 0)
-_UNLOCKED = Form(_flawed_unlocked, _SEARCH, kinds.FLOAT32, 0, 0, 0, 0)
+_NO_PLANES = np.empty((0, len(_Plane._fields)), np.int64)
+_IN_RANGE = Form(_flawed_in_range, _SEARCH, _NO_PLANES, 0, 0, 0)
+_WHILE_COPYING = Form(_flawed_while_copying, _SEARCH, _NO_PLANES, 0, 0, 0, 0)
 _COUNT = Blockwise(_count_alone, _count_together, 0, kinds.FLOAT32, 0, 0)
 
 
@@ -137,6 +156,7 @@ class Search:
     def __init__(self, encoding: Encoding) -> None:
         self._encoding = encoding
         self._planes = tuple(_planes(encoding))
+        self._table = np.array(self._planes, np.int64) if self._planes else _NO_PLANES
 
     def flaw(self, content: Buffer) -> str | None:
         """Why an upload cannot be used; None if it is valid. Uses all threads."""
@@ -146,25 +166,29 @@ class Search:
         too_large = f"a scale of {self._encoding.codec} is so large that its values leave the range of float32"
         return self._encoding.flaw(content) or too_large
 
-    def finds(self, content: Buffer, start: int, stop: int, *, unlocked: bool = False) -> bool:
+    def finds(self, content: Buffer, start: int, stop: int) -> bool:
         """Whether there is a flaw in bytes `start` … `stop`, which are borders of elements. All earlier bytes must have
-        been received. Runs in the calling thread: for 1 MiB that was just written, this takes about as long as copying
-        it. `unlocked`: release the interpreter lock, which is for other threads than the event loop's.
+        been received. Runs in the calling thread.
 
         Also returns True if the search has not been compiled yet, because this thread must not wait for that.
         """
         kinds.require(content, stop, "a part of an upload")
-        if not (_HERE.compiled and _UNLOCKED.compiled):
+        if not _IN_RANGE.compiled:
             return True
-        address, flawed = address_of(content), _flawed_unlocked if unlocked else _flawed_here
-        for plane in self._planes:
-            first = max(0, start - plane.offset) // plane.width
-            last = min(plane.elements, (stop - plane.offset) // plane.width)
-            if first < last:
-                arguments = (address + plane.offset, plane.bound, first, last - first)
-                if flawed(_SEARCH.address, plane.kind, *arguments):
-                    return True
-        return False
+        return _flawed_in_range(_SEARCH.address, self._table, address_of(content), start, stop)
+
+    def finds_while_copying(self, content: Buffer, start: int, data: memoryview) -> bool:
+        """Copy `data` into `content` from byte `start` on, and return what `finds` would for that range.
+
+        Both take one pass without the interpreter lock, so this is for other threads than the event loop's.
+        """
+        source = np.frombuffer(data, np.uint8)
+        stop = start + source.size
+        kinds.require(content, stop, "a part of an upload")
+        if not _WHILE_COPYING.compiled:
+            content[start:stop] = source
+            return True
+        return _flawed_while_copying(_SEARCH.address, self._table, address_of(content), start, stop, source.ctypes.data)
 
 
 def _planes(encoding: Encoding) -> Iterator[_Plane]:
@@ -196,5 +220,5 @@ def _has_flaw(plane: _Plane, content: Buffer) -> bool:
 
 def kernels(encoding: Encoding) -> Iterator[Kernel]:
     """The kernels for searching uploads with this encoding."""
-    yield from (_ADDRESS_OF, _SEARCH, _HERE, _UNLOCKED)
+    yield from (_ADDRESS_OF, _SEARCH, _IN_RANGE, _WHILE_COPYING)
     yield from _COUNT.forms(max((plane.elements for plane in _planes(encoding)), default=0))

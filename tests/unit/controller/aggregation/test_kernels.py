@@ -219,8 +219,23 @@ def test_pieces_are_looked_through_as_the_whole_is(
     search = Search(encoding)
     borders = sorted({0, content.size, *(64 * cut for cut in data.draw(st.lists(st.integers(0, content.size // 64))))})
     arrived = np.full_like(content, 0xFF)
+    copied = arrived.copy()
     found = False
     for start, stop in itertools.pairwise(borders):
         arrived[start:stop] = content[start:stop]
-        found |= search.finds(arrived, start, stop)
+        is_flawed = search.finds(arrived, start, stop)
+        # Payloads are not aligned in their messages.
+        payload = memoryview(b"?" + content[start:stop].tobytes())[1:]
+        assert search.finds_while_copying(copied, start, payload) == is_flawed
+        np.testing.assert_array_equal(copied, arrived)
+        found |= is_flawed
     assert found == (search.flaw(content) is not None)
+
+
+def test_a_chunk_is_copied_and_counts_as_flawed_until_the_search_is_compiled(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("metisfl_controller.aggregation.kernels.flaws._WHILE_COPYING.compiled", False)
+    values = np.arange(32, dtype=np.float32)
+    layout = Layout.of({"w": values})
+    content = layout.allocate()
+    assert Search(Encoding(layout, Codec.FLOAT32)).finds_while_copying(content, 64, values[16:].view(np.uint8).data)
+    assert content.view(np.float32).tolist() == [0] * 16 + list(range(16, 32))

@@ -116,9 +116,9 @@ async def test_a_damaged_chunk_fails_the_upload_and_the_next_attempt_succeeds(up
     upload, sent = begin(uploads), values(0)
     pieces = chunks(sent)
     pieces[number] = replace(pieces[number], data=chunks(values(1))[number].data)
-    await send(upload, pieces)
     with pytest.raises(FrameError, match=f"offset {number * CHUNK_BYTES} of section 0 does not match its checksum"):
-        await finish(upload, sent)
+        await send(upload, pieces)
+    upload.arriving.start_again()
     await send(upload, chunks(sent))
     np.testing.assert_array_equal(await finish(upload, sent), sent)
 
@@ -192,7 +192,7 @@ async def test_an_upload_without_a_finish_message_is_not_validated_if_a_chunk_wa
         raise MemoryError("no memory left")
 
     upload = begin(uploads)
-    monkeypatch.setattr(upload.searches[0], "finds", fail)
+    monkeypatch.setattr(upload.searches[0], "finds_while_copying", fail)
     await send(upload, chunks(values(0)))
     await upload.settled()
     conductor = Mock(validator=SimpleNamespace(validate=AsyncMock()))

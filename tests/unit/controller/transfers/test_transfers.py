@@ -226,6 +226,7 @@ async def test_an_upload_in_pieces(uploads: Uploads) -> None:
     with pytest.raises(FrameError, match="were expected"):
         await upload.take(chunk(0))
     await upload.take(chunk(CHUNK_BYTES))
+    await upload.settled()
     upload.arriving.finish(FINISH)
     assert upload.slot.buffer.tobytes() == CONTENT
     assert uploads.of(TASK) is upload
@@ -242,11 +243,25 @@ async def test_what_arrives_is_looked_through_at_once(uploads: Uploads, flaw: fl
     for start in (0, CHUNK_BYTES):
         data = content[start : start + CHUNK_BYTES]
         await upload.take(ChunkFrame(0, start, data, frames.checksum(data)))
+        await upload.settled()
         assert upload.sound == (flaw is None)
+
+
+@pytest.mark.parametrize("flaw", [np.nan, None])
+async def test_an_upload_of_one_chunk_is_stored_and_searched_without_the_thread(uploads, flaw):
+    encoding = plain(w=np.zeros(8, np.float32))
+    compile_all(kernels(encoding))
+    values = np.float32([1, 2, 3, flaw or 4, 5, 6, 7, 8])
+    data = memoryview(values.tobytes())
+    upload = uploads.begin(TASK, header(encoding), Sections.of(encoding), "stream")
+    await upload.take(ChunkFrame(0, 0, data, frames.checksum(data)))
+    np.testing.assert_array_equal(upload.slot.buffer.view(np.float32), values)
+    assert upload.sound == (flaw is None)
 
 
 async def test_what_went_to_disk_is_still_to_be_looked_through(uploads: Uploads) -> None:
     upload = uploads.begin(TASK, header(LARGE), Sections.of(LARGE), "stream")
+    upload.slot.stop_copying()
     upload.slot.file = MappedFile(uploads._memory.directory, LARGE.nbytes)
     upload.slot.buffer = upload.slot.file.buffer
     await upload.take(chunk(0))
@@ -262,6 +277,7 @@ async def test_a_broken_upload_goes_on_where_it_was(uploads: Uploads) -> None:
     assert again is first
     assert (again.arriving.received, again.stream, again.report.examples) == (CHUNK_BYTES, "two", 11)
     await again.take(chunk(CHUNK_BYTES))
+    await again.settled()
     again.arriving.finish(FINISH)
     assert again.slot.buffer.tobytes() == CONTENT
 
