@@ -134,15 +134,15 @@ class ControllerMetrics:
         # Looked up once, because these two are updated for every chunk.
         self._sent = transfer_bytes.labels(federation, "sent")
         self._received = transfer_bytes.labels(federation, "received")
-        self._uploads = counter(
+        uploads = counter(
             "metisfl_uploads",
             "Finished uploads by outcome: accepted, duplicate, late, rejected",
             "outcome",
             registry=round_registry,
         )
         # Start at 0, because a rate needs a value before the first event.
-        for outcome in ("accepted", "duplicate", "late", "rejected"):
-            self._uploads.labels(federation, outcome)
+        outcomes = ("accepted", "duplicate", "late", "rejected")
+        self._uploads = {outcome: uploads.labels(federation, outcome) for outcome in outcomes}
 
         self.output_pending = gauge(
             "metisfl_output_pending", "Model versions still to be copied to spec.output"
@@ -245,7 +245,7 @@ class ControllerMetrics:
         self._received.inc(count)
 
     def upload(self, outcome: str) -> None:
-        self._uploads.labels(self._federation, outcome).inc()
+        self._uploads[outcome].inc()
 
     def upload_to_output(self, outcome: str) -> None:
         self._output_uploads.labels(self._federation, outcome).inc()

@@ -16,6 +16,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Future
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TypeVar
 
@@ -37,7 +38,8 @@ MAX_PATIENCE_SECONDS = 0.02
 @dataclass
 class _Fold:
     upload: Staged
-    done: Future[None] = field(default_factory=Future)
+    done: asyncio.Future[None]
+    """A future of the event loop, so that one wake-up of the loop completes all folds of a pass."""
 
 
 @dataclass
@@ -121,9 +123,9 @@ class Engine:
 
         The upload must be encoded as the rule expects.
         """
-        item = _Fold(upload)
+        item = _Fold(upload, asyncio.get_running_loop().create_future())
         self._queue.put(item)
-        return asyncio.wrap_future(item.done)
+        return item.done
 
     def finish(self, last: Sequence[Staged] = ()) -> asyncio.Future[Buffer]:
         """Complete the queued folds, add the `last` uploads, and return a future of the new global model.
@@ -193,10 +195,10 @@ class Engine:
             return None
 
     def _take_waiting(self) -> list[_Fold]:
-        """Empty the list of waiting folds, and return those that were not cancelled, marked as running."""
+        """Empty the list of waiting folds, and return those that were not cancelled."""
         folds = self._waiting
         self._waiting = []
-        return [item for item in folds if item.done.set_running_or_notify_cancel()]
+        return [item for item in folds if not item.done.cancelled()]
 
     def _fold_waiting(self) -> None:
         """Add the waiting uploads to the sums in one pass, and complete their futures."""
@@ -209,11 +211,9 @@ class Engine:
             assert self._rule is not None, "fold without begin"
             self._rule.fold([item.upload for item in batch], self._base)
         except BaseException as error:  # noqa: BLE001 - it belongs to whoever awaits the futures
-            for item in batch:
-                item.done.set_exception(error)
+            _complete(batch, error)
         else:
-            for item in batch:
-                item.done.set_result(None)
+            _complete(batch)
 
         elapsed_seconds = time.perf_counter() - started
         self.seconds += elapsed_seconds
@@ -234,9 +234,26 @@ class Engine:
         started = time.perf_counter()
         _run_and_set_outcome(done, end)
         # The error belongs to the round, not to the last uploads.
-        for item in waiting:
-            item.done.set_result(None)
+        _complete(waiting)
         self.seconds += time.perf_counter() - started
+
+
+def _complete(folds: Sequence[_Fold], error: BaseException | None = None) -> None:
+    """Complete the futures of folds. Call it from the aggregation thread."""
+    futures = [item.done for item in folds]
+
+    def on_loop() -> None:
+        for future in futures:
+            if future.cancelled():
+                continue
+            if error is None:
+                future.set_result(None)
+            else:
+                future.set_exception(error)
+
+    if futures:
+        with suppress(RuntimeError):  # The loop is closed, so nobody waits for them.
+            futures[0].get_loop().call_soon_threadsafe(on_loop)
 
 
 def _run_unless_cancelled(future: Future[T], call: Callable[[], T]) -> None:

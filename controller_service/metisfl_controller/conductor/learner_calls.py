@@ -242,7 +242,7 @@ class LearnerCalls:
             return  # These metrics are those of the held model, and the learner was asked for the version's own.
 
         is_repeated = evaluation.task_id == learner.evaluated_task
-        if not evaluation.only_for_means and not is_repeated:
+        if evaluation.undefined_metrics and not evaluation.only_for_means and not is_repeated:
             self.metrics.undefined.inc(len(evaluation.undefined_metrics))
         learner.evaluated_task = evaluation.task_id
 

@@ -3,19 +3,21 @@
 Until the grant, nothing is read from the stream, and neither while chunks are written to disk. So learners are slowed
 down if there is no space, but never refused. If the task has granted the upload in advance, the chunks follow the
 header at once or are attached to it.
+
+Copying a model evicts the interpreter's code and objects from the processor's cache. So uploads that have arrived
+together take each step together: see `_wait_for_other_calls`.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
 from typing import TypeAlias
 
 import grpc
 
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.wire.frames import Chunk, ChunkFrame, FrameError, PackedChunk, WholeUpload
+from metisfl.wire.frames import Attached, Chunk, ChunkFrame, FrameError, PackedChunk, WholeUpload
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS
 from metisfl_controller.conductor.learner_calls import Arriving, Attempt, LearnerCalls, NotTakenError, TooEarlyError
 from metisfl_controller.rounds.values.tasks import TaskId
@@ -27,6 +29,8 @@ from metisfl_controller.transfers.checks import UploadError
 LAST_SECONDS = 0.2
 """Delay between the last receipt of a stream and its end, because HAProxy may otherwise lose what was sent just before
 the end."""
+
+_OUTCOMES = {number: name.removeprefix("OUTCOME_").lower() for name, number in pb.Outcome.items()}
 
 Message: TypeAlias = pb.UploadRequest | WholeUpload | Chunk | FrameError
 Messages: TypeAlias = AsyncIterator[Message]
@@ -55,30 +59,24 @@ class UploadCall:
         if not (isinstance(first, WholeUpload) or (isinstance(first, pb.UploadRequest) and first.HasField("header"))):
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, "an upload must begin with its header")
 
+        await _wait_for_other_calls()
         calls = self._calls
         header = first.header
         has_received_chunks = False
         attempt = Attempt(await holder(self._calls, self._authorizer, header.lease_id, context), header.lease_id)
         task = await _task_of(header, attempt.learner, context)
 
-        async with self._reporting_failures(context):
+        try:
             upload = calls.begin_upload(attempt, task, header)
             try:
                 if await calls.wait_for_space(attempt, upload):
-                    chunks = await _grant(upload, attempt, first, messages, context)
-                    await self._receive(upload, attempt, chunks)
+                    await self._receive(upload, attempt, await _grant(upload, attempt, first, messages, context))
                     has_received_chunks = True
-                outcome, text = await calls.finish_upload(upload)
-                await context.write(self._receipt(outcome, text))
+                receipt = self._receipt(*await calls.finish_upload(upload))
+                await _wait_for_other_calls()
+                await context.write(receipt)
             finally:
                 calls.end_upload(attempt, upload)
-        return has_received_chunks
-
-    @asynccontextmanager
-    async def _reporting_failures(self, context: Context) -> AsyncIterator[None]:
-        """Converts errors that end an upload early to responses for the learner."""
-        try:
-            yield
         except NotTakenError as error:
             await context.write(self._receipt(error.outcome, str(error)))
         except TooEarlyError as error:
@@ -91,14 +89,20 @@ class UploadCall:
             await abort(context, grpc.StatusCode.DEADLINE_EXCEEDED, f"nothing arrived for {STALLED_SECONDS:g} s")
         except OSError as error:
             await abort(context, grpc.StatusCode.RESOURCE_EXHAUSTED, f"no room to stage the upload: {error}")
+        return has_received_chunks
 
     async def _receive(self, upload: Arriving, attempt: Attempt, messages: Messages) -> None:
         """Receive all chunks. Raises TimeoutError if no data arrive, UploadError for unexpected messages, and the
         errors of `continue_upload` and of the disk."""
-        async with asyncio.timeout(STALLED_SECONDS) as stall:
+        # Attached messages have already arrived, so they need no timer.
+        is_attached = isinstance(messages, Attached)
+        async with asyncio.timeout(None if is_attached else STALLED_SECONDS) as stall:
             async for message in messages:
+                if is_attached:
+                    await _wait_for_other_calls()
+                else:
+                    _extend(stall)
                 self._calls.continue_upload(attempt, upload)
-                _extend(stall)
                 try:
                     if isinstance(message, PackedChunk):
                         message = await asyncio.to_thread(message.unpacked)
@@ -127,8 +131,13 @@ class UploadCall:
         raise UploadError("the stream ended before the upload was complete")
 
     def _receipt(self, outcome: pb.Outcome.ValueType, message: str) -> pb.UploadResponse:
-        self._calls.metrics.upload(pb.Outcome.Name(outcome).removeprefix("OUTCOME_").lower())
+        self._calls.metrics.upload(_OUTCOMES[outcome])
         return pb.UploadResponse(receipt=pb.Receipt(outcome=outcome, message=message[:MAX_ERROR_CHARACTERS]))
+
+
+def _wait_for_other_calls() -> Awaitable[None]:
+    """Let the calls that are ready take the step that this one has just taken, while its code is in the cache."""
+    return asyncio.sleep(0)
 
 
 async def _grant(

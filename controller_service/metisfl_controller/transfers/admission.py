@@ -151,6 +151,8 @@ class Admission(Generic[Key]):
 
     def set_use(self, key: Key, use: Use, now: float) -> None:
         """Change the use of an upload. One that is being moved or is in a file stays there."""
+        if use is Use.IN_USE and key in self._in_use:
+            return
         is_admitted = key in self._occupants or key in self._in_files
         self._incoming.stop(key)
         if use is Use.FILLING and is_admitted:

@@ -39,6 +39,8 @@ def declared_sections(header: pb.UploadHeader, agreed: Sections | None) -> Secti
     if header.kind != (pb.UPLOAD_KIND_UPDATE if updates else pb.UPLOAD_KIND_MODEL):
         wanted = "the update, trained less received weights" if updates else "whole weights"
         raise UploadError(f"upload kind {header.kind} is not accepted; send {wanted}")
+    if sections.is_announced_by(header.sections):
+        return sections
     if mismatch := sections.mismatch(header.sections):
         raise UploadError(mismatch)
     for (name, encoding), section in zip(sections.encodings, header.sections, strict=True):

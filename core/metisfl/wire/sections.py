@@ -85,6 +85,10 @@ class Sections:
         # Parsing is much faster than describing each tensor again.
         return [encoding.section(name).SerializeToString() for name, encoding in self.encodings]
 
+    def is_announced_by(self, messages: Sequence[model_pb2.Section]) -> bool:
+        """Whether a header has exactly the description of `announce`. This is faster than comparing its fields."""
+        return [section.SerializeToString() for section in messages] == self._announced
+
     def mismatch(self, announced: Sequence[model_pb2.Section]) -> str | None:
         """How the sections in a header differ from these, apart from their layouts; None if they do not."""
         names = [section.name for section in announced]

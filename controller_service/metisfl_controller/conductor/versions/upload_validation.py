@@ -99,7 +99,8 @@ class UploadValidator:
         sent_report = upload.report
         if sent_report.values:
             self.metrics.received(values_bytes(sent_report.values))
-        self.metrics.undefined.inc(len(sent_report.undefined_metrics))
+        if sent_report.undefined_metrics:
+            self.metrics.undefined.inc(len(sent_report.undefined_metrics))
         report = self.accepted[task] = _training_report(sent_report)
         if task.kind is Kind.INITIALISE:
             self.handle(m.InitialModelVerified(task))

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import StrEnum
+from typing import NamedTuple
 
 
 class Kind(StrEnum):
@@ -25,8 +25,7 @@ def incarnation(starts: int, now: float) -> int:
     return starts * 10**13 + milliseconds
 
 
-@dataclass(frozen=True)
-class TaskId:
+class TaskId(NamedTuple):
     """Identifies a task permanently. Uploads are idempotent by task id, also after restarts of the controller or the
     learner.
 
