@@ -357,12 +357,7 @@ class Versions:
             self.committed.commit_in_background(write_files, record, keep)
         else:
             stored, state = await writing
-            named = None
-            if named_models is not None:
-                names = self.committed.input_names
-                named = await self.committed.in_store(
-                    lambda: store.write_named_models(command.number, layout, named_models, names)
-                )
+            named = await self._write_named(command.number, layout, named_models)
             record = self._record_of(command, closed_at, aggregated_at)
             if self.metrics.secret_rounds:
                 stored = replace(stored, created_at=self._federation_started_at)
@@ -375,6 +370,17 @@ class Versions:
             del self.accepted[task]
         self._log_round(record)
         return m.Committed(command.number)
+
+    async def _write_named(
+        self, number: int, layout: Layout, models: Mapping[str, Buffer] | None
+    ) -> list[StoredVersion] | None:
+        """Write the files of a version's named models, if the rule has any."""
+        if models is None:
+            return None
+        names = self.committed.input_names
+        return await self.committed.in_store(
+            lambda: self.committed.store.write_named_models(number, layout, models, names)
+        )
 
     def _record_of(self, command: m.CommitRound, closed_at: float, aggregated_at: float) -> RoundRecord:
         """Return the record of a round that ends now, without what would reveal secret participants."""
