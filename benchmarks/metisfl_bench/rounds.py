@@ -59,7 +59,7 @@ def run(bench: RoundBench, tell: Progress) -> dict[str, Any]:
     with tempfile.TemporaryDirectory(prefix="metisfl-bench-") as name:
         directory = Path(name)
         clear = _clear_text(bench, directory, tell) if bench.tls else {}
-        measured = _rounds(bench, directory, tell)
+        measured = measure_rounds(bench, directory, tell)
         timed = cycles(measured.documents)[1:]
         seconds = statistics.median(timed)
         last = measured.documents[-1]
@@ -115,12 +115,12 @@ def _clear_text(bench: RoundBench, directory: Path, tell: Progress) -> dict[str,
     folder = directory / "clear"
     folder.mkdir()
     tell("measuring without TLS")
-    timed = cycles(_rounds(replace(bench, tls=False), folder, tell).documents)[1:]
+    timed = cycles(measure_rounds(replace(bench, tls=False), folder, tell).documents)[1:]
     return {"clear_text_seconds_median": statistics.median(timed), "clear_text_seconds_min": min(timed)}
 
 
 @dataclass(frozen=True)
-class _Measured:
+class Measured:
     """What the controller and the system have reported about the rounds."""
 
     documents: list[dict[str, Any]]
@@ -138,7 +138,8 @@ class _Measured:
     """For each round, the time from its start until the last learner had the model."""
 
 
-def _rounds(bench: RoundBench, directory: Path, tell: Progress) -> _Measured:
+def measure_rounds(bench: RoundBench, directory: Path, tell: Progress) -> Measured:
+    """Run the rounds once, without anything to compare them with. Raises BenchError."""
     certificates = prepared(directory, GROUP) if bench.tls else None
     setup = Setup(
         learners=bench.learners,
@@ -171,7 +172,7 @@ def _rounds(bench: RoundBench, directory: Path, tell: Progress) -> _Measured:
         kernel_seconds = running.metric("metisfl_aggregation_seconds_sum")
         _, start, *_, end = borders(documents)
         dispatch = _dispatch_seconds(documents, directory)
-        return _Measured(
+        return Measured(
             documents=documents,
             kernel_seconds=kernel_seconds,
             peak_bytes=running.memory("VmHWM"),

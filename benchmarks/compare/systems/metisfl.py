@@ -25,7 +25,7 @@ from metisfl.wire.codecs import Codec, Encoding
 from metisfl.wire.layout import Buffer, Layout, TensorSpec
 from metisfl.wire.transport import LOSSLESS
 from metisfl_bench.processes import BenchError
-from metisfl_bench.rounds import RoundBench, _rounds, cycles
+from metisfl_bench.rounds import RoundBench, cycles, measure_rounds
 from metisfl_controller import kernel_cache
 
 if TYPE_CHECKING:
@@ -151,7 +151,7 @@ def rounds(work: Work, *options: str) -> dict[str, Any]:
     )
     try:
         with tempfile.TemporaryDirectory(prefix="compare-rounds-") as folder:
-            measured = _rounds(bench, Path(folder), tell)
+            measured = measure_rounds(bench, Path(folder), tell)
     except BenchError as error:
         # The error may name this machine's paths, so it is only printed, and not stored in the results.
         tell(str(error))
