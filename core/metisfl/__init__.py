@@ -32,7 +32,7 @@ __all__ = [
     "submit",
 ]
 
-__version__ = "0.8.0"
+__version__ = "0.9.0"
 
 if original_is_installed():
     raise ImportError(MIXED)
