@@ -499,6 +499,7 @@ async def test_two_sections_share_a_slot_and_resume_in_either(uploads: Uploads) 
             assert isinstance(chunk, ChunkFrame)
             await upload.take(chunk)
         uploads.leave_to_be_resumed(upload)
+    await upload.settled()
     upload.arriving.finish(
         model_pb2.Finish(section_checksums=[frames.section_checksum(memoryview(content)) for content in contents])
     )
