@@ -52,6 +52,12 @@ class Scenario:
         """Whether clients must leave to make room for others."""
         return self.capacity < len(self.clients)
 
+    @property
+    def clients_come_and_go(self) -> bool:
+        """Whether the connected clients change during the simulation. That state is not stored."""
+        clients = self.clients
+        return self.rotates or bool((clients.available_percent < 100).any() or clients.lost_percent.any())
+
     @cached_property
     def whole(self) -> Federation:
         """The Federation with a learner for each client."""

@@ -68,6 +68,10 @@ _NOT_REPEATABLE = (
     "a new instance of the learner trains differently from one that has trained before. A simulation creates one for "
     "each task, so attributes of self are lost: keep state in context.state, and seed random numbers with task.seed"
 )
+_CONNECTED_ANEW = (
+    "the clients connect anew, so later rounds may have other participants, and give another model, than without the "
+    "interruption"
+)
 
 
 class Coordination:
@@ -158,14 +162,22 @@ class Coordination:
         # A round creates and frees many objects without cycles. Those alone must not start a collection.
         gc.set_threshold(50_000 + _OBJECTS_PER_CLIENT * self._scenario.capacity, 20, 50)
         gc.enable()
+        scenario = self._scenario
+        view = ConductorView(conductor)
+        if view.version and view.phase is not Phase.ENDED and scenario.clients_come_and_go:
+            self._send(Note(_CONNECTED_ANEW))
+
         failure = None
         try:
-            await Simulation(self._scenario, conductor, learners, self._clock, self._tally, traffic).run()
+            await Simulation(scenario, conductor, learners, self._clock, self._tally, traffic).run()
         except LearnerEndedError as error:
             failure = Failure(str(error))
+        if scenario.training and scenario.rotates:
+            sample = f"at most {scenario.capacity:,} of {len(scenario.clients):,}"
+            self._send(Note(f"the clients' metrics are those of a sample, because {sample} are connected at once"))
         return await write_results(
-            scenario=self._scenario,
-            view=ConductorView(conductor),
+            scenario=scenario,
+            view=view,
             folder=self._request.folder,
             clock=self._clock,
             tally=self._tally,

@@ -33,6 +33,7 @@ def test_time_waste_and_traffic_with_a_straggler(tmp_path: Path) -> None:
     assert (found["usedSeconds"], found["wastedSeconds"]) == (4 * 18, 4 * 20)
     assert (found["bytesSent"], found["bytesReceived"]) == (25 * MODEL_BYTES, 16 * MODEL_BYTES)
     assert found["neverChosen"] == {"a": 0}
+    assert "of a sample" not in result["text"]
 
 
 def crowd(clients: int) -> dict[str, Any]:
@@ -64,6 +65,14 @@ def test_a_crowd_gives_the_same_result_with_any_number_of_workers(tmp_path: Path
     assert len(never) == found["neverChosen"]["a"] >= 2000 - found["tasks"]
     assert len(took_part) > 100
     assert not never & took_part
+
+
+def test_a_crowd_is_told_that_metrics_are_of_a_sample_and_that_resuming_changes_participants(tmp_path: Path) -> None:
+    project = Project.create(tmp_path, crowd(200), termination={"maxRounds": 2}, **ROUNDS)
+    text = project.simulate("out")["text"]
+    assert "metrics are those of a sample, because at most 40 of 200 are connected at once" in text
+    assert "connect anew" not in text
+    assert "connect anew" in project.simulate("out", "--resume", "--set", "termination.maxRounds=3")["text"]
 
 
 @pytest.mark.parametrize(

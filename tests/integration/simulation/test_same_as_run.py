@@ -125,6 +125,7 @@ def test_an_interrupt_and_a_lost_worker_change_nothing(tmp_path: Path) -> None:
     assert "other clients" in project.simulate("resumed", "--resume", "--no-training", status=2)["text"]
     assert "contains a simulation" in project.finish(project.start("resumed", "--resume", command="run"), 2)["text"]
     resumed = project.simulate("resumed", "--resume", *options)
+    assert "connect anew" not in resumed["text"]
     assert project.bits("resumed") == project.bits("plain")
     for key in ("simulatedSeconds", "usedTasks", "usedSeconds"):
         assert resumed["simulation"][key] == pytest.approx(expected["simulation"][key], abs=1e-5)
