@@ -121,7 +121,6 @@ async def create_conductor(
         engine=Engine(settings.threads, compiler),
         committed=committed,
         resumed=resumed,
-        # In clear text, the copier makes rounds on two cores a sixth slower. With TLS, it costs nothing.
         uploads=Uploads(memory, log),
         metrics=ControllerMetrics(CollectorRegistry(), federation.metadata.name, log, secret_rounds=secret_rounds),
         clock=clock,
