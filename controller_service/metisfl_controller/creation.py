@@ -121,7 +121,7 @@ async def create_conductor(
         engine=Engine(settings.threads, compiler),
         committed=committed,
         resumed=resumed,
-        uploads=Uploads(memory, log),
+        uploads=Uploads(memory, log, copier_verifies=federation.spec.security.tls.enabled),
         metrics=ControllerMetrics(CollectorRegistry(), federation.metadata.name, log, secret_rounds=secret_rounds),
         clock=clock,
         plan=plan,

@@ -4,8 +4,8 @@ Handing work to a thread costs the event loop nearly as much as that work does f
 in batches, and the loop itself stores an upload that has only one. There is only one thread, which keeps their order: a
 chunk of an upload that was dropped or has started again cannot overwrite what was received later.
 
-The event loop verifies a chunk's checksum first, because the chunk is still in the cache of its core. Here, that would
-take longer, and the thread would have to get the interpreter lock back once more.
+With TLS, the thread also verifies the checksums, which saves a tenth of the event loop's time. In clear text, that
+makes rounds on two cores slower, so the loop verifies each chunk while it is in the cache of its core.
 """
 
 from __future__ import annotations

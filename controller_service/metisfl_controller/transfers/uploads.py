@@ -36,6 +36,8 @@ class Upload:
     searches: Sequence[Search]
     """The search for flaws in each section."""
     report: pb.TrainingReport
+    copier_verifies: bool = False
+    """Whether the copier also verifies the checksums of the chunks that it stores."""
     unsent: UnsentTensors = ALL_SENT
     """The tensors that are not sent. Only the initial model declares them."""
     sound: bool = True
@@ -59,8 +61,10 @@ class Upload:
             await self.slot.settled()
 
     async def take(self, chunk: ChunkFrame) -> None:
-        """Store a chunk. Raises FrameError if it is damaged or is not the next one, and OSError if the disk fails."""
-        chunk.verify()
+        """Store a chunk. Raises FrameError if it is damaged or is not the next one, and OSError if the disk fails. If
+        the copier verifies it, the error for a damaged chunk only comes from `finish`."""
+        if self.slot.copier is None or not self.copier_verifies:
+            chunk.verify()
         self.arriving.take(chunk)
         start = self.sections.starts[chunk.section]
         section = self.slot.buffer[start:]
@@ -102,6 +106,8 @@ class Upload:
 
     def _store_in_thread(self, chunk: ChunkFrame, section: Buffer) -> None:
         try:
+            if self.copier_verifies:
+                chunk.verify()
             if self.searches[chunk.section].finds_while_copying(section, chunk.offset, chunk.data):
                 self.sound = False
         except Exception as error:  # noqa: BLE001 - `check_stored` raises it
@@ -118,12 +124,13 @@ class _Staging:
 
 
 class Uploads:
-    """All uploads that have started and not ended, by task."""
+    """All uploads that have started and not ended, by task. `copier_verifies`: as in Upload."""
 
-    def __init__(self, memory: ModelMemory, log: ContextLogger) -> None:
+    def __init__(self, memory: ModelMemory, log: ContextLogger, *, copier_verifies: bool = False) -> None:
         remove_left_overs(memory.directory)
         self._memory = memory
         self._log = log
+        self._copier_verifies = copier_verifies
         self._executor = ThreadPoolExecutor(WRITERS, thread_name_prefix="staging")
         self._staging: _Staging | None = None
         self._open: dict[TaskId, Upload] = {}
@@ -180,7 +187,7 @@ class Uploads:
             arriving = Reassembly(*sections.sizes)
             staging = self._staging_for(sections, model or sections.model.layout)
             slot = staging.pool.request(lambda: sections.starts[arriving.section] + arriving.offset)
-            upload = Upload(task, sections, arriving, slot, staging.searches, report)
+            upload = Upload(task, sections, arriving, slot, staging.searches, report, self._copier_verifies)
             self._open[task] = upload
         else:
             upload.slot.set_use(Use.FILLING)

@@ -242,7 +242,7 @@ _decode_request = decoder(controller_pb2.UploadRequest, verify=False)
 
 
 def decode_upload(wire: bytes) -> controller_pb2.UploadRequest | WholeUpload | Chunk | FrameError:
-    """The deserialiser of Upload streams. The receiver verifies the chunks."""
+    """The deserialiser of Upload streams. The receiver verifies the chunks, because it may do that in a thread."""
     rest, attached = _detach(memoryview(wire))
     message = _decode_request(rest)
     if not isinstance(message, controller_pb2.UploadRequest) or not message.HasField("header"):

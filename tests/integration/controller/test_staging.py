@@ -23,6 +23,7 @@ from metisfl_controller.aggregation import memory as planning
 from metisfl_controller.server import upload_call
 from metisfl_controller.transfers import admission
 from metisfl_controller.transfers.load import LoadMeter
+from metisfl_controller.transfers.uploads import Uploads
 from tests.support.waiting import HANG_SECONDS
 
 LARGE = {"w": np.arange(1_000_000, dtype=np.float32)}
@@ -364,7 +365,11 @@ async def test_a_round_without_some_of_its_learners_is_committed_in_order(traini
         np.testing.assert_array_equal((await players[1].model(1))["w"], LARGE["w"] + 3)
 
 
-async def test_an_upload_that_a_thread_stores_is_refused_for_a_damaged_chunk(training: Any) -> None:
+async def test_an_upload_that_a_thread_verifies_is_refused_for_a_damaged_chunk(training: Any, monkeypatch: Any) -> None:
+    # These tests run in clear text, where the event loop would verify the chunks.
+    monkeypatch.setattr(
+        "metisfl_controller.creation.Uploads", lambda *given, **_: Uploads(*given, copier_verifies=True)
+    )
     arrays = {"w": np.arange(1_500_000, dtype=np.float32)}
     async with training(arrays=arrays) as (_, (player,), (task,)):
         buffer = player.layout.pack(arrays)
@@ -373,7 +378,7 @@ async def test_an_upload_that_a_thread_stores_is_refused_for_a_damaged_chunk(tra
         damaged[-1] ^= 1
         await call.send(bytes(damaged))
         with pytest.raises(grpc.aio.AioRpcError, match="does not match its checksum") as error:
-            await call.reply()
+            await end(call, buffer, 2 * CHUNK_BYTES)
         assert error.value.code() is grpc.StatusCode.DATA_LOSS
         await player.delivers(task)
         await player.task("TRAIN")

@@ -111,14 +111,22 @@ async def test_borrowed_memory_is_searched_and_never_given_to_another_upload(upl
     assert not np.shares_memory(begin(uploads, "a-1").slot.buffer, lent)
 
 
+async def test_the_event_loop_refuses_a_damaged_chunk_at_once(uploads):
+    upload = begin(uploads)
+    with pytest.raises(FrameError, match="does not match its checksum"):
+        await upload.take(replace(chunks(values(0))[0], checksum=1))
+    assert upload.arriving.received == 0
+
+
 @pytest.mark.parametrize("number", [0, BATCH + 1])
 async def test_a_damaged_chunk_fails_the_upload_and_the_next_attempt_succeeds(uploads, number):
     upload, sent = begin(uploads), values(0)
+    upload.copier_verifies = True
     pieces = chunks(sent)
     pieces[number] = replace(pieces[number], data=chunks(values(1))[number].data)
+    await send(upload, pieces)
     with pytest.raises(FrameError, match=f"offset {number * CHUNK_BYTES} of section 0 does not match its checksum"):
-        await send(upload, pieces)
-    upload.arriving.start_again()
+        await finish(upload, sent)
     await send(upload, chunks(sent))
     np.testing.assert_array_equal(await finish(upload, sent), sent)
 
