@@ -53,10 +53,11 @@ class Scenario:
         return self.capacity < len(self.clients)
 
     @property
-    def clients_come_and_go(self) -> bool:
-        """Whether the connected clients change during the simulation. That state is not stored."""
+    def resumes_exactly(self) -> bool:
+        """Whether an interruption changes nothing. Neither the connected clients nor their running tasks are stored."""
         clients = self.clients
-        return self.rotates or bool((clients.available_percent < 100).any() or clients.lost_percent.any())
+        come_and_go = self.rotates or (clients.available_percent < 100).any() or clients.lost_percent.any()
+        return not come_and_go and not self.federation.spec.protocol.outlives_versions
 
     @cached_property
     def whole(self) -> Federation:

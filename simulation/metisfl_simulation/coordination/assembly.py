@@ -164,7 +164,7 @@ class Coordination:
         gc.enable()
         scenario = self._scenario
         view = ConductorView(conductor)
-        if view.version and view.phase is not Phase.ENDED and scenario.clients_come_and_go:
+        if view.version and view.phase is not Phase.ENDED and not scenario.resumes_exactly:
             self._send(Note(_CONNECTED_ANEW))
 
         failure = None

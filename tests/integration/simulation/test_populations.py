@@ -75,6 +75,12 @@ def test_a_crowd_is_told_that_metrics_are_of_a_sample_and_that_resuming_changes_
     assert "connect anew" in project.simulate("out", "--resume", "--set", "termination.maxRounds=3")["text"]
 
 
+def test_resuming_says_that_it_changes_a_simulation_whose_tasks_outlive_versions(tmp_path: Path) -> None:
+    project = Project.create(tmp_path, termination={"maxRounds": 2}, protocol={"type": "Asynchronous"})
+    project.simulate("out")
+    assert "connect anew" in project.simulate("out", "--resume", "--set", "termination.maxRounds=3")["text"]
+
+
 @pytest.mark.parametrize(
     "spec", [ROUNDS | {"evaluation": {"localBaseline": True}}, BUFFERED], ids=["rounds", "buffered"]
 )
