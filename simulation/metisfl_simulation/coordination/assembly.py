@@ -68,10 +68,7 @@ _NOT_REPEATABLE = (
     "a new instance of the learner trains differently from one that has trained before. A simulation creates one for "
     "each task, so attributes of self are lost: keep state in context.state, and seed random numbers with task.seed"
 )
-_CONNECTED_ANEW = (
-    "the clients connect anew, so later rounds may have other participants, and give another model, than without the "
-    "interruption"
-)
+_CONNECTED_ANEW = "the clients connect anew, so the model may differ from that of an uninterrupted simulation"
 
 
 class Coordination:
