@@ -92,8 +92,8 @@ def simulate(
     `batchSeconds`, `bytesPerSecond` and `examples` can each be a number, or a log-normal distribution such as `{median:
     2, sigma: 1}`, from which each client draws its own value once.
 
-    If there are more clients than `maxConnected`, each client disconnects after one training task, so that another
-    client can connect.
+    If there are more clients than `maxConnected`, each client disconnects after one training task, and another client
+    connects before the next round's participants are selected.
 
     If the federation uses secure aggregation with masks, the simulation enforces `minContributors`, the minimum number
     of updates in a sum. If the federation combines masks with compression of the updates, the simulation counts 16 bits

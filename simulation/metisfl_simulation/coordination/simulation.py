@@ -17,6 +17,7 @@ from metisfl.spec.selection import SelectionType
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.conductor.learner_calls import LearnerCalls, StreamRefusedError
 from metisfl_controller.conductor.view import ConductorView
+from metisfl_controller.rounds.messages import Paused
 from metisfl_controller.rounds.phases import Phase
 from metisfl_controller.settings import LEASE_SECONDS, TICK_SECONDS
 from metisfl_simulation.coordination.clock import SimulatedClock
@@ -45,7 +46,7 @@ _MEASURE_AHEAD_FACTOR = 4
 """The number of upcoming clients whose data is measured in advance, as a multiple of `Learners.ahead`."""
 
 _BUSY_SECONDS = 0.01
-"""How long results are delivered without a pause. In a pause, workers get new jobs, and updates are folded together."""
+"""How long results are delivered without yielding, which lets workers get new jobs, and folds updates together."""
 
 
 class Simulation:
@@ -91,6 +92,7 @@ class Simulation:
         """This is done when the controller has sent a training task since its last commit began."""
         self._finished: list[Session] = []
         """Sessions whose task has ended since the last step."""
+        self._is_paused = False
         self._waiting_since = 0.0
         self._settled_version: int | None = None
         # After a whole day, every client has been available.
@@ -112,12 +114,12 @@ class Simulation:
         self._clock.at(self._clock.now + TICK_SECONDS, self._tick)
         await self._connect_evaluators()
 
-        paused_at = time.monotonic()
+        yielded_at = time.monotonic()
         try:
             while await self._step():
-                if time.monotonic() - paused_at > _BUSY_SECONDS:
+                if time.monotonic() - yielded_at > _BUSY_SECONDS:
                     await asyncio.sleep(0)
-                    paused_at = time.monotonic()
+                    yielded_at = time.monotonic()
                 action = self._clock.advance()
                 if (awaitable := action()) is not None:
                     await awaitable
@@ -151,9 +153,28 @@ class Simulation:
                 return False
             elif self._finished:
                 self._dismiss_finished()
-            elif not await self._connect_clients():
+            elif await self._connect_clients():
+                continue
+            elif self._is_paused != self._needs_pause:
+                await self._toggle_pause()
+            else:
                 self._tasks.submit_ahead()
                 return True
+
+    @property
+    def _needs_pause(self) -> bool:
+        """Whether the controller must pause after the open round, until its clients have been replaced.
+
+        The clients that finish last, or too late, would otherwise be selected again, so slow ones would train the most.
+        """
+        return self._scenario.rotates and not self._asynchronous and self._view.phase is Phase.TRAINING
+
+    async def _toggle_pause(self) -> None:
+        """Ask for a pause after the round that has just begun, or let the next round begin."""
+        self._is_paused = not self._is_paused
+        self._conductor.events.put(Paused(self._is_paused))
+        await self._conductor.settle()
+        self._dismiss_idle()
 
     async def _finish_commit(self) -> None:
         """Wait for the controller's commit, and let the workers begin the next round while the version is stored.

@@ -67,6 +67,19 @@ def test_a_crowd_gives_the_same_result_with_any_number_of_workers(tmp_path: Path
     assert not never & took_part
 
 
+@pytest.mark.parametrize(
+    "protocol", [{}, {"quorumPercent": 50, "roundDeadlineSeconds": 10}], ids=["the last one", "the late ones"]
+)
+def test_slow_clients_of_a_crowd_are_not_selected_more_often(tmp_path: Path, protocol: dict[str, Any]) -> None:
+    """Thirty rounds draw 600 of 2,000 clients. By chance, one is drawn more than five times in 0.2 % of such runs."""
+    group = {"name": "a", "clients": 2000, "batchSeconds": {"median": 2, "sigma": 1}}
+    spec = {"termination": {"maxRounds": 30}, "protocol": {"synchronous": protocol}}
+    project = Project.create(tmp_path, {"maxConnected": 20, "groups": [group]}, **spec)
+    project.simulate("out", "--no-training")
+    assert set(project.query("out", "SELECT count(*) FROM participants GROUP BY round")) == {(20,)}
+    assert max(project.query("out", "SELECT count(*) FROM participants GROUP BY learner")) <= (5,)
+
+
 def test_a_crowd_is_told_that_metrics_are_of_a_sample_and_that_resuming_changes_participants(tmp_path: Path) -> None:
     project = Project.create(tmp_path, crowd(200), termination={"maxRounds": 2}, **ROUNDS)
     text = project.simulate("out")["text"]
