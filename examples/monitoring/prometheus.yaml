@@ -1,5 +1,5 @@
 # Add this job to the configuration of a Prometheus that runs in the cluster. Its ServiceAccount must be allowed to get,
-# list and watch pods.
+# list and watch pods. Debian's package of Prometheus cannot discover pods, so use an official build.
 scrape_configs:
   - job_name: metisfl
     scrape_interval: 30s
