@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import os
+import resource
 import signal
 import sys
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -63,6 +65,21 @@ def test_each_has_its_own_environment_log_and_random_numbers(
     assert eventually(learners[1].exit_code, "the killed one has ended") == -signal.SIGKILL
     learners[0].terminate()
     eventually(lambda: learners[0].exit_code() is not None, "the other has ended")
+
+
+def test_an_application_with_many_open_files_can_fork_learners(
+    tmp_path: Path, environment: dict[str, str], monkeypatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    with ExitStack() as stack:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (limits[1], limits[1]))
+        stack.callback(resource.setrlimit, resource.RLIMIT_NOFILE, limits)
+        for _ in range(1024):
+            stack.enter_context(Path(os.devnull).open())
+        group = stack.enter_context(ProcessGroup(tmp_path))
+        group.prepare_to_fork(environment)
+        assert isinstance(start(group, environment, "0"), ForkedProcess)
 
 
 def test_a_learner_is_still_followed_after_the_fork_server_has_ended(

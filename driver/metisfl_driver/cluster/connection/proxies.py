@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import http.client
-import select
 import socket
 import ssl
 from collections.abc import Mapping
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from ipaddress import ip_address, ip_network
+from multiprocessing.connection import wait
 from threading import Thread
 from urllib.parse import unquote, urlsplit
 
@@ -176,8 +176,8 @@ def _relay(one: socket.socket, other: socket.socket) -> None:
     peers = {one: other, other: one}
     with one, other, suppress(OSError):
         while True:
-            readable, _, _ = select.select(list(peers), [], [])
-            for source in readable:
+            for source in wait(peers):
+                assert isinstance(source, socket.socket)
                 data = source.recv(_RELAY_BYTES)
                 if not data:
                     return

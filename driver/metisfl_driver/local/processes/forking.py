@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import json
 import os
-import select
 import signal
 import subprocess
 import sys
 import time
 from collections.abc import Mapping
+from multiprocessing.connection import wait
 from pathlib import Path
 
 START_SECONDS = 60.0
@@ -93,8 +93,8 @@ class ForkServer:
         """Read responses that arrive in time. Returns False if there are none."""
         assert self._process.stdout is not None
         output = self._process.stdout.fileno()
-        readable, _, _ = select.select([output], [], [], max(0.0, seconds))
-        if not readable:
+        # Unlike select(), this also works in an application that has more than 1,024 open files.
+        if not wait([output], max(0.0, seconds)):
             return False
         data = os.read(output, 1 << 16)
         *lines, self._unread = (self._unread + data).split(b"\n")
