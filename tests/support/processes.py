@@ -9,11 +9,11 @@ from __future__ import annotations
 import ctypes
 import multiprocessing
 import os
-import select
 import signal
 import sys
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from multiprocessing.connection import wait
 from multiprocessing.forkserver import ForkServer
 from pathlib import Path
 
@@ -44,15 +44,13 @@ class Process:
         own = {name: os.environ[name] for name in ["XDG_STATE_HOME"] if name in os.environ}
         self._process = _FORKING.Process(target=_run, args=(main, {**own, **environment}, str(log)))
         self._process.start()
+        self.pid: int = self._process.pid
+        self._final_status: int | None = None
 
     @property
     def exit_status(self) -> int | None:
         """Negative after a signal; None while it runs."""
-        return self._process.exitcode
-
-    @property
-    def pid(self) -> int:
-        return self._process.pid
+        return self._process.exitcode if self._final_status is None else self._final_status
 
     def signal(self, signum: int) -> None:
         if self.exit_status is None:
@@ -65,9 +63,13 @@ class Process:
             for descriptor in _stop_tree(self.pid):
                 with suppress(ProcessLookupError):
                     _system_call(_PIDFD_SEND_SIGNAL, descriptor, signal.SIGKILL, 0, 0)
-                select.select([descriptor], [], [], 60)
+                wait([descriptor], 60)
                 os.close(descriptor)
-        self._process.join()
+        if self._final_status is None:
+            self._process.join()
+            self._final_status = self._process.exitcode
+            # Its pipes would stay open until a garbage collection, and hundreds of tests would use up the descriptors.
+            self._process.close()
 
 
 def _stop_tree(pid: int) -> list[int]:
