@@ -335,7 +335,6 @@ class Conductor:
 
     def pause(self, paused: bool) -> None:
         """Pause the run after the current round, or resume it."""
-        self.log.info("paused by a user" if paused else "resumed by a user")
         self.events.put(m.Paused(paused))
 
     def stop(self) -> None:

@@ -37,11 +37,13 @@ def action_routes(conductor: Conductor, allowed: bool) -> APIRouter:
 
     @routes.post("/v1/pause", summary="Finish the round under way and begin no other")
     async def pause() -> FederationDocument:
+        conductor.log.info("paused by a user")
         conductor.pause(True)
         return await view.status()
 
     @routes.post("/v1/resume", summary="Go on after a pause")
     async def resume() -> FederationDocument:
+        conductor.log.info("resumed by a user")
         conductor.pause(False)
         return await view.status()
 

@@ -17,7 +17,6 @@ from metisfl.spec.selection import SelectionType
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.conductor.learner_calls import LearnerCalls, StreamRefusedError
 from metisfl_controller.conductor.view import ConductorView
-from metisfl_controller.rounds.messages import Paused
 from metisfl_controller.rounds.phases import Phase
 from metisfl_controller.settings import LEASE_SECONDS, TICK_SECONDS
 from metisfl_simulation.coordination.clock import SimulatedClock
@@ -172,7 +171,7 @@ class Simulation:
     async def _toggle_pause(self) -> None:
         """Ask for a pause after the round that has just begun, or let the next round begin."""
         self._is_paused = not self._is_paused
-        self._conductor.events.put(Paused(self._is_paused))
+        self._conductor.pause(self._is_paused)
         await self._conductor.settle()
         self._dismiss_idle()
 
