@@ -45,7 +45,7 @@ _MEASURE_AHEAD_FACTOR = 4
 """The number of upcoming clients whose data is measured in advance, as a multiple of `Learners.ahead`."""
 
 _BUSY_SECONDS = 0.01
-"""How long results are delivered without yielding, which lets workers get new jobs, and folds updates together."""
+"""How long results are delivered before the loop yields. Workers then get new jobs, and updates are folded."""
 
 
 class Simulation:
