@@ -66,7 +66,9 @@ def test_an_operator_waits_for_a_predecessor_that_elects_no_leader(world, monkey
     def start(name, instance, *variables):
         labels = {"app.kubernetes.io/name": "metisfl-operator", "app.kubernetes.io/instance": instance}
         container = {"name": "operator", "image": "any", "env": [{"name": each, "value": "x"} for each in variables]}
-        world.space.create("pods", {"metadata": {"name": name, "labels": labels}, "spec": {"containers": [container]}})
+        # Kubernetes 1.20 would require a Secret with the token, and this control plane creates none.
+        spec = {"containers": [container], "automountServiceAccountToken": False}
+        world.space.create("pods", {"metadata": {"name": name, "labels": labels}, "spec": spec})
 
     async def leads():
         meta = {"namespace": world.space.name, "name": "metisfl"}
