@@ -209,12 +209,12 @@ lowest-versions: $(READY) ## Run federations with the lowest versions that pypro
 	PATH="$(abspath $(BIN)):$$PATH" hack/try-versions lowest 3.11
 
 # The tests of kubeconfigs use no API server. They compare with kubectl, which lacked several of their settings in 1.20.
-oldest-kubernetes: $(READY) ## The operator's tests with the API server of Kubernetes 1.20, and the chart with 1.29 and 1.30
+oldest-kubernetes: $(READY) ## The operator's tests with the API server of Kubernetes 1.20, and the installations with 1.29 and 1.30
 	METISFL_KUBERNETES_VERSION=1.20 hack/cluster api-server $(OLDEST)
 	KUBEBUILDER_ASSETS=$(OLDEST)/kubernetes/bin $(PYTEST) --ignore tests/integration/operator/test_kubeconfigs.py tests/integration/operator
 	for version in 1.29 1.30; do \
 		METISFL_KUBERNETES_VERSION=$$version hack/cluster api-server $(OLDEST)-$$version && \
-		KUBEBUILDER_ASSETS=$(OLDEST)-$$version/kubernetes/bin $(PYTEST) tests/integration/operator/test_helm.py || exit 1; \
+		KUBEBUILDER_ASSETS=$(OLDEST)-$$version/kubernetes/bin $(PYTEST) $(addprefix tests/integration/operator/,test_helm.py test_without_helm.py) || exit 1; \
 	done
 
 earlier-xgboost: $(READY) ## Exported trees in XGBoost 2.1 and 3.0 (Linux)

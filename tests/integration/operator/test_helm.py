@@ -118,7 +118,9 @@ def test_the_chart_says_that_monitors_need_prometheus_operator(helm: Config, nam
         helm.install(ROOT / "charts" / "metisfl", "metisfl", values, namespace=namespace.name)
 
 
-def test_kustomize_replaces_all_three_images() -> None:
+def test_kustomize_replaces_all_three_images(control_plane: Any) -> None:
+    if control_plane.minor < 21:
+        pytest.skip("the Kustomize in this version's kubectl takes no folder as a resource")
     overlay = ROOT / "examples" / "platforms" / "kustomize"
     if not (BINARIES / "kubectl").exists():
         pytest.skip("run `make apiserver` for kubectl")
