@@ -9,7 +9,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -21,7 +21,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
 rules:
 - apiGroups:
   - coordination.k8s.io
@@ -55,7 +55,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -74,7 +74,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
 rules:
 - apiGroups:
   - metisfl.dev
@@ -267,7 +267,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -286,7 +286,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
     rbac.authorization.k8s.io/aggregate-to-view: 'true'
 rules:
 - apiGroups:
@@ -308,7 +308,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
     rbac.authorization.k8s.io/aggregate-to-edit: 'true'
     rbac.authorization.k8s.io/aggregate-to-admin: 'true'
 rules:
@@ -332,7 +332,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
 rules:
 - apiGroups:
   - metisfl.dev
@@ -398,7 +398,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
 spec:
   replicas: 1
   strategy:
@@ -417,7 +417,7 @@ spec:
         app.kubernetes.io/instance: metisfl
         app.kubernetes.io/part-of: metisfl
         app.kubernetes.io/component: operator
-        app.kubernetes.io/version: 0.9.0
+        app.kubernetes.io/version: 0.10.0
     spec:
       serviceAccountName: metisfl
       automountServiceAccountToken: true
@@ -527,7 +527,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
 spec:
   podSelector:
     matchLabels:
