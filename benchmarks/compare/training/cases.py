@@ -92,11 +92,12 @@ def package_of(system: str) -> str:
     return system.partition("-")[0]
 
 
+_DEPLOYED = ("run", "flower-legacy", "nvflare-deployment")
+
 PLAN = {
-    Case(10, "100k"): ("simulate", "pfl"),
-    Case(16, "1M"): ("simulate", "pfl"),
-    Case(10, "10M"): ("simulate", "pfl", "flower"),
-    Case(10, "1M"): ("run", "flower-legacy", "nvflare-deployment"),
+    Case(10, "100k"): ("simulate", "pfl", *_DEPLOYED),
+    Case(10, "1M"): ("simulate", "pfl", *_DEPLOYED),
+    Case(10, "10M"): ("simulate", "pfl", "flower", *_DEPLOYED),
 }
 """The cases that are measured by default, each with its systems."""
 

@@ -54,7 +54,10 @@ def test_each_case_is_found_by_its_name():
 
 def test_any_system_and_case_can_replace_those_of_the_plan():
     assert planned([], []) == PLAN
-    assert planned([Case(16, "1M"), Case(3, "1M")], []) == {Case(16, "1M"): ("simulate", "pfl"), Case(3, "1M"): SYSTEMS}
+    assert planned([Case(10, "1M")], []) == {
+        Case(10, "1M"): ("simulate", "pfl", "run", "flower-legacy", "nvflare-deployment")
+    }
+    assert planned([Case(3, "1M")], []) == {Case(3, "1M"): SYSTEMS}
     assert planned([], ["nvflare"]) == {case: ["nvflare"] for case in PLAN}
 
 
