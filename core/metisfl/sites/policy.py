@@ -119,12 +119,12 @@ class TablePolicy(SpecModel):
 
     max_columns: _Count | None = Field(default=None, exclude_if=_is_unset)
     """The most columns that a table may have, counting each of its `names`, derived columns and parts of dates. The
-    sums of many columns can show a person whose values are known. Upgrade the coordinator beyond 0.9.0 before you set
+    sums of many columns can show a person whose values are known. Upgrade the coordinator to 0.10.0 before you set
     this."""
 
     max_values: _Count | None = Field(default=None, exclude_if=_is_unset)
     """The most values that one category may have, also a derived one or a part of a date. With many values, such as
-    postcodes, most counts and weights describe one row. Upgrade the coordinator beyond 0.9.0 before you set this."""
+    postcodes, most counts and weights describe one row. Upgrade the coordinator to 0.10.0 before you set this."""
 
     person: Text | None = None
     """The column that identifies persons. A federation with a table must have it as its `table.person`."""
@@ -139,12 +139,12 @@ class TablePolicy(SpecModel):
 
     split_by_time: bool | None = Field(default=None, exclude_if=_is_unset)
     """Whether a federation may have `table.time`, and with it the part Elapsed. Its date chooses rows, and two dates
-    reveal the rows between them. Without this field, it may not. Upgrade the coordinator beyond 0.9.0 before you set
+    reveal the rows between them. Without this field, it may not. Upgrade the coordinator to 0.10.0 before you set
     this."""
 
     texts: bool | None = Field(default=None, exclude_if=_is_unset)
     """Whether a table may have columns of type Text. The model, and the counts and updates behind it, can show whether
-    a rare word such as a name is in a text. Without this field, it may not. Upgrade the coordinator beyond 0.9.0 before
+    a rare word such as a name is in a text. Without this field, it may not. Upgrade the coordinator to 0.10.0 before
     you set this."""
 
     min_texts: _Count | None = Field(default=None, exclude_if=_is_unset)
@@ -188,7 +188,7 @@ class PolicySpec(SpecModel):
     gradient_steps: bool | None = Field(default=None, exclude_if=_is_unset)
     """Whether a study with `training.gradientSteps` gets the gradient of all training examples, with a little noise,
     instead of a locally trained model. That gives a better model if the sites differ. Without this field, all sites of
-    the study train locally. Upgrade the coordinator beyond 0.9.0 before you set this."""
+    the study train locally. Upgrade the coordinator to 0.10.0 before you set this."""
 
     received_values: _ValueNames | None = None
     """Names of the values that the federation's own rule may give to the learner's code, where `*` stands for any
