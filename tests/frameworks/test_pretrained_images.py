@@ -76,6 +76,25 @@ def new_project(network=None, **saving):
     return CliRunner().invoke(main, ["new", "mine", "--data", "photos", "--pretrained", "base"])
 
 
+def test_a_site_leaves_the_head_of_a_resnet_alone_if_it_classifies_its_only_class_well(tmp_path, monkeypatch):
+    """With Adam's usual eps, this site would take a full step against the class that only other sites have."""
+    monkeypatch.chdir(tmp_path)
+    result = new_project(transformers.ResNetModel(transformers.ResNetConfig(**NETWORKS["resnet"])))
+    assert result.exit_code == 0, result.output
+    monkeypatch.syspath_prepend(tmp_path / "mine")
+    code = runpy.run_path("mine/learner.py")
+    del sys.modules["network"]
+    model = code["build_model"](2)
+    head = model.network.classifier[-1]
+    head.load_state_dict({"weight": torch.zeros(2, 8), "bias": torch.tensor([0.99, 0.01]).log()})
+
+    optimizer = code["build_optimizer"](model, learning_rate=1.0)
+    features = torch.full((16, 8), 0.04)  # This is the mean of ResNet-50's features for photographs.
+    torch.nn.functional.cross_entropy(head(features), torch.zeros(16, dtype=torch.long)).backward()
+    optimizer.step()
+    assert 0 < head.weight.abs().max() < 0.1
+
+
 def test_a_checkpoint_that_lacks_an_early_layer_is_refused(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     network = transformers.Dinov2Model(transformers.Dinov2Config(**NETWORKS["dinov2"]))

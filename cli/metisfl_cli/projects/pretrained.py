@@ -96,6 +96,7 @@ def _replacements(source: str, network: Pretrained) -> dict[str, str]:
         "MEAN = []": f"MEAN = {pixels.mean!r}",
         "STD = []": f"STD = {pixels.std!r}",
         'learningRate: "0.001"': f'learningRate: "{network.learning_rate}"',
+        "HEAD_EPS = 1e-8": f"HEAD_EPS = {network.head_eps}",
         "HEAD = []": f"HEAD = {quoted(network.head)}",
         "FINE_TUNED = []": f"FINE_TUNED = {quoted(network.last_block)}",
     }

@@ -19,6 +19,9 @@ CLASSES = []
 HEAD = []
 FINE_TUNED = []
 
+# Adam takes smaller steps for gradients below this size, such as those of a class that a site hardly has.
+HEAD_EPS = 1e-8
+
 
 def build_model(classes):
     model = Network(classes)
@@ -36,7 +39,8 @@ def build_optimizer(model, learning_rate):
             head.append(parameter)
         elif parameter.requires_grad:
             pretrained.append(parameter)
-    return torch.optim.Adam([{"params": head}, {"params": pretrained, "lr": learning_rate / 20}], learning_rate)
+    groups = [{"params": head, "eps": HEAD_EPS}, {"params": pretrained, "lr": learning_rate / 20}]
+    return torch.optim.Adam(groups, learning_rate)
 
 
 def load_image(file):

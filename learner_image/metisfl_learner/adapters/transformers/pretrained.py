@@ -47,9 +47,22 @@ class Pretrained:
     """The tensors that a checkpoint names differently, with the network's names for their parts."""
 
     @property
+    def has_layer_norm(self) -> bool:
+        return any(isinstance(layer, nn.LayerNorm) for layer in self.model.modules())
+
+    @property
     def learning_rate(self) -> float:
         # The pooled features of a network without LayerNorm are small, so its head needs larger steps.
-        return 0.001 if any(isinstance(layer, nn.LayerNorm) for layer in self.model.modules()) else 0.005
+        return 0.001 if self.has_layer_norm else 0.005
+
+    @property
+    def head_eps(self) -> float:
+        """Adam's `eps` for the head.
+
+        Without LayerNorm, the pooled features are mostly positive. A class that a site lacks then has small gradients
+        of one sign, which Adam would scale up to full steps, and which would undo the other sites' training.
+        """
+        return 1e-8 if self.has_layer_norm else 0.01
 
     @property
     def tensors(self) -> dict[str, torch.Tensor]:
