@@ -218,7 +218,7 @@ def test_a_publication_prints_true_digits_and_a_journals_words(browser, tmp_path
     assert "1.030 (1.018 to 1.042)" in forest
     total = publication.analyses.root["table"].characteristics[0].total
     for text in (
-        "median time (days) (95 % CI)",
+        "median time to event in days (95 % CI)",
         " and 1.00, no CI",
         f"{total.mean_least:g} to {total.mean_most:g}",
         "auc 0.884",

@@ -71,7 +71,7 @@ def blocks(result: SurvivalResult) -> Iterator[Block]:
         ]
         for curve in result.curves
     ]
-    yield from table([group_title, "rows", "events", f"median {time_title} (95 % CI)"], median_rows)
+    yield from table([group_title, "rows", "events", _median_title(result)], median_rows)
     if note := _median_note(result):
         yield Note(text=note)
     for name, test in _log_rank_tests(result):
@@ -183,6 +183,13 @@ def _caption(result: SurvivalResult, *, hides_at_risk: bool) -> Iterator[str]:
         yield "Later ones leave out the rows that end exactly at that time, which R includes."
     if hides_at_risk:
         yield f"A dash stands for a number at risk that would reveal a count below {result.min_count}."
+
+
+def _median_title(result: SurvivalResult) -> str:
+    """The title omits the column's label, because the "median follow-up" would be another quantity."""
+    declared = result.labels.get(result.time)
+    in_unit = f" in {declared.unit}" if declared and declared.unit else ""
+    return f"median time to event{in_unit} (95 % CI)"
 
 
 def _median_note(result: SurvivalResult) -> str:

@@ -47,7 +47,7 @@ def test_the_tables_are_printed_as_a_paper_has_them(run):
         f"warning: Separation: {FORMULA} cannot be estimated",
         "age -0.004 0.001 -0.0040 (-0.0060 to -0.0020) <0.001",
         "log-rank test: chi-square = 10.33, df = 2, p = 0.006",
-        "arm rows events median Follow-up (days) (95 % CI)",
+        "arm rows events median time to event in days (95 % CI)",
         f"{MARKUP} 90 33 200 (150 to not reached)",
         "b 90 11 not reached",
         "c 90 0 withheld",
