@@ -23,7 +23,7 @@ from metisfl_learner.tables.cells import Cells, ReaderArguments, Sheet, as_text
 from metisfl_learner.tables.codes import has_leading_zeros, may_be_codes, names_codes
 from metisfl_learner.tables.date_drafts import DateColumn, are_dates, are_unusable_dates
 from metisfl_learner.tables.errors import CellError, TableError, shown
-from metisfl_learner.tables.headings import positions_of
+from metisfl_learner.tables.headings import positions_of, spelled_as_in
 from metisfl_learner.tables.labels import by_labels, contradict_codes, labels_of
 from metisfl_learner.tables.numbers import MISSING, Notation, legible_numbers, to_numbers
 from metisfl_learner.tables.options import ColumnOptions, FileOptions
@@ -150,11 +150,9 @@ def draft(
         names = [column.name for column in column_options]
         check_options(options, names)
         if target is not None:
-            (position,) = positions_of([ColumnOptions(target)], names)
-            target = column_options[position].name
+            target = spelled_as_in(names, target)
         if person is not None:
-            (position,) = positions_of([ColumnOptions(person)], names)
-            person = column_options[position].name
+            person = spelled_as_in(names, person)
 
         cells = [sheet.columns[index] for index in positions]
         notations = notations_of(sheet, column_options, cells, options)

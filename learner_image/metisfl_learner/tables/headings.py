@@ -98,14 +98,28 @@ def positions_of(columns: Sequence[ColumnOptions], headings: Sequence[str]) -> l
     return [positions_by_heading[key][0] for key in wanted]
 
 
+def spelled_as_in(names: Sequence[str], typed: str) -> str:
+    """Return the name of the column that a user has typed in an option. Raises TableError if there is none."""
+    by_key = {comparable(name): name for name in names}
+    if comparable(typed) in by_key:
+        return by_key[comparable(typed)]
+    if similar := difflib.get_close_matches(comparable(typed), by_key, n=1):
+        raise TableError(f"there is no column '{typed}'; did you mean {shown(by_key[similar[0]])}?", typed)
+    raise TableError(f"there is no column '{typed}'; the headings begin {_first_headings(names)}", typed)
+
+
+def _first_headings(headings: Sequence[str]) -> str:
+    return ", ".join(map(shown, headings[:_SHOWN_HEADINGS]))
+
+
 def _hint(column: ColumnOptions, free: dict[str, str], headings: Sequence[str]) -> str:
     """Return advice for a column that was not found. `free` has the unclaimed headings, by their `comparable` form."""
     if similar := difflib.get_close_matches(comparable(column.heading or column.name), free, n=1):
         heading = " ".join(free[similar[0]].split())
         parameter = column.parameter("heading", heading)
         return f"the most similar heading is {shown(heading)}. If it is the same column, set {parameter}"
-    listed = ", ".join(map(shown, headings[:_SHOWN_HEADINGS]))
-    return f"the headings begin {listed}. If it has another heading, set {column.parameter('heading', 'HEADING')}"
+    parameter = column.parameter("heading", "HEADING")
+    return f"the headings begin {_first_headings(headings)}. If it has another heading, set {parameter}"
 
 
 def _usual_width(head: Head) -> int:

@@ -99,7 +99,8 @@ def test_time_and_persons_together_count_the_unused_rows():
         (["--time", "x"], 1, "--time needs dates in column 'x'"),
         (["--time", "y"], 2, "must name different columns"),
         (["--time", "once"], 1, "at least two different days"),
-        (["--person", "who"], 1, "there is no column 'who'"),
+        (["--person", "who"], 1, "there is no column 'who'; the headings begin "),
+        (["--person", "gasp"], 1, "there is no column 'gasp'; did you mean 'gaps'?"),
         (["--person", "gaps"], 1, "the person is missing"),
     ],
 )
