@@ -119,7 +119,10 @@ def goal(federation: Federation) -> str:
         parts.append(f"until {_metric_name(target.source, target.name)} {bound}{_patience_suffix(target.patience)}")
     if plateau := termination.plateau:
         name = _metric_name(plateau.source, plateau.metric)
-        parts.append(f"until {name} has not improved for {plural(plateau.rounds, 'version')}")
+        margin = f" by more than {plateau.min_delta}" if float(plateau.min_delta) else ""
+        steps = spec.training.gradient_steps
+        start = f" after version {steps.local_rounds}" if steps and steps.local_rounds else ""
+        parts.append(f"until {name} has not improved{margin} for {plural(plateau.rounds, 'version')}{start}")
     return ", ".join(parts)
 
 

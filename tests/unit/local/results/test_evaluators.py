@@ -28,18 +28,26 @@ def federation(**spec: Any) -> Federation:
     return parse_federation(document)
 
 
+def test_the_goal_says_that_a_plateau_is_counted_once_gradient_steps_have_begun() -> None:
+    found = federation(
+        training={"gradientSteps": {"localRounds": 10}},
+        termination={"maxRounds": 60, "plateau": {"metric": "loss", "goal": "Minimise", "rounds": 4}},
+    )
+    assert goal(found) == "at most 60 rounds, until loss has not improved for 4 versions after version 10"
+
+
 def test_the_goal_and_the_shape_name_selection_evaluators_and_every_end() -> None:
     found = federation(
         selection={"type": "PerGroup", "perGroup": {"learners": 1}},
         termination={
             "maxRounds": 5,
             "targetMetric": {"name": "accuracy", "atLeast": "0.9", "patience": 2, "source": "Evaluators"},
-            "plateau": {"metric": "loss", "goal": "Minimise", "rounds": 4},
+            "plateau": {"metric": "loss", "goal": "Minimise", "rounds": 4, "minDelta": "0.005"},
         },
     )
     assert goal(found) == (
         "at most 5 rounds, until evaluators' accuracy ≥ 0.9 for 2 versions in a row, "
-        "until loss has not improved for 4 versions"
+        "until loss has not improved by more than 0.005 for 4 versions"
     )
     assert ", 1 evaluator, Synchronous, FedAvg, selection PerGroup" in shape(found)
 
