@@ -14,6 +14,8 @@ from benchmarks.report.training import Systems, Training, label
 STRESS_SIZE = "50 × 1M"
 """The size in the middle of the stress test's range."""
 
+_STRESS_TITLES = {plan.SAME_WORK: "Stress test", plan.DEFAULT: "Stress test, ours with TLS and storage"}
+
 _RESTARTING = "flower-deployment"
 """This system is left out, because its time mostly measures how long PyTorch takes to start."""
 
@@ -39,16 +41,18 @@ def training_rows(training: Training) -> list[Row]:
 
 
 def stress_rows(rounds: Comparison) -> list[Row]:
-    """One row from the newest run with MetisFL 1.0, or none if that run has not measured this project, too."""
-    own = {**comparisons.of(plan.SAME_WORK), **stress.SIZES[STRESS_SIZE]}
+    """A row for each setup of this project that the newest run with MetisFL 1.0 has measured, too."""
     original = {**comparisons.of(plan.ORIGINAL), **stress.SIZES[STRESS_SIZE]}
     run = rounds.run_with(original)
-    seconds = run.seconds(**own)
     original_seconds = run.seconds(**original)
-    if seconds is None or original_seconds is None:
-        return []
-    counts = (len(run.latest(**own)), len(run.latest(**original)))
-    return [Row(f"Stress test, {STRESS_SIZE}", seconds, stress.NAMES[plan.ORIGINAL], original_seconds, counts)]
+    rows = []
+    for setup, title in _STRESS_TITLES.items():
+        own = {**comparisons.of(setup), **stress.SIZES[STRESS_SIZE]}
+        seconds = run.seconds(**own)
+        if seconds is not None and original_seconds is not None:
+            counts = (len(run.latest(**own)), len(run.latest(**original)))
+            rows.append(Row(f"{title}, {STRESS_SIZE}", seconds, stress.NAMES[plan.ORIGINAL], original_seconds, counts))
+    return rows
 
 
 def table(rows: Sequence[Row]) -> str:

@@ -168,6 +168,16 @@ def test_the_readme_has_the_medians_of_the_stress_test_from_one_run(tmp_path: Pa
     assert "the median of 3 runs" in text
 
 
+def test_the_readme_also_has_the_stress_test_with_this_projects_defaults(tmp_path: Path) -> None:
+    run = stress_at_50x1m([0.5], [2.0])
+    run.results.append({**run.results[0], **comparisons.of(compared.DEFAULT), "seconds_median": 1.0})
+    write_runs(file_of(tmp_path, "stress"), [run])
+
+    text = page.with_figures(page.BEGIN + page.END, tmp_path)
+
+    assert "| Stress test, ours with TLS and storage, 50 × 1M | 1 s | MetisFL 1.0 (C++) | 2 s (2.0 ×) |" in text
+
+
 def test_the_readme_does_not_compare_with_the_stress_test_of_another_machine(tmp_path: Path) -> None:
     newer = replace(stress_at_50x1m([0.1], []), machine={**MACHINE, "cpu": "Another CPU"})
     write_runs(file_of(tmp_path, "stress"), [newer, stress_at_50x1m([0.4], [2.0])])
