@@ -95,6 +95,34 @@ def test_a_site_leaves_the_head_of_a_resnet_alone_if_it_classifies_its_only_clas
     assert 0 < head.weight.abs().max() < 0.1
 
 
+@pytest.mark.parametrize(
+    ("kind", "counts", "has_note"),
+    [
+        ("resnet", [(9, 1), (1, 9)], True),
+        ("resnet", [(9, 0), (0, 9)], True),
+        ("resnet", [(7, 3), (3, 7)], False),
+        ("resnet", [(18, 2), (9, 1)], False),
+        ("resnet", [(9, 1)], False),
+        ("dinov2", [(9, 1), (1, 9)], False),
+    ],
+)
+def test_a_network_that_does_not_suit_sites_with_different_classes_is_named(
+    kind, counts, has_note, tmp_path, monkeypatch
+):
+    monkeypatch.chdir(tmp_path)
+    for site, of_site in enumerate(counts):
+        for label, count in zip("ab", of_site, strict=True):
+            for number in range(count):
+                Path(f"site{site}", label).mkdir(parents=True, exist_ok=True)
+                Image.new("RGB", (4, 4)).save(f"site{site}/{label}/{number}.png")
+    network = transformers.AutoModel.from_config(transformers.AutoConfig.for_model(kind, **NETWORKS[kind]))
+    network.save_pretrained("base")
+    data = [f"--data=site{site}" for site in range(len(counts))]
+    result = CliRunner().invoke(main, ["new", "mine", *data, "--pretrained", "base"])
+    assert result.exit_code == 0, result.output
+    assert ("the sites have mostly different classes" in result.output) == has_note
+
+
 def test_a_checkpoint_that_lacks_an_early_layer_is_refused(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     network = transformers.Dinov2Model(transformers.Dinov2Config(**NETWORKS["dinov2"]))

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from metisfl_cli.extras import require
 from metisfl_cli.projects.tables import quoted
 
 if TYPE_CHECKING:
@@ -24,13 +23,13 @@ _DINOV2_REMARK = "  # Any multiple of 14 works. 224 shows finer details, and tak
 
 
 def fetch_network(
-    source: str, classes: int, fill_in: Callable[[Mapping[str, str]], str]
+    source: str, classes: int, fill_in: Callable[[Mapping[str, str]], str], *, classes_differ: bool
 ) -> tuple[dict[str, str], bytes]:
     """Return the template's replacements for a network, and the file of its weights. Raises click.ClickException.
 
-    `fill_in` returns the project's network.py for some replacements, so that it can be tried.
+    `fill_in` returns the project's network.py for some replacements, so that it can be tried. `classes_differ`
+    says whether the sites have mostly different classes.
     """
-    require("pretrained", "torch", "PIL", "transformers")
     click.echo(f"loading {source}")
     from metisfl.display.formatting import size
     from metisfl_learner.adapters.transformers.pretrained import load_pretrained
@@ -62,6 +61,12 @@ def fetch_network(
         click.echo(
             f"Note: {source} has no image processor, so MEAN and STD in network.py are those of ImageNet. If the "
             "network needs others, save its processor there, and run this command again",
+            err=True,
+        )
+    if classes_differ and not network.has_layer_norm:
+        click.echo(
+            "Note: the sites have mostly different classes, with which a network without LayerNorm can lose ten "
+            f"points of accuracy or more. --pretrained {DEFAULT_NETWORK} loses far less",
             err=True,
         )
     return replacements, weights

@@ -13,7 +13,13 @@ import click
 from metisfl.host.extras import TABLES
 from metisfl.text import listed
 from metisfl_cli.extras import require
-from metisfl_cli.projects.images import classes_in, folder_of_classes, has_large_images, split_parameters
+from metisfl_cli.projects.images import (
+    classes_in,
+    folder_of_classes,
+    has_large_images,
+    have_different_classes,
+    split_parameters,
+)
 from metisfl_cli.projects.names import site_names
 from metisfl_cli.projects.pretrained import WEIGHTS_FILE, fetch_network
 from metisfl_cli.projects.tables import quoted, table_yaml
@@ -94,7 +100,10 @@ def for_images(folders: Sequence[Path], person: str | None, pretrained: str | No
     }
     binary_files = {}
     if pretrained:
-        of_network, binary_files[WEIGHTS_FILE] = fetch_network(pretrained, len(classes), _network_code)
+        require("pretrained", "torch", "PIL", "transformers")
+        differ = have_different_classes(class_folders, person)
+        of_network, weights = fetch_network(pretrained, len(classes), _network_code, classes_differ=differ)
+        binary_files[WEIGHTS_FILE] = weights
         replacements |= of_network
     elif has_large_images(class_folders[0]):
         advice = "For photographs, add --pretrained, which is usually much more accurate"
