@@ -35,6 +35,9 @@ def test_more_rounds_give_the_model_of_one_longer_run(start_real: Starter, group
 @pytest.mark.slow
 def test_a_failed_run_continues_from_its_last_version(start_real: Starter) -> None:
     start_real.file.write_text(federation({"name": "a"}, rounds=3))
+    # If the learner exited, the run could stop for that reason before the controller has ended the federation.
+    with (start_real.folder / "line_learner.py").open("a") as code:
+        code.write("\nLineLearner.continues_after_failures = True\n")
     limits = ("--set", "protocol.synchronous.roundDeadlineSeconds=2")
     failed = result(start_real, *limits, "--set", "learner.parameters.fails_in_round=2")
     assert (failed["complete"], failed["rounds"]) == (False, 1)
