@@ -147,7 +147,7 @@ def test_told_to_end_it_takes_its_processes_along(tmp_path: Path) -> None:
     with subprocess.Popen(command, env=environment, stderr=subprocess.PIPE, text=True) as running:
         assert running.stderr
         for line in running.stderr:
-            if line.startswith("round "):
+            if re.match(r"[1-9]\d* of \d+ rounds are done", line):
                 break
         assert [path.name for path in tmp_path.iterdir() if path.name.startswith("metisfl-bench-")]
 
