@@ -218,6 +218,10 @@ def _accepted_is_kept(record: Record, counted: dict[str, int]) -> None:
                 excused = not later or max(counted[each.task] for each in later) > oldest
                 # A learner sends its updates to a restarted controller in any order, so the last acceptance decides.
                 excused |= any(each.accepted and each.task == entry.task for each in journal[at + 1 :])
+                # If the others arrive first and the connection then breaks, this one can become too old on its way.
+                if controller_died and record.scenario.versions > oldest:
+                    kept = {each.task for each in journal[: record.deaths[-1][number]] if each.event == "trained"}
+                    excused |= all(each.task in kept for each in later)
             elif "privacy" in record.scenario.spec:
                 # A sum that could not be opened is worthless, and the learner's next task has the update.
                 # That task's sum can be opened before the learner hears that its upload was accepted.
