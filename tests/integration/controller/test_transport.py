@@ -239,6 +239,7 @@ async def test_a_download_in_another_codec_is_refused(training: Any) -> None:
         await player.model(0)
 
 
+@pytest.mark.main_process_only
 async def test_uploads_are_unpacked_beside_the_event_loop(training: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     threads, unpack = [], frames.unpack
 
