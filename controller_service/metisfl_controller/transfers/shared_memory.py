@@ -6,9 +6,11 @@ last process. Only pages in use count towards the memory limit. Linux only.
 
 from __future__ import annotations
 
+import ctypes
 import itertools
 import mmap
 import os
+import sys
 import threading
 import weakref
 from collections import deque
@@ -25,6 +27,8 @@ _ADDRESSES_PER_BYTE = 8
 
 _TRIMMED_BYTES = 16 << 20
 """Memory is returned in pieces of this size, because the interpreter's lock is held meanwhile."""
+
+_MFD_CLOEXEC = 1
 
 _serials = itertools.count()
 
@@ -54,7 +58,7 @@ class SharedMemory:
 
     def __init__(self, available: int) -> None:
         """Create the memory for a controller that may use `available` bytes. Raises OSError."""
-        self.descriptor = os.memfd_create("metisfl-transfers")
+        self.descriptor = _create_memory_file()
         weakref.finalize(self, os.close, self.descriptor)
         os.ftruncate(self.descriptor, _ADDRESSES_PER_BYTE * available)
         self._mapping = mmap.mmap(self.descriptor, 0)
@@ -98,8 +102,12 @@ class SharedMemory:
                 while True:
                     start = self._freed[size].popleft()
                     for offset in range(0, size, _TRIMMED_BYTES):
-                        self._mapping.madvise(mmap.MADV_REMOVE, start + offset, min(_TRIMMED_BYTES, size - offset))
+                        self._remove_pages(start + offset, min(_TRIMMED_BYTES, size - offset))
                     self._trimmed[size].append(start)
+
+    def _remove_pages(self, start: int, nbytes: int) -> None:
+        if sys.platform == "linux":  # mypy also checks this module for macOS.
+            self._mapping.madvise(mmap.MADV_REMOVE, start, nbytes)
 
     def _allocate(self, nbytes: int) -> Block:
         # Sizes are rounded up by at most an eighth, so that compressed chunks can use each other's ranges.
@@ -114,6 +122,16 @@ class SharedMemory:
                 raise MemoryError(f"no room for {nbytes} bytes in the shared memory")
             self._top += size
             return Block(self._whole, self._top - size, nbytes, freed)
+
+
+def _create_memory_file() -> int:
+    """Return the descriptor of a new, empty file in memory. Raises OSError."""
+    # The Python of conda-forge lacks os.memfd_create, because it is built against an old C library.
+    descriptor: int = ctypes.CDLL(None, use_errno=True).memfd_create(b"metisfl-transfers", _MFD_CLOEXEC)
+    if descriptor < 0:
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number))
+    return descriptor
 
 
 def _keep_until_called(block: Block) -> None:

@@ -46,6 +46,15 @@ def test_trimming_returns_free_memory_and_leaves_the_rest() -> None:
 
 
 @on_linux
+def test_shared_memory_works_with_the_python_of_conda_forge(monkeypatch) -> None:
+    monkeypatch.delattr(os, "memfd_create", raising=False)
+    memory = SharedMemory(1 << 24)
+    block = memory.join([b"shared"])
+    assert os.pread(memory.descriptor, 6, block.start) == b"shared"
+    assert not os.get_inheritable(memory.descriptor)
+
+
+@on_linux
 def test_exhausted_shared_memory_raises_memory_error() -> None:
     with pytest.raises(MemoryError, match="no room for"):
         SharedMemory(1 << 12).buffer(CHUNK_BYTES)
