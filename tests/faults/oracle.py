@@ -219,7 +219,7 @@ def _accepted_is_kept(record: Record, counted: dict[str, int]) -> None:
                 # A learner sends its updates to a restarted controller in any order, so the last acceptance decides.
                 excused |= any(each.accepted and each.task == entry.task for each in journal[at + 1 :])
                 # If the others arrive first and the connection then breaks, this one can become too old on its way.
-                if controller_died and record.scenario.versions > oldest:
+                if controller_died and record.scenario.versions > oldest and _warned_of_refusal(record, entry.learner):
                     kept = {each.task for each in journal[: record.deaths[-1][number]] if each.event == "trained"}
                     excused |= all(each.task in kept for each in later)
             elif "privacy" in record.scenario.spec:
@@ -233,6 +233,11 @@ def _accepted_is_kept(record: Record, counted: dict[str, int]) -> None:
                 excused |= controller_died > 1 and selection == "PowerOfChoice"
             if not excused and not (controller_died and learner_died):
                 raise OracleError(f"{entry} was accepted, and is in no version; later ones of its learner are: {later}")
+
+
+def _warned_of_refusal(record: Record, learner: str) -> bool:
+    with closing(sqlite3.connect(record.state / "history.sqlite")) as history:
+        return ("UpdateRefused", learner) in history.execute("SELECT reason, learner FROM warnings").fetchall()
 
 
 def _overlap_is_right(record: Record, models: dict[int, np.ndarray]) -> None:
