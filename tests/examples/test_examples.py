@@ -27,7 +27,7 @@ def shortened(commands):
     """A script with only the first `metisfl run`, and with one round. A site joins while that run waits for it."""
     repeated = [command for command in commands if "metisfl run" in command][1:]
     script = "\n".join(command for command in commands if command not in repeated)
-    script = re.sub(r"metisfl (run|simulate) .*", r"\g<0> --set termination.maxRounds=1", script)
+    script = re.sub(r"metisfl (run|simulate|sweep) .*", r"\g<0> --set termination.maxRounds=1", script)
     return re.sub(
         r"\n(metisfl join (\S+).*)", r" &\nuntil [ -e \2 ]; do kill -0 $!; sleep 0.2; done\n\1\nwait $!", script
     )
@@ -64,7 +64,9 @@ def test_the_guide_for_users_of_flower_shows_the_commands_of_the_example():
 def test_an_example_runs_with_its_extras(extras, commands, name, install, tmp_path):
     shutil.copytree(ROOT / "examples" / name, tmp_path / "examples" / name)
     variables = install(extras, requirements=next((ROOT / "examples" / name).glob("requirements.txt"), None))
-    assert re.search(r"^complete ", shell(shortened(commands), tmp_path, variables), re.MULTILINE)
+    script = shortened(commands)
+    success = r"^curves: .*\.svg$" if "metisfl sweep" in script else r"^complete "
+    assert re.search(success, shell(script, tmp_path, variables), re.MULTILINE)
 
 
 def test_the_reported_dice_is_monais_for_the_predicted_masks(install, tmp_path):
