@@ -7,13 +7,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from packaging.version import InvalidVersion, Version
+
 from metisfl import __version__
 from metisfl.schemes import Scheme
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec.table import ColumnSpec, ColumnType, TableSpec, comparable
 from metisfl.text import listed
 from metisfl_cli.offer_making import OfferedCode, OfferedFederation, check_can_be_offered
-from metisfl_cli.trial import releases
 from metisfl_cli.trial.criteria import Withheld, withheld_metrics
 from metisfl_driver.local.definition import Definition
 from metisfl_learner.tables.errors import TableError
@@ -65,12 +66,6 @@ def verdicts(definition: Definition, folder: Path, include: Sequence[str] = ()) 
             continue
         terms = StudyTerms.of(federation, "check", group)
         site_verdict = verdict(terms, code, description)
-        instructs = group.name in code.rule_values
-        if release := releases.earlier_release(description):
-            site_verdict.refusals += releases.obstacles(
-                release, federation.spec, files_of(code.archive), instructs=instructs
-            )
-            site_verdict.doubts.append(f"it has release {release} of MetisFL, which is older than {__version__}")
         by_site[group.name] = site_verdict
         site_verdict.withheld = [metric for metric in withheld if metric.site == group.name]
         dataset = datasets[group.name]
@@ -97,6 +92,8 @@ def _offered_code(definition: Definition, include: Sequence[str]) -> OfferedCode
 
 def verdict(terms: StudyTerms, code: OfferedCode, description: Description) -> Verdict:
     """Compare a study with the description of one site."""
+    if refusal := description.spec.release_refusal(terms.environment):
+        return Verdict([refusal])
     if (dataset := description.spec.datasets.get(terms.dataset)) is None:
         return Verdict([f"it has no data set {terms.dataset}, only: {listed(description.spec.datasets) or 'none'}"])
     rule_values = code.rule_values.get(description.metadata.name)
@@ -113,7 +110,17 @@ def verdict(terms: StudyTerms, code: OfferedCode, description: Description) -> V
     elif terms.table is not None:
         result.doubts.append("its description has no columns to compare with spec.table")
     result.refusals += _software_gaps(terms, code, description)
+    release = description.spec.release(terms.environment)
+    if _is_older_than_ours(release):
+        result.doubts.append(f"it has release {release} of MetisFL, which is older than {__version__}")
     return result
+
+
+def _is_older_than_ours(release: str) -> bool:
+    try:
+        return Version(release) < Version(__version__)
+    except InvalidVersion:
+        return False
 
 
 def _policy_conflicts(terms: StudyTerms, dataset: DatasetDescription, rule_values: list[str] | None) -> Iterator[str]:

@@ -13,6 +13,7 @@ from pydantic import AwareDatetime
 
 from metisfl.sites.policy import PolicySpec
 from metisfl.spec.fields import ObjectName, SpecModel
+from metisfl.wire.releases import release_refusal
 from metisfl_site.installation import ALL_MODULES, Installation
 from metisfl_site.offers import OfferError, environments, limits, settings
 from metisfl_site.offers.child import read_in_child
@@ -84,6 +85,17 @@ class DescriptionSpec(SpecModel):
         prefix = f"{environment}/" if environment else ""
         packages = {name.removeprefix(prefix): self.packages[name] for name in self.packages if name.startswith(prefix)}
         return packages, {name.removeprefix(prefix) for name in self.modules.split() if name.startswith(prefix)}
+
+    def release(self, environment: str | None) -> str:
+        """Return the release of MetisFL in an environment. It is empty if the steward has removed it."""
+        packages, _ = self.software(environment)
+        return packages.get("metisfl-operator", "")
+
+    def release_refusal(self, environment: str | None) -> str | None:
+        """Return which release to install, if that of the site's service or of the environment is too old."""
+        if refusal := release_refusal(self.release(None), "it"):
+            return refusal
+        return release_refusal(self.release(environment), f"its environment {environment}")
 
 
 class Description(SpecModel):

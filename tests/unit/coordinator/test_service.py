@@ -336,26 +336,27 @@ def test_what_cannot_work_is_refused_before_anything_changes(stage):
     assert "must be HOST:PORT" in stage.metisfl("coordinator", "init", "--endpoint", "fl.example.org", status=1)
 
 
-def test_a_site_of_an_earlier_release_is_named_and_not_offered_what_it_cannot_run(stage):
+def describe_site(stage, packages):
     spec = {"written": NOW.isoformat(), "datasets": {"values": {"policy": {}}}, "modules": "numpy metisfl_learner"}
-    spec["packages"] = {"metisfl-operator": "0.5.0"}
     head = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "SiteDescription", "metadata": {"name": "a"}}
-    (stage.folder.sites / "a.description.yaml").write_text(json.dumps(head | {"spec": spec}))
-    helper = stage.project / "helper.py"
-    helper.write_text("if hasattr(context, 'partition_of'): context.partition_of(1)\ncontext.seed")
-    assert "it has release 0.5.0 of MetisFL, which is older" in stage.start_study("one")
-    helper.write_text("from metisfl_learner import images\nself.context.protects_updates")
-    printed = stage.start_study("two", status=1)
-    assert "helper.py uses context.protects_updates, which its release 0.5.0 lacks" in printed
-    assert "uses metisfl_learner.images" in printed
-    assert stage.folder.names() == ["one"]
-    stage.start_study("two", "--force")
+    (stage.folder.sites / "a.description.yaml").write_text(json.dumps(head | {"spec": spec | {"packages": packages}}))
 
-    spec["packages"] = {"metisfl-operator": "0.3.0"}
-    (stage.folder.sites / "a.description.yaml").write_text(json.dumps(head | {"spec": spec}))
-    analysis = {"learner": {"dataset": "values"}, "table": {"columns": [{"name": "age"}]}, "where": "age > 3"}
-    printed = stage.start_study("three", status=1, analyses=[{"name": "all", "type": "Table"}], **analysis)
-    assert "its release 0.3.0 does not select rows by criteria" in printed
+
+def test_a_site_before_the_oldest_peer_is_refused_and_told_what_to_install(stage):
+    describe_site(stage, {"metisfl-operator": "0.9.0"})
+    assert "it has release 0.9.0 of metisfl-operator, and needs 0.10.0 or later" in stage.start_study("one", status=1)
+
+    describe_site(stage, {"metisfl-operator": "0.10.0", "gpu/metisfl-operator": "0.9.0"})
+    learner = {"entrypoint": "learner:Mean", "dataset": "values", "environment": "gpu"}
+    assert "its environment gpu has release 0.9.0" in stage.start_study("one", status=1, learner=learner)
+    assert stage.folder.names() == []
+    stage.start_study("one")
+
+
+def test_a_site_that_is_older_than_the_coordinator_is_named(stage, monkeypatch):
+    monkeypatch.setattr("metisfl_cli.trial.sites.__version__", "0.11.0")
+    describe_site(stage, {"metisfl-operator": "0.10.0"})
+    assert "it has release 0.10.0 of MetisFL, which is older than 0.11.0" in stage.start_study("one")
 
 
 def test_the_unit_runs_the_service_in_its_folder_without_root_privileges(stage):

@@ -137,8 +137,6 @@ def test_an_author_sees_which_site_would_refuse_the_values_of_a_rule(staged, mon
     stage.command("describe")
     card = stage.root / "cards" / f"{SITE}.description.yaml"
     shutil.copy(stage.folder.root / card.name, card)
-    described = yaml.safe_load(card.read_text())
-    described["spec"]["packages"]["metisfl-operator"] = "0.8.0"
     (stage.project / "study.yaml").write_text(yaml.safe_dump(stage.federation("study", aggregation=CUSTOM)))
 
     def check(status):
@@ -146,10 +144,8 @@ def test_an_author_sees_which_site_would_refuse_the_values_of_a_rule(staged, mon
 
     assert "not certain: the rule could not be asked which values it gives: entrypoint rule:Rule" in check(0)
     (stage.project / "rule.py").write_text(RULE)
-    card.write_text(yaml.safe_dump(described))
     printed = check(1)
     assert "policy receivedValues: the federation's rule may not give the value 'rate'" in printed
-    assert "the rule defines instruct(), and its release 0.8.0 does not follow" in printed
     assert not (stage.project / "__pycache__").exists()
 
 

@@ -7,7 +7,6 @@ from unittest.mock import Mock
 import numpy as np
 import pandas as pd
 import pytest
-from packaging.version import Version
 
 from metisfl.federation.terms import required_capabilities, table_of
 from metisfl.proto.v1 import controller_pb2 as pb
@@ -23,7 +22,6 @@ from metisfl.wire.capabilities import DATE_PARTS, announced, refusal
 from metisfl.wire.model_files import PREPARATION_FILE
 from metisfl_analyses.runner import AnalysisRunner
 from metisfl_analyses.sums import Census
-from metisfl_cli.trial.releases import obstacles
 from metisfl_driver.local.inputs import mock
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.rules import PolicyError, PolicyRules
@@ -234,8 +232,6 @@ def test_a_wrong_declaration_is_refused(columns, table, message):
 def test_earlier_sites_are_refused_by_name_and_other_specs_are_sent_as_before():
     earlier = set(announced()) - {DATE_PARTS.number}
     assert "column 'seen' has parts" in refusal(required_capabilities(SPEC), earlier, "learner")
-    (obstacle,) = obstacles(Version("0.6.0"), SPEC, {})
-    assert "its release 0.6.0 does not compute the parts of a date" in obstacle
 
     without = federation([{"name": "seen", "type": "Date"}, "age"])
     assert refusal(required_capabilities(without.spec), earlier, "learner") is None
