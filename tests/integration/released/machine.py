@@ -15,7 +15,7 @@ from tempfile import NamedTemporaryFile
 import yaml
 from click.testing import CliRunner
 
-from metisfl.cli.main import main as command_line
+from metisfl_cli.main import main as command_line
 from tests.support import commands
 from tests.support.waiting import HANG_SECONDS, eventually
 

@@ -25,8 +25,12 @@ COMMITS = {
     "0.7.0": "4f10d112bd61d2fc4a2215aea9c2052678751c15",
     "0.8.0": "c74cf9419ee86933e1ae94e23af75841b60a75aa",
     "0.9.0": "42575f30bc613e151a2294afaa921e97eb4dde09",
+    "0.10.0": "0bb5ba5a3dff25b063ec343a73a56a25992a606b",
 }
 """The commit of each version. 0.2.0.dev was released between 0.1.0 and 0.2.0, and still calls itself 0.1.0."""
+
+LAST = list(COMMITS)[-1]
+"""The release whose programs must keep working."""
 
 METISFL = (sys.executable, "-m", "metisfl")
 ROOT = Path(__file__).parents[3]

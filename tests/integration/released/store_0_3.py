@@ -69,7 +69,7 @@ print(json.dumps({"Site": Site.model_json_schema(), "SitePolicy": PolicyFile.mod
 """
 _COMMANDS = """
 import json
-from metisfl.cli.main import main
+from metisfl_cli.main import main
 from tests.integration.released.interface import commands
 print(json.dumps(commands(main)))
 """

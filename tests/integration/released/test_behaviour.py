@@ -1,22 +1,17 @@
 """Ordinary jobs show programs the same as with the last release, and its example policies allow nothing new."""
 
 import os
-import re
-from pathlib import Path
 
 import pytest
-import yaml
 
 from tests.integration.released.behaviour.differences import differences_between
 from tests.integration.released.behaviour.observing import example_policies, observe
-from tests.integration.released.release import COMMITS
-
-LAST = list(COMMITS)[-1]
-CORRECTIONS = Path(__file__).with_name("behaviour") / "corrections.yaml"
+from tests.integration.released.intended_changes import assert_intended
+from tests.integration.released.release import LAST
 
 
 @pytest.mark.timeout(1800)
-def test_only_the_listed_corrections_differ_from_the_last_release(release_of, tmp_path):
+def test_only_the_intended_changes_differ_from_the_last_release(release_of, tmp_path):
     release, policies = release_of(LAST), example_policies(LAST)
     before = observe(tmp_path / "before", release.environment, policies)
     now = observe(tmp_path / "now", os.environ, policies)
@@ -24,12 +19,7 @@ def test_only_the_listed_corrections_differ_from_the_last_release(release_of, tm
     assert before["metisfl run federation.yaml --output trained --json"]["json"]["complete"]
     assert {"InvalidSpec", "MaxRoundsReached"} <= set(before["reasons of conditions"])
     assert "odds/score" in before["policy with only analyses, analyses with masks"]["sends"]
-
-    corrections = yaml.safe_load(CORRECTIONS.read_text()).get(LAST, [])
-    accepted = [pattern for correction in corrections for pattern in correction["lines"]]
-    found = differences_between(before, now)
-    breaks = [line for line in found if not any(re.fullmatch(pattern, line) for pattern in accepted)]
-    assert not breaks, "\n".join(breaks)
+    assert_intended(differences_between(before, now))
 
 
 def named(*names):

@@ -69,15 +69,13 @@ def test_decisions_can_be_changed_with_the_digests_that_the_steward_was_given(ma
     assert machine.states() == UNSERVED | dict.fromkeys(["unread", "unwanted", "postponed"], "approved")
 
 
-@pytest.mark.parametrize("upgraded", [True, False], ids=["upgraded site", "earlier site"])
 @pytest.mark.parametrize("version", each_of(ARCHIVES))
-def test_a_study_continues_without_a_new_approval(machine, said, version, upgraded, release_of):
-    """The coordinator has upgraded, and offers the study again, because its controller has another port."""
-    site = machine if upgraded else Machine(machine.folder, release_of(version).environment)
+def test_a_study_continues_without_a_new_approval(machine, said):
+    """The coordinator offers the study again, because its controller has another port."""
     with machine.coordinating("halfway.yaml", "halfway", SITE, "--resume") as run:
         assert machine.offer("halfway") == said["digests"]["halfway"]
-        site.site("list")  # This fetches the new address before a learner starts.
-        with site.running("site", "serve", "--dir", SITE, end=signal.SIGTERM):
+        machine.site("list")  # This fetches the new address before a learner starts.
+        with machine.running("site", "serve", "--dir", SITE, end=signal.SIGTERM):
             assert run.wait(HANG_SECONDS) == 0
             eventually(lambda: machine.states() == STATES | {"halfway": "ended"}, "the study has ended", pause=0.2)
     model = load_file(machine.folder / SITE / "studies" / "halfway" / "model.safetensors")

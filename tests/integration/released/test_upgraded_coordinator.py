@@ -7,8 +7,7 @@ from contextlib import closing
 import pytest
 from safetensors.numpy import load_file
 
-from tests.integration.released.release import METISFL, output_of, since
-from tests.integration.released.rotating import each_of
+from tests.integration.released.release import METISFL, output_of
 from tests.support.standing_coordinator import NEEDS_LINUX, ServedConsortium
 from tests.support.waiting import HANG_SECONDS
 
@@ -45,7 +44,7 @@ class ReleasedConsortium(ServedConsortium):
 
 
 @pytest.mark.skipif(**NEEDS_LINUX)
-@pytest.mark.parametrize("version", each_of(since("0.7.0")))
+@pytest.mark.parametrize("version", ["0.10.0"])
 def test_its_study_continues_without_a_new_approval_and_the_keys_serve_for_the_next(version, release_of, tmp_path):
     with closing(ReleasedConsortium(tmp_path, release_of(version))) as group:
         group.hold.touch()

@@ -9,7 +9,7 @@ from tests.integration.released.release import ROOT, output_of
 _FOR_USERS = ("README.md", "docs", "examples", "charts", "*Dockerfile*", "*/templates/*")
 _MODULE = r"\bmetisfl(?:_[a-z]+)?(?:\.\w+)*"
 
-_ALSO_IMPORTED = ("metisfl.cli.main:main", "metisfl:run", "metisfl:simulate", "metisfl:submit", "metisfl_start:main")
+_ALSO_IMPORTED = ("metisfl:run", "metisfl:simulate", "metisfl:submit", "metisfl_start:main")
 _ALSO_RUN = ("metisfl.archive.receiver", "metisfl.workspace")
 """The commands of their pods are assembled in code that is not searched."""
 

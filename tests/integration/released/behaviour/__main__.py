@@ -1,9 +1,9 @@
 """Lists how the behaviour of a later release, or of today's code, differs from that of a release since 0.7.0.
 
-    python -m tests.integration.released.behaviour 0.7.0 0.8.0
-    python -m tests.integration.released.behaviour 0.8.0
+    python -m tests.integration.released.behaviour 0.9.0 0.10.0
+    python -m tests.integration.released.behaviour 0.10.0
 
-The list includes what `corrections.yaml` accepts. The exit status is 1 unless it is empty.
+The list includes what `intended_changes.yaml` accepts. The exit status is 1 unless it is empty.
 """
 
 from __future__ import annotations

@@ -1,0 +1,8 @@
+# What programs of the last release notice on purpose. Empty this list with each release.
+#
+# `step` quotes the upgrade step from "Before you upgrade" in the newest section of CHANGELOG.md. A part is enough.
+# `lines` has the lines that test_behaviour.py or test_programs.py print for the change. `*` stands for any text.
+#
+# - step: "`model get` now writes the best version"
+#   lines:
+#     - "metisfl model get --json: .json.version was *"
