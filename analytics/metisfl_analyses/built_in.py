@@ -25,19 +25,19 @@ Counts: TypeAlias = NDArray[np.int64]
 CODES = (0, 1, 2)
 """The values that are usual in a category which is declared as a number.
 
-They are counted in the first step, so that a small count can end an analysis before any moment is summed. Sites of
-release 0.3.0 report only these counts. `metisfl.disclosure` has the rules for arbitrary values.
+They are counted in the first step, so that a small count can end an analysis before any moment is summed.
+`metisfl.disclosure` has the rules for arbitrary values.
 """
 
 MIN_SITES = "min_sites"
 """The key under which a question has the minimum number of sites that must contribute to a sum.
 
-The number is 1 without masks. The key is only present if all sites send what `metisfl.disclosure` needs. Without it,
-sites answer as in release 0.3.0.
+The number is 1 without masks. A site refuses a question without the key.
 """
 
 COUNTS_CELLS = "counts_cells"
-"""The key that marks the questions of a regression if all sites have the capability ModelCells.
+"""The key that marks the questions of a regression if all sites have the capability ModelCells, and none is an
+aggregator.
 
 Without masks, they also need UnmaskedCells. A site with a policy has them only with `regressionDetails`, and its gate
 refuses questions by this key. So without the key, a site must send no cells, deciles or Brier score, and no sums that
@@ -287,7 +287,7 @@ def without(question: Question, *names: str) -> Question:
 
 def counts_sites(question: Question) -> bool:
     """Return whether the question asks to count the sites that contribute to each sum."""
-    return MIN_SITES in question and int(question.checked(MIN_SITES, (), 1)) > 1
+    return int(question.checked(MIN_SITES, (), 1)) > 1
 
 
 def presence(question: Question, **counts: Any) -> dict[str, Any]:

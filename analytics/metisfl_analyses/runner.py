@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
-from metisfl.api.analyses import AnalysisResult, Problem, ProblemReason, RegressionResult
+from metisfl.api.analyses import AnalysisResult, RegressionResult
 from metisfl.disclosure import sites
 from metisfl.extensions.analysis import AnalysisError, Question, Rows
 from metisfl.spec.analyses import AnalysisSpec
@@ -23,7 +23,7 @@ from metisfl_analyses.regression.pooled_curve import CURVE, CoxWithPooledCurve, 
 from metisfl_analyses.regression.site_estimates import with_site_names
 from metisfl_analyses.sums import Step
 
-__all__ = ["MIN_SITES", "AnalysisRunner", "covering_curves", "small_differences", "with_site_names"]
+__all__ = ["AnalysisRunner", "covering_curves", "small_differences", "with_site_names"]
 
 
 class AnalysisRunner:
@@ -38,14 +38,10 @@ class AnalysisRunner:
         table: TableSpec,
         *,
         masked: bool,
-        min_sites: int | None = 1,
+        min_sites: int = 1,
         study: Sequence[AnalysisSpec] = (),
     ) -> None:
-        """Build the analysis.
-
-        `min_sites` is minContributors, or 1 without masks. It is None if a site is too old to send what the disclosure
-        rules need.
-        """
+        """Build the analysis. `min_sites` is minContributors, or 1 without masks."""
         self._name = entry.name
         self._masked = masked
         self._min_sites = min_sites
@@ -64,15 +60,15 @@ class AnalysisRunner:
     ) -> Step:
         """Return the first step, given the `results` of the earlier analyses.
 
-        `pools_curves` says whether all sites have the capability PooledCurves. For `counts_cells`, see COUNTS_CELLS.
-        `learners` names the sites if all have the capability ModelReports.
+        `pools_curves` says whether a Cox model is tested along the survival curve of all sites. `learners` names the
+        sites whose own estimates may be asked for. An aggregator rules out both. For `counts_cells`, see COUNTS_CELLS.
         """
         analysis = self._analysis
         with _as_analysis_error("first()"):
             question = analysis.first_after(results or {}) if isinstance(analysis, BuiltIn) else analysis.first()
         if not isinstance(question, Question):
             raise AnalysisError(f"first() must return a Question, and returned {type(question).__name__}")
-        if isinstance(self._analysis, BuiltIn) and self._min_sites is not None:
+        if isinstance(analysis, BuiltIn):
             question = question.replace(**{MIN_SITES: self._min_sites})
             if counts_cells and analysis.spec.is_regression:
                 question = question.replace(**{COUNTS_CELLS: 1})
@@ -91,21 +87,8 @@ class AnalysisRunner:
                 result = document_of(question_or_result)
                 if isinstance(result, RegressionResult) and not step.counts_cells:
                     result = with_missing_details(result, self._analysis.spec, masked=self._masked)
-                problems = [*self._unchecked_disclosure_problems(step), *result.problems]
-                return result.model_copy(update={"problems": problems})
+                return result
         return self._step(step.step + 1, question_or_result)
-
-    def _unchecked_disclosure_problems(self, step: Step) -> Iterator[Problem]:
-        """Yield a problem if disclosure rules apply, but a site was too old to send what they need."""
-        analysis = self._analysis
-        has_rules = isinstance(analysis, BuiltIn) and (analysis.masked or analysis.table.min_count > 1)
-        if has_rules and MIN_SITES not in step.arrays:
-            message = (
-                "a site had release 0.3.0 when the study began, so nothing has checked whether a few rows or a few "
-                "sites dominate a value of this result; review it before you pass it on, or upgrade all sites and run "
-                "a new study"
-            )
-            yield Problem(reason=ProblemReason.DISCLOSURE_NOT_CHECKED, message=message)
 
     def _step(self, number: int, question: Question) -> Step:
         """Return the step for a question. The shapes of its answer are taken from a contribution without rows."""

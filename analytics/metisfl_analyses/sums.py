@@ -5,7 +5,7 @@ The wide numbers of every answer begin with three of its own:
 1. The sum of all its counts. Counts wrap around at 2³², and this does not, so an overflow is noticed.
 2. The number of the site's rows. Its total must stay the same in all steps.
 3. The number of rows that the analysis uses, which the gate of a site compares with its policy. In the census, it is
-   the site's rows plus 1 if the site sends what `metisfl.disclosure` needs. Sites of release 0.3.0 add nothing.
+   the site's rows plus 1, without which a controller of release 0.10.0 would not apply `metisfl.disclosure`.
 """
 
 from __future__ import annotations
@@ -174,19 +174,10 @@ class CensusOf:
         return _summands(Sizes.of(answer), (), counts)
 
     @staticmethod
-    def knows_rules(total: Summands, sites: int) -> bool:
-        """Return whether all `sites` behind this total can send what the rules in `metisfl.disclosure` need."""
-        sizes = Sizes.of(total)
-        return sizes.used - sizes.rows == sites
-
-    @classmethod
-    def of_group(cls, total: Summands, learners: int) -> Summands:
-        """Return a group's total as its aggregator sends it.
-
-        It claims to support the disclosure rules only if all of the group's `learners` do.
-        """
+    def of_group(total: Summands) -> Summands:
+        """Return a group's total with the sizes of a single site, as its aggregator sends them."""
         rows = Sizes.of(total).rows
-        return _summands(Sizes(rows, rows + cls.knows_rules(total, learners)), (), total.counts)
+        return _summands(Sizes(rows, rows + 1), (), total.counts)
 
     def as_one_site(self, total: Summands) -> Summands:
         """Convert the total of a group into the answer of its aggregator, in which the whole group counts as one
@@ -387,6 +378,10 @@ class Step(_Model):
     def counts_cells(self) -> bool:
         """Whether the question has the key COUNTS_CELLS."""
         return COUNTS_CELLS in self.arrays
+
+    def lacks_rules(self, entry: AnalysisSpec) -> bool:
+        """Return whether this step of `entry` is that of a built-in analysis, but lacks the key MIN_SITES."""
+        return entry.entrypoint is None and MIN_SITES not in self.arrays
 
     @property
     def shape(self) -> Shape:

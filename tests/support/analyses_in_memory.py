@@ -41,10 +41,10 @@ def analysis_of(frame, min_count=11, masked=True, propensity=None, curves=None, 
     return build_analysis(AnalysisSpec(name="it", **entry), table_of(frame, min_count), masked=masked, study=study)
 
 
-def run(frame, min_count=11, masked=True, restarts=False, log=None, min_sites=1, consenting=(), earlier=False, **entry):
+def run(frame, min_count=11, masked=True, restarts=False, log=None, min_sites=1, consenting=(), details=True, **entry):
     """The column `site` divides the rows. `restarts`: all objects and caches are new in each step. `log`: a list that
-    gets each question with its totals. `min_sites`: as in `AnalysisRunner`. `consenting`: indices of sites. `earlier`:
-    the sites lack the capabilities ModelReports and ModelCells."""
+    gets each question with its totals. `min_sites`: as in `AnalysisRunner`. `consenting`: indices of sites. Without
+    `details`, the questions are those of a study with an aggregator."""
     analysis = analysis_of(frame, min_count, masked, **entry)
     parts = [part for _, part in frame.groupby("site")] if "site" in frame else [frame]
     sites = [rows_of(part, analysis.columns) for part in parts]
@@ -56,11 +56,11 @@ def run(frame, min_count=11, masked=True, restarts=False, log=None, min_sites=1,
         question = analysis.first_after({"propensity": fitted})
     if curves := entry.get("curves"):
         question = analysis.first_after({"curves": run(frame, min_count, masked, min_sites=min_sites, **curves)})
-    question = question.replace(**{} if min_sites is None else {MIN_SITES: min_sites})
-    if min_sites is not None and not earlier:
+    question = question.replace(**{MIN_SITES: min_sites})
+    if details:
         question = question.replace(**{COUNTS_CELLS: 1})
     learners = [f"site-{index}" for index in range(len(sites))]
-    if entry.get("heterogeneity") and not earlier:
+    if entry.get("heterogeneity") and details:
         question = question.replace(**{KEYS: list(map(key_of, learners))})
     while isinstance(question, Question):
         if restarts:

@@ -11,7 +11,6 @@ from metisfl.disclosure import values as rules
 from metisfl.disclosure.sites import varies
 from metisfl.extensions.analysis import Arrays, Question, Rows, refuse_small
 from metisfl_analyses.built_in import (
-    MIN_SITES,
     BuiltIn,
     Counts,
     DisclosureRules,
@@ -88,12 +87,12 @@ class DescriptiveAdmission(DisclosureRules):
         numbers_at_few_sites = np.array(
             [self.sums.by_column(at_few_sites)[column.name][:, 0] for column in self.sums.numbers]
         ).reshape(shape)
-        has_rules = self.min_count > 1 or question.get(MIN_SITES, 1) > 1
+        has_rules = self.min_count > 1 or counts_sites(question)
         return {
             "few": at_few_sites,
             "few_groups": np.broadcast_to(self.analysis.of_few_sites(question, totals, "groups"), group_count),
             "verdicts": np.where(numbers_at_few_sites, FEW_SITES, SHOWN).astype(np.int8),
-            "suspects": (totals.get("suspects", np.zeros(shape)) > 0) & has_rules,
+            "suspects": (totals["suspects"] > 0) & has_rules,
         }
 
     def wanted(self, question: Question, counts: Mapping[str, Counts]) -> Mask:

@@ -43,10 +43,8 @@ class Table(BuiltIn):
     def contribute(self, rows: Rows, question: Question) -> Mapping[str, ArrayLike]:
         counts = self.sums.counts(rows)
         match self._stage(question):
-            case Counting(with_survey):
-                if with_survey:
-                    return counts | self._admission.survey(rows, question)
-                return counts
+            case Counting():
+                return counts | self._admission.survey(rows, question)
             case Ranking() as stage:
                 return counts | self._admission.fine_histograms(rows, question, stage)
             case Summing() as stage:
@@ -77,10 +75,7 @@ class Table(BuiltIn):
         return self._admission.review(question, moments) or self._results.result(question, totals, moments)
 
     def _surveyed(self, question: Question, totals: Arrays) -> Question:
-        """Return the question with the verdicts of the first total, adding them if it has none.
-
-        This is checked at every stage, because a question that release 0.3.0 has stored never has them.
-        """
+        """Return the question with the verdicts of the first total, adding them if it has none."""
         if "verdicts" in question:
             return question
         return question.replace(**self._admission.surveyed(question, totals))

@@ -1,4 +1,4 @@
-"""The stages of a baseline table, decoded from its questions. Sites of earlier releases read the same keys."""
+"""The stages of a baseline table, decoded from its questions. The keys are part of the protocol."""
 
 from __future__ import annotations
 
@@ -8,10 +8,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.extensions.analysis import Question
-from metisfl_analyses.built_in import (
-    MIN_SITES,
-    Floats,
-)
+from metisfl_analyses.built_in import Floats
 
 # The bounds within which a site accepts the numbers of a question.
 _LARGEST_VALUE = 1e21
@@ -21,12 +18,7 @@ _SMALLEST_SCALE = 1e-40
 
 @dataclass(frozen=True)
 class Counting:
-    """The stage in which sites send counts.
-
-    With `with_survey`, they add the flags for the disclosure rules, which sites of release 0.3.0 cannot.
-    """
-
-    with_survey: bool
+    """The stage in which sites send counts, and the flags for the disclosure rules."""
 
 
 @dataclass(frozen=True)
@@ -73,7 +65,7 @@ def stage_of(
         )
 
     if "wanted" not in question:
-        return Counting(with_survey=MIN_SITES in question)
+        return Counting()
 
     shape = (numeric, groups)
     if "scales" in question:

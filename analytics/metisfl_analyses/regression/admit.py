@@ -173,12 +173,12 @@ class RegressionAdmission(DisclosureRules):
         rows = {column.name: counts for column, counts in self.description.counts_of_levels(totals)}
         return all(rows[name][~withheld].any() for name, withheld in coding.withheld.items())
 
-    def coding(self, question: Question, totals: Arrays, withheld: Mapping[str, NDArray[np.bool_]]) -> Coding:
+    def coding(self, totals: Arrays, withheld: Mapping[str, NDArray[np.bool_]]) -> Coding:
         """Return the coding of the model's columns, which marks their values as common, absent or rare.
 
-        A rare value can stay in the model, with its coefficient hidden, if all sites can take part in the design review
-        and its column is in no interaction or spline. Any other rare value is reported by `obstacle`, and prevents the
-        fit, unless it is among the `withheld` subgroups.
+        A rare value can stay in the model, with its coefficient hidden, if its column is in no interaction or spline.
+        Any other rare value is reported by `obstacle`, and prevents the fit, unless it is among the `withheld`
+        subgroups.
         """
         design = self.model.design
         compound_columns = {name for term in design.terms if term.entry for name in design.columns_of(term)}
@@ -192,8 +192,7 @@ class RegressionAdmission(DisclosureRules):
                 continue
 
             if RARE in value_states:
-                sites_can_review = MIN_SITES in question
-                needs_coding = sites_can_review and column.name not in compound_columns
+                needs_coding = column.name not in compound_columns
                 if column.is_number:
                     needs_coding &= self._is_nearly_one_code(rows, totals)
             elif column.is_number:
@@ -221,8 +220,8 @@ class RegressionAdmission(DisclosureRules):
         return None
 
     def start_of_review(self, question: Question) -> Mapping[str, int]:
-        """Return the arrays that start the design review, or none if no rule needs it or a site cannot answer it."""
-        if MIN_SITES in question and (counts_sites(question) or self.min_count > 1):
+        """Return the arrays that start the design review, or none if no rule needs it."""
+        if counts_sites(question) or self.min_count > 1:
             return design_review.START
         return {}
 

@@ -102,7 +102,7 @@ class Regression(BuiltIn):
     def _admit(self, question: Question, totals: Arrays) -> Question | RegressionResult:
         """Return the first question of the review or the fit, or an empty result if no model may be fitted."""
         withheld = self._subgroups.withheld(totals) if self._subgroups else {}
-        coding = self._admission.coding(question, totals, withheld)
+        coding = self._admission.coding(totals, withheld)
         if problem := self._admission.obstacle(question, totals, coding):
             return self._results.result(totals, [problem])
         if problem := self._admission.outcomes_of_few_sites(question, totals):

@@ -1,8 +1,8 @@
 """How a model treats the values of its columns that are absent or rare. Pure.
 
-Sites always send the sums of the declared design, so those of earlier releases take part unchanged. The controller
-leaves the terms of absent values out of the fit, and takes the first common value of a category as its reference. A
-rare value stays in the fit, so the other estimates are those of the pooled rows, but its coefficient is hidden.
+Sites always send the sums of the declared design. The controller leaves the terms of absent values out of the fit, and
+takes the first common value of a category as its reference. A rare value stays in the fit, so the other estimates are
+those of the pooled rows, but its coefficient is hidden.
 """
 
 from __future__ import annotations

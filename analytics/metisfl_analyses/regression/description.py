@@ -98,7 +98,7 @@ class Description:
         return {} if self.model.has_events else {"outcome": rough_scale(int(totals["rows"]), totals["moments"][-1])}
 
     def _further_description(self, rows: Rows) -> dict[str, ArrayLike]:
-        """Return the sums for interactions, splines, persons and weights. Other models answer as in release 0.3.0."""
+        """Return the sums for interactions, splines, persons and weights, if the model has any."""
         sums: dict[str, ArrayLike] = {}
         outcome = self.model.outcome(rows)
         persons = self.model.persons(rows)

@@ -9,7 +9,7 @@ from metisfl.spec.analyses import AnalysisSpec
 def requirement(*, masked: bool | None = None) -> str:
     """Return what the sites need to send the details. `masked` is None if it is not known whether a study has masks."""
     value = {True: "Masked", False: "Always", None: "Always (or Masked, in a study with masks)"}[masked]
-    return f"regressionDetails: {value} in each site's policy, sites of a release after 0.8.0, and no aggregator"
+    return f"regressionDetails: {value} in each site's policy, and no aggregator"
 
 
 def with_missing_details(result: RegressionResult, spec: AnalysisSpec, *, masked: bool) -> RegressionResult:

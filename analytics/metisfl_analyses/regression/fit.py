@@ -100,6 +100,7 @@ class Fitter:
         while True:
             stage = self.model.stage(question)
             assert isinstance(stage, Fitting)
+            stage = replace(stage, is_alone=True)
             totals = _as_totals(self.contribute(rows, stage))
             progress = self.advance(stage, totals)
             if not isinstance(progress, Question):

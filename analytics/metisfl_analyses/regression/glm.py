@@ -108,9 +108,6 @@ class Glm(RegressionModel):
     def is_binary(self, totals: Arrays) -> bool:
         if self.both_outcomes or not self.reader.declared[named(self.spec.outcome)].is_number:
             return True
-        if "other_outcomes" not in totals and "saturated" in totals:
-            # Sites of release 0.3.0 tell it only in this way: an outcome of 1 adds exactly -1, and a larger one less.
-            return bool(totals["saturated"] == -totals["events"])
         return super().is_binary(totals)
 
     def outcome(self, rows: Rows) -> Floats:
@@ -214,8 +211,7 @@ class Glm(RegressionModel):
         sums |= {"likelihood": likelihood, "score": score, "information": triangle(information)}
         if self.family is Family.POISSON:
             sums |= {"pearson": pearson, "saturated": prepared.saturated}
-            if stage.has_new_sums:
-                sums["rate"] = np.array([outcome.sum(), prepared.exposure])
+            sums["rate"] = np.array([outcome.sum(), prepared.exposure])
         if self.wants_meat(stage):
             sums["meat"] = triangle(meat_of(design * residuals, prepared.persons))
         return sums

@@ -28,7 +28,7 @@ from metisfl_analyses.regression.fit import OwnFit
 from metisfl_analyses.regression.intervals import interval_fields
 
 _SITES, _MOMENTS, _RANDOM, _RESIDUALS = range(4)
-"""The stages. `_RESIDUALS` comes second, but has the last number, as sites of release 0.6.0 know only the others."""
+"""The stages. Their numbers are part of the protocol. `_RESIDUALS` comes second, although it has the last number."""
 
 _ENOUGH_FREEDOM = 100
 """The residual degrees of freedom from which a site's own variance counts as known.
@@ -160,8 +160,7 @@ def _problems(question: Question, totals: Arrays, terms: list[Term], few: NDArra
     if names:
         message = (
             f"the heterogeneity of {listed(names)} leaves out sites without an estimate of their own, and needs two "
-            "that have one; such a site has too few rows, a constant term, or only one outcome; a site of release "
-            "0.4.0 is also left out for few events, which tends to make the effect and I² too small"
+            "that have one; such a site has too few rows, a constant term, or only one outcome"
         )
         yield Problem(reason=ProblemReason.SITES_WITHOUT_ESTIMATE, message=message, terms=names)
 
@@ -175,8 +174,7 @@ def _small_site_problems(question: Question, totals: Arrays, result: RegressionR
     if lacks_common_variance and totals["rows"] < _ENOUGH_FREEDOM * totals["sites_with_rows"]:
         message = (
             "the sites are too small to estimate their own residual variances, so I² and τ² tend to be too large, and "
-            "the p-values of heterogeneity too small; a common variance needs sites of release 0.7.0 or later, and no "
-            "aggregators"
+            "the p-values of heterogeneity too small; a common variance needs a study without aggregators"
         )
         yield Problem(reason=ProblemReason.SMALL_SAMPLE, message=message)
     if totals["small_sites"]:
@@ -189,4 +187,4 @@ def _small_site_problems(question: Question, totals: Arrays, result: RegressionR
 
 def _least(question: Question) -> int:
     """Return the number of sites that must have an estimate of a term before their estimates are compared."""
-    return max(int(question.get(MIN_SITES, 1)), LEAST_SITES)
+    return max(int(question[MIN_SITES]), LEAST_SITES)

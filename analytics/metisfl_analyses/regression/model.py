@@ -139,10 +139,8 @@ class RegressionModel(ABC):
         return self.errors is not Errors.MODEL and stage.is_final
 
     def has_diagnostics(self, stage: Fitting) -> bool:
-        """Return whether an answer at this stage includes the sums for diagnostics, which sites of release 0.3.0
-        cannot send.
-        """
-        return stage.is_final and stage.has_new_sums
+        """Return whether an answer at this stage includes the sums for diagnostics."""
+        return stage.is_final and not stage.is_alone
 
     @property
     def is_small_enough_to_diagnose(self) -> bool:

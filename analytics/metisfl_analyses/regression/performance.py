@@ -28,7 +28,7 @@ def risks_of(log_odds: Floats) -> Floats:
 
 
 def contribute(analysis: BuiltIn, outcome: Floats, log_odds: Floats, question: Question) -> dict[str, ArrayLike]:
-    """Return a site's sums. Unless all sites can search for the deciles, these are the sums of release 0.7.0."""
+    """Return a site's sums. Unless all sites may search for the deciles, a histogram approximates them."""
     events = outcome.astype(np.int64)
     risks = risks_of(log_odds)
     sums: dict[str, ArrayLike] = {"auc": roc.histograms_of(events, log_odds).astype(np.int64)}

@@ -85,7 +85,7 @@ class RegressionResultBuilder(DisclosureRules):
         is_finite = not (fit.unbounded & ~stage.coding.hidden).any()
         if is_finite and self.model.both_outcomes and any(term.estimate is None for term in terms):
             fields["predictor"] = np.linalg.solve(stage.coding.change, estimates.beta).tolist()
-        if is_finite and isinstance(self.model, Hazards) and stage.has_new_sums:
+        if is_finite and isinstance(self.model, Hazards):
             fields["proportional_hazards"], test_problems = self._shown_tests(stage.coding, totals, estimates.tests)
             problems += test_problems
         if self.spec.subgroups is not None:
@@ -196,9 +196,7 @@ class RegressionResultBuilder(DisclosureRules):
         return [] if design.interactions else design.plain
 
     def _counts_by_value(self, rows: Rows, stage: Fitting) -> dict[str, ArrayLike]:
-        """Return a site's counts for each value of the columns. Sites of release 0.3.0 do not send these."""
-        if not stage.has_new_sums:
-            return {}
+        """Return a site's counts for each value of the columns."""
         if "by_value" not in rows.cache:
             rows.cache["by_value"] = self._count_values(rows, stage.scaling)
         counts = rows.cache["by_value"]

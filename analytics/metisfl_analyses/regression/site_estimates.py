@@ -50,7 +50,7 @@ def request(question: Question, totals: Arrays, compared: NDArray[np.bool_], lea
     most = np.where(offers == totals["estimates"], offers, totals["estimates"] - least)
     if COUNTS_CELLS in question:
         requested = compared & offered & (offered.cumsum(axis=0) <= most)
-    else:  # Sites of release 0.7.0 can only be asked all together.
+    else:  # The question then has one flag for each term, which asks all sites together.
         requested = compared & (offers > 0) & (offers <= most)
     return {_REQUESTED: requested} if requested.any() else {}
 

@@ -1,4 +1,4 @@
-"""The stages of a regression, decoded from its questions. Sites of earlier releases read the same keys."""
+"""The stages of a regression, decoded from its questions. The keys are part of the protocol."""
 
 from __future__ import annotations
 
@@ -8,10 +8,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from metisfl.extensions.analysis import Question
-from metisfl_analyses.built_in import (
-    MIN_SITES,
-    Floats,
-)
+from metisfl_analyses.built_in import Floats
 from metisfl_analyses.regression.coding import Coding
 from metisfl_analyses.regression.design import Design
 
@@ -61,11 +58,11 @@ class Fitting:
     is_final: bool
     """Whether the fit has converged, so that sites add what robust errors and diagnostics need."""
 
-    has_new_sums: bool
-    """Whether all sites can send diagnostics and the counts of values, which those of release 0.3.0 cannot."""
-
     is_only_pooled: bool
     compares_sites: bool
+    is_alone: bool = False
+    """Whether a site fits the model to its own rows, which needs no diagnostics."""
+
     pooled_curve: Callable[[Floats], Floats] | None = None
     """The survival of all sites at given times. Only `pooled_curve` sets it, because a site must check it."""
 
@@ -87,7 +84,6 @@ def stage_of(
         coding,
         beta=question.checked("beta", (hidden_coefficients + terms,)).astype(np.float64),
         is_final="final" in question,
-        has_new_sums=MIN_SITES in question,
         is_only_pooled=ONLY_POOLED in question,
         compares_sites="heterogeneity" in question,
     )

@@ -29,7 +29,6 @@ from metisfl_analyses.trees import bins, grid_search
 from metisfl_analyses.trees.fit import Booster
 from metisfl_analyses.trees.forest import Forest, SplitRule
 from metisfl_analyses.trees.histograms import FINEST_UNIT
-from metisfl_analyses.trees.stages import Binning
 
 
 class TreesAdmission(DisclosureRules):
@@ -100,12 +99,12 @@ class TreesAdmission(DisclosureRules):
             return 0.0, 1.0
         return rough_scale(int(counts[0]), moments)
 
-    def choose_cuts(self, question: Question, stage: Binning, totals: Arrays) -> Question | Problem:
+    def choose_cuts(self, question: Question, totals: Arrays) -> Question | Problem:
         """Advance the search for each feature's cuts, and return the next question or why no trees may be grown.
 
         Once the cuts are chosen, the question is that for the root of the first tree.
         """
-        if stage.with_outcome and (problem := self.shows_outcomes(question, totals)):
+        if problem := self.shows_outcomes(question, totals):
             return problem
 
         question = grid_search.advance(question, totals["cells"], self.booster.most_cuts, self.min_count)

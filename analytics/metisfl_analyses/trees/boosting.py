@@ -41,24 +41,21 @@ class BoostedTrees(BuiltIn):
         match stage_of(question, self.spec.depth):
             case DescribingFeatures():
                 return self._booster.counts(rows) | self._booster.describe(rows)
-            case Binning(with_outcome):
-                sums = self._booster.fine_histograms(rows, question)
-                if with_outcome:
-                    return sums | self._admission.spread(rows, question)
-                return sums
+            case Binning():
+                return self._booster.fine_histograms(rows, question) | self._admission.spread(rows, question)
             case CheckingCuts():
                 return self._admission.sides(rows, question)
             case Growing() as stage:
                 return self._booster.histograms(rows, question, stage)
-            case Evaluating() as stage:
-                return self._booster.evaluate(rows, question, stage)
+            case Evaluating():
+                return self._booster.evaluate(rows, question)
 
     def step(self, question: Question, totals: Arrays) -> Question | TreesResult:
         match stage_of(question, self.spec.depth):
             case DescribingFeatures():
                 progress = self._admission.begin(question, totals)
-            case Binning() as stage:
-                progress = self._admission.choose_cuts(question, stage, totals)
+            case Binning():
+                progress = self._admission.choose_cuts(question, totals)
             case CheckingCuts():
                 progress = self._admission.with_cuts_of_many_sites(question, totals)
             case Growing() as stage:

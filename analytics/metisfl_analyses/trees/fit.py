@@ -14,7 +14,6 @@ from metisfl.extensions.analysis import AnalysisError, Arrays, Question, Rows
 from metisfl.metrics import roc
 from metisfl.spec.analyses import Family, tree_bins
 from metisfl_analyses.built_in import (
-    MIN_SITES,
     Floats,
     RowReader,
     code_counts,
@@ -26,7 +25,7 @@ from metisfl_analyses.built_in import (
 from metisfl_analyses.trees import bins
 from metisfl_analyses.trees.forest import Forest, SplitRule
 from metisfl_analyses.trees.histograms import FINEST_UNIT, Descent, TreeLoss
-from metisfl_analyses.trees.stages import HALVES, Evaluating, Growing
+from metisfl_analyses.trees.stages import HALVES, Growing
 
 _SETTING = ("grids", "cuts", "logistic", "outcome", "rounding")
 """The arrays of a question that stay the same while trees grow."""
@@ -79,13 +78,13 @@ class Booster:
         nodes = forest.smaller_siblings(stage.level) if stage.only_halves else forest.open_nodes(stage.level)
         return loss.to_counts(descent.histograms(forest, stage.level, nodes, loss, targets))
 
-    def evaluate(self, rows: Rows, question: Question, stage: Evaluating) -> dict[str, ArrayLike]:
+    def evaluate(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
         """Return a site's sums for the metrics of the held-out rows."""
         forest = self.forest(question)
         loss = _loss(question)
         descent, targets = self._descent(rows, question, held_out=True)
         metrics = _metric_sums(descent.scores(forest), targets, loss.is_logistic)
-        if stage.with_outcome and not loss.is_logistic:
+        if not loss.is_logistic:
             metrics["outcomes"] = rules.histogram(targets)
         return self.counts(rows) | metrics | presence(question, held_out=len(targets))
 
@@ -107,9 +106,7 @@ class Booster:
         forest.grow(level, histograms, float(self.spec.learning_rate or 0.3), rule)
         if level + 1 < self.spec.depth and len(forest.open_nodes(level + 1)):
             self._parent_histograms = histograms
-            # Sites of release 0.3.0 always answer for all open nodes.
-            halves = {HALVES: True} if MIN_SITES in question else {}
-            return question.replace(level=level + 1, **forest.arrays, **halves)
+            return question.replace(level=level + 1, **forest.arrays, **{HALVES: True})
         if len(forest) < self.trees:
             return question.replace(level=0, **forest.followed_by(Forest.empty(self.spec.depth)).arrays)
         return question.replace(level=self.spec.depth, **forest.arrays)

@@ -1,7 +1,7 @@
 """Repeats the fine histogram with narrower grids, until extreme values no longer decide the bins of any feature.
 
-A feature keeps the grid that gives it the most cuts without losing its tails. Sites only see other `grids`, so those of
-release 0.3.0 take part. The other arrays of the question are the state of the search, and have no counts.
+A feature keeps the grid that gives it the most cuts without losing its tails. Sites only read `grids`. The other
+arrays of the question are the state of the search, and have no counts.
 """
 
 from __future__ import annotations

@@ -1,13 +1,10 @@
-"""The stages of boosted trees, decoded from their questions. Sites of earlier releases read the same keys."""
+"""The stages of boosted trees, decoded from their questions. The keys are part of the protocol."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
 from metisfl.extensions.analysis import Question
-from metisfl_analyses.built_in import (
-    MIN_SITES,
-)
 
 HALVES = "halves"
 """The key of a question that asks for the histograms of only one of each two siblings.
@@ -23,12 +20,7 @@ class DescribingFeatures:
 
 @dataclass(frozen=True)
 class Binning:
-    """The stage in which sites send a fine histogram of each feature.
-
-    With `with_outcome`, they add one of the outcome, which sites of release 0.3.0 cannot.
-    """
-
-    with_outcome: bool
+    """The stage in which sites send a fine histogram of each feature, and one of the outcome."""
 
 
 @dataclass(frozen=True)
@@ -46,12 +38,7 @@ class Growing:
 
 @dataclass(frozen=True)
 class Evaluating:
-    """The stage in which sites send the sums for the metrics of their held-out rows.
-
-    `with_outcome` is as in `Binning`.
-    """
-
-    with_outcome: bool
+    """The stage in which sites send the sums for the metrics of their held-out rows."""
 
 
 def stage_of(question: Question, depth: int) -> DescribingFeatures | Binning | CheckingCuts | Growing | Evaluating:
@@ -61,8 +48,8 @@ def stage_of(question: Question, depth: int) -> DescribingFeatures | Binning | C
     if "sides" in question:
         return CheckingCuts()
     if "cuts" not in question:
-        return Binning(with_outcome=MIN_SITES in question)
+        return Binning()
     level = int(question.checked("level", (), 0, depth))
     if level == depth:
-        return Evaluating(with_outcome=MIN_SITES in question)
+        return Evaluating()
     return Growing(level, only_halves=level > 0 and HALVES in question)

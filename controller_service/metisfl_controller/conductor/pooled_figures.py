@@ -82,7 +82,7 @@ def _without_small_cells(
     matrices: list[ConfusionMatrix], min_count: int
 ) -> tuple[list[ConfusionMatrix], list[PartialConfusionMatrix]]:
     """Divide the matrices into whole ones and those with hidden cells. The document has separate fields for them,
-    because clients of earlier releases require a number in each cell."""
+    because clients may require a number in each cell of a whole one."""
     whole = []
     partial = []
     for matrix in matrices:
@@ -132,7 +132,7 @@ def threshold_metrics(histograms: Sums, min_count: int) -> Iterator[ThresholdMet
 
 def _calibration_curves(versions: VersionTotals, committed: CommittedState, min_count: int) -> list[CalibrationCurve]:
     """Return a calibration curve for each source of metrics and each label that has examples."""
-    # Learners of release 0.3.0 merge bins without a warning, and a site's policy may have its own minCount.
+    # A site's policy may have its own minCount, of which only the warning tells.
     merged = min_count > 1 or any(warning.reason == WarningReason.CALIBRATION_MERGED for warning in committed.warnings)
 
     curves = []

@@ -28,9 +28,6 @@ class SplitTable:
         self._database.execute("INSERT OR IGNORE INTO splits VALUES (?, ?)", (EVERYONE, EVERYONE in learners))
         return learners
 
-    def add(self, learner: str) -> None:
-        self._database.execute("INSERT OR REPLACE INTO splits VALUES (?, 1)", (learner,))
-
 
 def began_by_position(history: Path) -> bool:
     """Return whether an earlier release, which held out rows by position, has begun this run.

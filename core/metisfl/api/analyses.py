@@ -62,8 +62,8 @@ class ProblemReason(StrEnum):
     """The study uses masks, and a group, a value or a combination of a model's columns occurs at fewer than
     minContributors sites. The problem also says why the estimates of sites with showOwnSums are not shown."""
     DISCLOSURE_NOT_CHECKED = "DisclosureNotChecked"
-    """A site, or the controller that began the study, had release 0.3.0, so only the rules of that release apply.
-    A Custom analysis with masks has this problem if a column has only one value at some site."""
+    """A Custom analysis uses masks, and a column has only one value at some site. A stored result also has this problem
+    if a site or the controller had release 0.3.0, so that only the rules of that release were applied."""
     COLLINEAR = "Collinear"
     """A term is constant, or is a linear combination of earlier terms, and so has no estimate. For Cox, this is also
     checked within the sites. If only some values of a categorical column are collinear, the terms that cannot be
@@ -98,7 +98,7 @@ class ProblemReason(StrEnum):
     """Clustered standard errors are based on fewer than 30 effective persons, or on fewer than 15 in a group. For
     heterogeneity with robust or clustered errors, these limits apply to each site. The problem also occurs if the site
     intercepts of a logistic model are based on fewer than 20 rows each. It occurs for the heterogeneity of a linear
-    model if the sites have fewer than 100 rows on average, and one is an aggregator or has a release before 0.7.0."""
+    model if the sites have fewer than 100 rows on average, and one is an aggregator."""
     NOT_PROPORTIONAL = "NotProportional"
     """The hazards do not seem to be proportional. Either the joint test of all k terms has p below 0.01, or the test of
     a single term has p below 0.01 / k."""

@@ -25,7 +25,7 @@ OWN_ESTIMATES = f"{OWN_PREFIX}estimates"
 """The part with the estimates and standard errors that a result shows by site. Its shape is (sites, 2, terms)."""
 
 KEYS = "site_keys"
-"""The array of a question that has `key_of` each site. It is only sent if all have the capability ModelReports."""
+"""The array of a question that has `key_of` each site. It is not sent if one of them is an aggregator."""
 
 _NOTHING = 1e-6
 """The largest mean square that counts as zero.

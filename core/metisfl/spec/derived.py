@@ -90,7 +90,7 @@ class Recipe(SpecModel):
 
     @property
     def is_plain(self) -> bool:
-        """Whether the table is that of the files, as in releases before 0.4."""
+        """Whether the table is that of the files: no rows are chosen, and no column is derived, hidden or optional."""
         return not self.chooses_rows and all(column.is_plain for column in self.table.columns)
 
     @cached_property

@@ -25,7 +25,7 @@ MAX_LISTED = 22_000
 MAX_LISTED_BYTES = 400_000
 MAX_TEXT = 100
 """With these limits, the declaration and a learner's counts each fit into one message. MAX_COLUMNS limits the entries
-of `columns`, and MAX_LISTED their `names`. Up to release 0.8.0, a category could have only MAX_VALUES values."""
+of `columns`, and MAX_LISTED their `names`."""
 
 MAX_BUCKETS = 262_144
 """The counts of three times so many buckets fit into one message."""
@@ -166,7 +166,7 @@ class ColumnSpec(SpecModel):
 
     @property
     def is_plain(self) -> bool:
-        """Whether releases before 0.4 can read its declaration."""
+        """Whether the column is not hidden, and declares neither `auxiliary` nor `optional`."""
         return self.auxiliary is None and self.optional is None and not self.is_hidden
 
     @property
@@ -366,7 +366,7 @@ class TableSpec(SpecModel):
         return next((column for column in self.columns if column.name == self.target), None)
 
     def for_sites(self) -> Self:
-        """Return the table without `valueLabels`. Only results need them, and sites before 0.6.0 would refuse them."""
+        """Return the table without `valueLabels`. Only results need them, so sites do not get or approve them."""
         columns = [
             column if column.value_labels is None else column.model_copy(update={"value_labels": None})
             for column in self.columns

@@ -22,7 +22,7 @@ _MOST_FACTOR = 8
 def with_scaling_of(trained: Preparation, table: TableSpec, statistics: StatisticsDocument) -> StatisticsDocument:
     """Return the statistics from which `Preparation.of` derives the scaling that a model was `trained` with.
 
-    Statistics are the form in which learners and aggregators of all releases accept a scaling.
+    Statistics are the form in which learners and aggregators accept a scaling.
     """
     if trained.rarities is not None and trained.reads_texts_like(table):
         statistics = statistics.model_copy(update={"rarities": trained.rarities})

@@ -105,7 +105,7 @@ class Presence(_Question):
     kind: Literal["Presence"] = "Presence"
 
     def shape(self, table: TableSpec) -> Shape:
-        # The first value counts the sites that can answer `ValuePresence`; those of release 0.3.0 send 0.
+        # The first value is always 1. A controller of release 0.10.0 asks `ValuePresence` only if all sites send it.
         return Shape(1, len(_with_texts(table)))
 
     def answer(self, counted: Counted) -> Summands:

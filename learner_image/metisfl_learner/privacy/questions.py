@@ -16,6 +16,7 @@ from metisfl.tables.batches import batches_of
 from metisfl.tables.private_statistics import PrivateQuestion
 from metisfl.tables.quantiles import MAX_STEPS
 from metisfl.tables.questions import Moments, Presence, Ranges, ValuePresence, read_question
+from metisfl.wire.releases import OLDEST_PEER
 from metisfl.wire.sums import Summands
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.privacy.approval import Approval
@@ -73,9 +74,8 @@ class Questions:
         if contributors is None:
             raise PolicyError(
                 "secureAggregation.minContributors",
-                "the controller has not counted the learners that have each column; it and at least "
-                f"{masks.min_contributors} learners with each column need release 0.3.0 or later. Upgrade them, or "
-                "join when the statistics are known",
+                "the controller has not counted the learners that have each column; upgrade it and all sites to "
+                f"release {OLDEST_PEER} or later, or join when the statistics are known",
             )
         rare_columns = [name for name, count in contributors.items() if count < masks.min_contributors]
         if rare_columns:

@@ -21,6 +21,7 @@ from metisfl.spec.table import TableSpec
 from metisfl.tables import flow
 from metisfl.tables.preparation import is_missing
 from metisfl.user_code.entrypoints import explain
+from metisfl.wire.releases import OLDEST_PEER
 from metisfl.wire.sums import Summands
 from metisfl_analyses.building import build_analysis
 from metisfl_analyses.sums import Census, CensusOf, Sizes, Step, read_asked
@@ -240,6 +241,11 @@ class AnalysedRows:
         """Answer one step of an analysis. The first step that is asked of an analysis selects and checks its rows."""
         if (analysis := self._analyses.get(step.analysis)) is None:
             raise AnalysisError(f"spec.analyses has no '{step.analysis}'")
+        if step.lacks_rules(analysis.spec):
+            raise AnalysisError(
+                "the controller asks without the rules on disclosure; upgrade it and all sites to release "
+                f"{OLDEST_PEER} or later, and create another federation"
+            )
 
         if self._current is None or self._current[0] != step.analysis:
             rows = self._rows(step.analysis)
@@ -278,7 +284,7 @@ class AnalysedRows:
             if not file.exists():
                 write_text(file, " ".join([*digests, _LATE] if is_late else digests))
             record = file.read_text(encoding="utf-8").split()
-            if record[:2] not in (digests, digests[:1]):  # Release 0.3.0 records only the first one.
+            if record[:2] not in (digests, digests[:1]):  # A file of release 0.3.0 has only the first one.
                 raise AnalysisError(
                     "the site's table has changed since its first answer; restore it, or create another federation"
                 )

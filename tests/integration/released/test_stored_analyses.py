@@ -78,7 +78,7 @@ def test_an_archive_has_the_results_that_were_known_when_it_was_made(analyses):
 
 
 @pytest.mark.parametrize("analyses", each_of(ARCHIVES), indirect=True)
-def test_the_commands_continue_an_interrupted_analysis(analyses):
+def test_the_commands_continue_an_interrupted_analysis(analyses, request):
     """The other stored states continue in this process."""
     machine = Machine(analyses / "odds")
     with machine.coordinating("federation.yaml", "run", "c", "--resume") as run:
@@ -87,16 +87,16 @@ def test_the_commands_continue_an_interrupted_analysis(analyses):
     check_continued(
         machine.folder, loaded(machine.folder / "run/results.json"), loaded(machine.folder / "run/summary.json")
     )
-    check_first_step(machine.folder)
+    check_first_step(machine.folder, request)
 
 
 @pytest.mark.parametrize("name", [name for name in INTERRUPTED if name != "odds"])
 @pytest.mark.parametrize("analyses", each_of(ARCHIVES), indirect=True)
-async def test_an_interrupted_analysis_continues_at_its_step_and_has_the_right_result(analyses, name):
+async def test_an_interrupted_analysis_continues_at_its_step_and_has_the_right_result(analyses, name, request):
     ending = await run_trial(analyses / name, resume=True)
     assert (ending.status, ending.federation["state"]) == (0, "Complete")
     check_continued(analyses / name, ending.results, ending.federation)
-    check_first_step(analyses / name)
+    check_first_step(analyses / name, request)
 
 
 async def test_an_interrupted_analysis_continues_from_its_archive(analyses):
@@ -110,14 +110,17 @@ async def test_an_interrupted_analysis_continues_from_its_archive(analyses):
 def check_continued(folder, results, summary):
     assert "SettingsChanged" not in json.dumps(summary)
     assert RunFolder(folder / "run").changes.warnings() == []
+    assert "DisclosureNotChecked" not in json.dumps(results[folder.name])
     check_results(results, folder)
     check_trees(results, loaded(folder.parent / "complete" / "run" / "results.json"))
 
 
-def check_first_step(folder):
+def check_first_step(folder, request):
+    """A built-in analysis of 0.3.0 was stored without the rules on disclosure, and begins again."""
+    restarts = request.node.callspec.params["analyses"] == "0.3.0" and folder.name != "spread"
     before, now = loaded(folder / "entries.json"), Machine(folder).entries("c")
     assert_contains(now[: len(before)], before)
-    assert steps(now[len(before) :])[0] == (folder.name, INTERRUPTED[folder.name])
+    assert steps(now[len(before) :])[0] == (folder.name, 1 if restarts else INTERRUPTED[folder.name])
 
 
 def test_the_record_of_a_dataset_has_the_sums_that_were_asked_for(analyses):

@@ -22,12 +22,11 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.policy import PolicySpec
 from metisfl.spec import parse_federation
 from metisfl.spec.studies import ENTRYPOINT
-from metisfl_analyses.sums import CensusOf
+from metisfl_analyses.runner import AnalysisRunner
 from metisfl_cli.main import main
 from metisfl_controller.conductor.tables.sums.attempt import MaskedAttempt
 from metisfl_controller.conductor.tables.sums.streams import SumStreams
 from metisfl_learner.aggregator.learner import Aggregator
-from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.masking import Masks
 from metisfl_learner.privacy.rules import PolicyError, PolicyRules
@@ -171,7 +170,7 @@ async def test_termination_limits_the_wait_for_a_site_and_not_an_analysis_that_h
         (lambda *_: None, [4, 4, 4]),
         (lambda *_: pb.MaskingReply(keys=pb.MaskingKeys(mask_key=b"short")), [4, 4, 4]),
     ],
-    ids=["current", "earlier", "invalid"],
+    ids=["valid", "missing", "invalid"],
 )
 async def test_a_masked_sum_prepares_the_keys_of_the_next(tmp_path, monkeypatch, round_trips, prepare, expected):
     monkeypatch.setattr(Masks, "prepare_sum", prepare)
@@ -370,17 +369,15 @@ async def test_a_custom_result_names_a_column_that_may_single_out_sites(tmp_path
     assert results["age"]["problems"] == []
 
 
-@pytest.mark.parametrize("first_site", ["objects", "consents", "is earlier"])
-async def test_a_group_of_one_site_is_only_shown_with_its_consent_or_a_warning(tmp_path, monkeypatch, first_site):
-    if first_site == "is earlier":
-        monkeypatch.setattr(CensusOf, "knows_rules", staticmethod(lambda *_: False))
+@pytest.mark.parametrize("first_site", ["objects", "consents"])
+async def test_a_group_of_one_site_is_only_shown_with_its_consent(tmp_path, first_site):
     tables = [frame(0), *(frame(number).assign(ill=0) for number in (1, 2))]
     gates = [policy(tmp_path / "gate", analyses=["Table"], showOwnSums=first_site == "consents"), None, None]
     spec = study({"name": "baseline", "type": "Table", "by": "ill", "columns": ["age"]}, **MASKS)
     async with federation_of(tmp_path, 3, spec) as (start, api):
         await asyncio.gather(*(start(number, tables[number], gate=gates[number]) for number in range(3)))
         result = (await get(api, "analyses"))["baseline"]
-    expected = {"objects": ["FewSites"], "consents": [], "is earlier": ["DisclosureNotChecked"]}[first_site]
+    expected = {"objects": ["FewSites"], "consents": []}[first_site]
     assert [problem["reason"] for problem in result["problems"]] == expected
     assert result["groups"][1]["rows"] == (None if first_site == "objects" else tables[0].ill.sum())
 
@@ -398,11 +395,26 @@ async def test_a_site_without_one_column_is_named_with_the_cause(tmp_path, spec,
     assert f"3 of 4 sites: no row of {who} can be used" in problem["message"]
 
 
-async def test_earlier_learners_and_policies_without_analyses_are_refused_by_name(tmp_path):
-    earlier = set(pb.Capability.values()) - {pb.CAPABILITY_ANALYSES}
+@pytest.mark.parametrize("entry", [{"type": "Table"}, {"type": "BoostedTrees", "outcome": "ill"}], ids=str)
+async def test_a_site_refuses_a_question_without_the_rules_on_disclosure(tmp_path, monkeypatch, entry):
+    first = AnalysisRunner.first
+
+    def without_rules(*arguments, **options):
+        step = first(*arguments, **options)
+        return step.model_copy(
+            update={"arrays": {name: step.arrays[name] for name in step.arrays.keys() - {"min_sites"}}}
+        )
+
+    monkeypatch.setattr(AnalysisRunner, "first", without_rules)
+    async with federation_of(tmp_path, 1, study(entry | {"name": "it"})) as (start, api):
+        await asyncio.gather(start(0), return_exceptions=True)
+        status = await get(api, "federation")
+    assert status["reason"] == "AnalysisFailed"
+    assert "without the rules on disclosure; upgrade it and all sites to release 0.10.0" in status["message"]
+
+
+async def test_policies_without_analyses_are_refused_by_name(tmp_path):
     async with federation_of(tmp_path, 1, study()) as (start, api):
-        with pytest.raises(FatalError, match=r"spec.analyses is set.*capability Analyses.*release 0.3.0"):
-            await start(0, capabilities=earlier)
         with pytest.raises(PolicyError, match=r"spec.analyses: .*Spread, of analysis dose, is not allowed"):
             await start(0, gate=policy(tmp_path / "refusing", minExamples=1))
         await start(0, gate=policy(tmp_path / "agreeing", analyses=[SPREAD], maxSums=3, sendStatistics=False))
@@ -488,11 +500,10 @@ async def test_the_pooled_curve_outlasts_a_restart_and_is_in_no_result(tmp_path,
     ("first_site", "scale"),
     [
         ({}, "PooledCurve"),
-        ({"capabilities": set(pb.Capability.values()) - {pb.CAPABILITY_POOLED_CURVES}}, "SiteCurves"),
         ({"framework": Aggregator.framework}, "SiteCurves"),
     ],
 )
-async def test_hazards_are_tested_along_the_pooled_curve_if_all_sites_support_it(tmp_path, first_site, scale):
+async def test_hazards_are_tested_along_the_pooled_curve_unless_a_site_is_an_aggregator(tmp_path, first_site, scale):
     async with federation_of(tmp_path, 3, survival_study()) as (start, api):
         first = start(0, patients(100), **first_site)
         await asyncio.gather(first, start(1, patients(100, 1)), start(2, patients(100, 2)))
@@ -534,13 +545,11 @@ async def test_replicas_that_read_one_table_cause_a_warning(tmp_path):
         assert [each["reason"] for each in (await get(api, "federation"))["warnings"]] == ["RowsRepeated"]
 
 
-async def test_complete_rows_are_the_same_for_all_analyses_and_earlier_learners_are_refused(tmp_path):
+async def test_complete_rows_are_the_same_for_all_analyses(tmp_path):
     table = frame(0).assign(age=lambda rows: rows.age.mask(rows.index < 15), dose=np.arange(len(frame(0)), dtype=float))
     spec = study(spread("dose"), spread("age"), {"name": "baseline", "type": "Table", "columns": ["dose"]})
     spec["table"] = {"columns": COLUMNS, "analysedRows": "Complete"}
     async with federation_of(tmp_path, 1, spec) as (start, api):
-        with pytest.raises(FatalError, match=r"table\.analysedRows is set.*capability AnalysedRows"):
-            await start(0, table, capabilities=set(pb.Capability.values()) - {pb.CAPABILITY_ANALYSED_ROWS})
         await start(0, table)
         results = await get(api, "/analyses")
     complete = table.dropna(subset=["age", "dose"])

@@ -5,8 +5,6 @@ import asyncio
 import pandas as pd
 import pytest
 
-from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy.rules import PolicyError
 from tests.integration.tables.analysis_sites import federation_of, get, study
 from tests.integration.tables.statistics_sites import COLUMNS, MASKS, frame, short_grace  # noqa: F401
@@ -26,26 +24,6 @@ async def test_a_weighted_study_with_masks_and_the_default_rules_has_the_values_
         results = await get(api, "analyses")
     for entry in spec["analyses"]:
         published.assert_values_of_r("nhefs", entry["name"], results[entry["name"]])
-
-
-async def test_earlier_learners_are_refused_by_the_name_of_the_option(tmp_path):
-    earlier = set(pb.Capability.values()) - {pb.CAPABILITY_FURTHER_MODELS}
-    options = {
-        "an interaction or a spline": GLM | {"terms": ["spline(age, 20, 40, 60)"]},
-        "sites": GLM | {"sites": "Intercepts"},
-        "heterogeneity": GLM | {"heterogeneity": True},
-        "errors Clustered": GLM | {"errors": "Clustered"},
-        "errors Robust": COX | {"errors": "Robust"},
-        "weights": WEIGHTED,
-        "baseline": COX | {"baseline": {"cuts": ["1"]}},
-    }
-    entries = [entry | {"name": f"fit-{number}"} for number, entry in enumerate(options.values())]
-    for number, (option, entry) in enumerate(zip(options, entries, strict=True)):
-        (folder := tmp_path / str(number)).mkdir()
-        spec = study(PROPENSITY, entry, table={"columns": COLUMNS, "person": "id"})
-        async with federation_of(folder, 1, spec) as (start, _):
-            with pytest.raises(FatalError, match=f"analysis fit-{number} has {option}.*capability FurtherModels"):
-                await start(0, capabilities=earlier)
 
 
 @pytest.mark.parametrize(

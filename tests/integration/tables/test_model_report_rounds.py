@@ -7,8 +7,8 @@ import pandas as pd
 import pytest
 from sklearn.metrics import roc_auc_score
 
-from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.ledger import read_ledger
+from metisfl.wire.rpc import AGGREGATOR
 from metisfl_cli.ledger_text import ledger_lines
 from metisfl_controller.rounds.values.names import site_names
 from metisfl_learner.exits import FatalError
@@ -24,7 +24,6 @@ ROWS = ROWS[["site", "centre", "age", "arm", "stage", "ill", "pressure"]]
 TABLE = table_of(ROWS).model_dump(mode="json", by_alias=True, exclude_unset=True, exclude_none=True)
 LINEAR = {"type": "Glm", "family": "Gaussian", "outcome": "pressure", "terms": ["age"]}
 LOGISTIC = {"type": "Glm", "family": "Binomial", "outcome": "ill", "terms": ["age", "arm"]}
-EARLIER = set(pb.Capability.values()) - {pb.CAPABILITY_MODEL_REPORTS, pb.CAPABILITY_MODEL_CELLS}
 
 
 async def results_of(folder, analyses, consenting, **options_of_last):
@@ -144,26 +143,11 @@ async def test_a_site_is_only_left_out_if_masks_hide_the_sites_that_object(tmp_p
     assert ("without" in results, results["all"]["siteEffects"]) == (is_allowed, [])
 
 
-async def test_an_earlier_site_takes_part_in_heterogeneity_as_before(tmp_path):
+async def test_with_an_aggregator_heterogeneity_has_no_estimates_of_single_sites(tmp_path):
     results = await results_of(
-        tmp_path, [LINEAR | {"name": "all", "heterogeneity": True}], range(4), capabilities=EARLIER
+        tmp_path, [LINEAR | {"name": "all", "heterogeneity": True}], range(4), framework=AGGREGATOR
     )
     assert (results["all"]["heterogeneity"][0]["sites"], results["all"]["siteEffects"]) == (4, [])
-
-
-@pytest.mark.parametrize(
-    "option",
-    [
-        {"subgroups": {"of": "arm", "by": "stage"}},
-        {"performance": True},
-        {"validation": {"coefficients": {"Intercept": "0", "age": "0.01", "arm=drug": "-1"}}},
-    ],
-    ids=lambda option: next(iter(option)),
-)
-async def test_an_earlier_site_is_refused_by_the_name_of_the_option(tmp_path, option):
-    async with federation_of(tmp_path, 1, study(LOGISTIC | {"name": "fit"} | option, table=TABLE)) as (start, _):
-        with pytest.raises(FatalError, match=f"analysis fit has {next(iter(option))}.*capability ModelReports"):
-            await start(0, ROWS, capabilities=EARLIER)
 
 
 async def test_a_site_that_withholds_the_pooled_metrics_refuses_performance(tmp_path):

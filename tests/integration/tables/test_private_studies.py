@@ -10,7 +10,6 @@ from sklearn.metrics import confusion_matrix, roc_auc_score
 
 from metisfl import read_model
 from metisfl.federation.fixed_fields import FixedFieldsError, check_adopted, check_resumed, fixed_values
-from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.budget_file import FILE
 from metisfl.spec import SpecError, parse_federation
 from metisfl_learner.adapters.numpy import NumpyLearner
@@ -130,9 +129,6 @@ async def test_the_learners_behind_an_aggregator_add_the_noise(tmp_path):
 async def test_too_few_rows_are_named_and_unfit_learners_are_refused_before_anything_is_spent(tmp_path):
     table = TABLE | {"statistics": "Disabled", "scaling": "Range"}
     async with federation_of(tmp_path, 1, table, privacy=privacy()) as (start, get):
-        earlier = set(pb.Capability.values()) - {pb.CAPABILITY_PRIVATE_METRICS}
-        with pytest.raises(FatalError, match=r"metrics is Private.*PrivateMetrics.*0\.3\.0"):
-            await start(0, site(0, {}), capabilities=earlier)
         with pytest.raises(FatalError, match="logit for each class"):
             await start(0, site(0, {}, classes=False))
         assert not (tmp_path / "0" / FILE).exists()

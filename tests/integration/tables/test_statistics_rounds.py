@@ -23,9 +23,9 @@ from metisfl.spec.table import TableSpec
 from metisfl.tables.counted import Counted
 from metisfl.tables.questions import Moments, Presence, ValuePresence
 from metisfl.wire.sums import Summands
-from metisfl_controller.conductor.tables.statistics import Statistics
 from metisfl_controller.conductor.tables.sums.attempt import MaskedAttempt
 from metisfl_controller.rounds.plan import Plan
+from metisfl_controller.state.statistics import StatisticsTables, StoredSum
 from metisfl_learner import Evaluation, Learner
 from metisfl_learner.aggregator.learner import Aggregator
 from metisfl_learner.aggregator.sums import GroupStatistics
@@ -133,10 +133,18 @@ async def test_statistics_count_persons(tmp_path, visits, min_count, spec, shown
     assert "PersonsNotCounted" not in [each["reason"] for each in warnings]
 
 
-async def test_statistics_warn_if_an_earlier_release_cannot_count_persons(tmp_path):
-    earlier = set(pb.Capability.values()) - {pb.CAPABILITY_ROWS_OF_PERSONS}
-    async with federation_of(tmp_path, 2, {**ONLY, "person": "id"}) as (start, get):
-        await asyncio.gather(start(0, visiting(0, 15)), start(1, visiting(1, 15), capabilities=earlier))
+async def test_statistics_warn_if_a_learner_is_lost_before_it_counts_persons(tmp_path, monkeypatch):
+    answer = SiteRows.answer
+
+    def fail_at_second_site(self, question):
+        if self.rows == len(frame(1)) and "RowsOfPersons" in question:
+            raise ValueError("lost")
+        return answer(self, question)
+
+    monkeypatch.setattr(SiteRows, "answer", fail_at_second_site)
+    async with federation_of(tmp_path, 2, {**ONLY, "person": "id"}, selection={"minLearners": 1}) as (start, get):
+        sites = [reading(frame(number).assign(id=lambda rows: rows.index)) for number in range(2)]
+        await asyncio.gather(*map(start, range(2), sites))
         assert (await get("statistics"))["minCount"] == 11
         assert "PersonsNotCounted" in [each["reason"] for each in (await get("federation"))["warnings"]]
 
@@ -336,8 +344,7 @@ def reading(table):
 
 
 @pytest.mark.parametrize("having", [2, 3])
-@pytest.mark.parametrize("earlier", [False, True], ids=["today", "earlier-learner"])
-async def test_a_column_of_fewer_than_min_contributors_sites_is_not_added_up(tmp_path, monkeypatch, having, earlier):
+async def test_a_column_of_fewer_than_min_contributors_sites_is_not_added_up(tmp_path, monkeypatch, having):
     opened, open_sum = [], MaskedAttempt.open
 
     async def keep(self):
@@ -345,55 +352,35 @@ async def test_a_column_of_fewer_than_min_contributors_sites_is_not_added_up(tmp
         return opened[-1]
 
     monkeypatch.setattr(MaskedAttempt, "open", keep)
-    if earlier:
-        monkeypatch.setattr("metisfl_controller.conductor.learners.connections.COLUMN_SUMS", Mock(number=-1))
     frames = [frame(number) if number < having else frame(number).assign(dose=np.nan) for number in range(4)]
     async with federation_of(tmp_path, 4, **MASKS) as (start, get):
         await asyncio.gather(*(start(number, reading(each)) for number, each in enumerate(frames)))
         (age, dose, _), status = (await get("statistics"))["columns"], await get("federation")
     assert age["mean"] == pytest.approx(pd.concat(frames)["age"].mean())
     assert dose["mean"] == (pytest.approx(pd.concat(frames)["dose"].mean()) if having == 3 else None)
-    assert [warning["reason"] for warning in status["warnings"]] == ["DisclosureNotChecked"] * earlier + [
-        "ValuesWithheld"
-    ]
-    if not earlier:
-        assert any(opened[1].wide[3:]) == (having == 3), "the controller has seen the sums of dose"
+    assert [warning["reason"] for warning in status["warnings"]] == ["ValuesWithheld"]
+    assert any(opened[1].wide[3:]) == (having == 3), "the controller has seen the sums of dose"
 
 
-@pytest.fixture
-def first_is_earlier(monkeypatch):
-    """The controller takes site-0 for a learner of release 0.2."""
-    monkeypatch.setattr(Statistics, "_is_upgraded", lambda _, learner: learner != "site-0")
-
-
-@pytest.mark.usefixtures("first_is_earlier")
-@pytest.mark.parametrize("having", [3, 4])
-async def test_a_policy_needs_only_enough_upgraded_learners_with_each_column(tmp_path, having):
-    frames = [frame(number) if number < having else frame(number).assign(dose=np.nan) for number in range(4)]
-    gates = [Gate(), policy(tmp_path / "site", secureAggregation={"minContributors": 3}), Gate(), Gate()]
-    async with federation_of(tmp_path, 4, **MASKS) as (start, get):
-        sites = [start(number, reading(frames[number]), gate=gates[number]) for number in range(4)]
-        if having == 3:
-            with pytest.raises(PolicyError, match="at least 3 learners with each column need release"):
-                await sites[1]
-        else:
-            await asyncio.gather(*sites)
-            assert_statistics(await get("statistics"), range(4))
-
-
-@pytest.mark.usefixtures("first_is_earlier")
-async def test_an_earlier_learner_does_not_replace_one_whose_columns_were_counted(tmp_path, monkeypatch):
+@pytest.mark.parametrize("is_lost", [False, True])
+async def test_sums_that_were_stored_without_counted_columns_are_repeated_only_by_all(tmp_path, monkeypatch, is_lost):
+    """Release 0.2 began with the moments."""
+    stored = {Moments().to_json(): StoredSum(frozenset(f"site-{number}" for number in range(4)))}
+    monkeypatch.setattr(StatisticsTables, "sums", lambda *_: stored)
     answer = SiteRows.answer
 
     def fail_after_presence(self, question):
-        if self.rows == len(frame(3)) and "Presence" not in question:
+        if is_lost and self.rows == len(frame(0)) and "Presence" not in question:
             raise ValueError("lost")
         return answer(self, question)
 
     monkeypatch.setattr(SiteRows, "answer", fail_after_presence)
     async with federation_of(tmp_path, 4, selection={"minLearners": 3}, **MASKS) as (start, get):
         await asyncio.gather(*map(start, range(4)))
-        assert "fewer than 3 of the learners whose columns were counted" in (await get("federation"))["message"]
+        if is_lost:
+            assert "3 learners have contributed, and 4 are needed" in (await get("federation"))["message"]
+        else:
+            assert_statistics(await get("statistics"), range(4))
 
 
 async def test_a_site_that_is_lost_does_not_leave_a_column_to_too_few(tmp_path, monkeypatch):

@@ -9,7 +9,6 @@ import numpy as np
 import pandas as pd
 import pytest
 
-from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_controller.conductor.tables.sums.attempt import MaskedAttempt
 from metisfl_learner import Evaluation, Learner, TrainingResult
 from metisfl_learner.tables import read_inputs
@@ -82,9 +81,3 @@ async def test_an_aggregator_passes_the_counts_up_and_the_weights_down(tmp_path)
     async with running(tmp_path, [site(0, seen), site(1, seen)], site(2, seen), table=TABLE) as (_, _, tasks):
         await asyncio.gather(*tasks)
     assert_weights_of_all_sites(seen[0])
-
-
-async def test_an_earlier_learner_is_told_which_column_it_cannot_read(tmp_path):
-    async with federation_of(tmp_path, 1, TABLE) as (start, _):
-        with pytest.raises(Exception, match="column 'note' has type Text"):
-            await start(0, site(0, {}), capabilities=set(pb.Capability.values()) - {pb.CAPABILITY_TEXTS})

@@ -8,8 +8,6 @@ import pandas as pd
 import pytest
 from safetensors.numpy import save_file
 
-from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.wire.capabilities import VALIDATION
 from metisfl_learner.adapters.numpy import NumpyLearner
 from metisfl_learner.exits import FatalError
 from tests.support.clinical import concordant_and_comparable
@@ -73,9 +71,6 @@ async def test_the_model_is_evaluated_with_its_own_scaling_also_after_a_restart(
         early = asyncio.create_task(learn(addresses["grpc"], 0, Hospital, tmp_path / "a", group="a"))
         waiting = await document_of(addresses, lambda found: found["evaluatorMetrics"])
         assert (waiting["state"], waiting["message"]) == ("WaitingForLearners", "waiting for the evaluators of b")
-        earlier_release = set(pb.Capability.values()) - {VALIDATION.number}
-        with pytest.raises(FatalError, match=r"upgrade the learner to release 0\.3\.0"):
-            await learn(addresses["grpc"], 0, Hospital, tmp_path / "b", group="b", capabilities=earlier_release)
         early.cancel()
         await asyncio.wait({early})
     (tmp_path / "model.safetensors").unlink()

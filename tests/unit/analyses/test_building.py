@@ -8,7 +8,6 @@ from metisfl.extensions import Analysis, AnalysisError, Question
 from metisfl.spec.analyses import TYPES, AnalysisSpec, AnalysisType
 from metisfl.spec.derived import read_table
 from metisfl.spec.table import TableSpec
-from metisfl.wire.capabilities import KNOWN
 from metisfl_analyses.building import build_analysis, document_of
 from metisfl_analyses.types import IMPLEMENTATIONS
 from tests.support.analyses_in_memory import patients, run
@@ -96,6 +95,5 @@ def test_a_custom_analysis_cannot_change_the_table_of_later_readers():
     assert (terms, read_table(text).columns[0].values) == ([2, 2], ["a", "b", "c"])
 
 
-def test_each_type_has_its_facts_its_code_and_a_capability():
+def test_each_type_has_its_facts_and_its_code():
     assert set(TYPES) == set(IMPLEMENTATIONS) == set(AnalysisType)
-    assert {facts.capability for facts in TYPES.values()} <= {capability.name for capability in KNOWN}

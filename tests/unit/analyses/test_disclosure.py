@@ -10,7 +10,6 @@ from metisfl.disclosure.counts import hidden_cells
 from metisfl.extensions.analysis import AnalysisError, Question
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.table import TableSpec
-from metisfl.wire.sums import Summands
 from metisfl_analyses.sums import CensusOf, Sizes, Step
 from metisfl_controller.conductor.pooled_figures import _without_small_cells
 from tests.support.analyses_in_memory import patients, reasons, run
@@ -94,7 +93,7 @@ def test_cox_keeps_its_other_terms_beside_one_that_is_constant_at_each_site(min_
     assert result.terms[0].estimate == pytest.approx(0.03, abs=0.01)
 
 
-def test_a_group_is_one_site_that_knows_the_rules_only_if_all_its_learners_do():
+def test_a_group_is_one_site():
     def parts(rows):
         return {"sites:values": sites.presence(rows.any(axis=1)), "sites:directions": sites.directions(rows)}
 
@@ -104,10 +103,10 @@ def test_a_group_is_one_site_that_knows_the_rules_only_if_all_its_learners_do():
     for name, part in step.totals(step.with_sites(total, sites.as_one_site)).items():
         np.testing.assert_allclose(part, parts(np.hstack(members))[name], atol=1e-12)
     census = CensusOf([AnalysisSpec(name="x", type="Table")], TableSpec(columns=[{"name": "age"}]))
-    new = census.answer({"age": np.arange(5.0)}, [True], masked=True)
-    earlier = Summands((*new.wide[:2], 5), new.counts)
-    groups = [census.as_one_site(census.of_group(total_of([new, other]), 2)) for other in (new, earlier)]
-    assert [census.knows_rules(total_of([new, group]), 2) for group in groups] == [True, False]
+    site = census.answer({"age": np.arange(5.0)}, [True], masked=True)
+    group = census.as_one_site(census.of_group(total_of([site, site])))
+    # A controller of release 0.10.0 applies the rules only if each site adds 1 to its rows.
+    assert (Sizes.of(site), Sizes.of(group)) == ((5, 6), (10, 11))
 
 
 @pytest.mark.parametrize("seed", range(20))

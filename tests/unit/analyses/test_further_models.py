@@ -93,7 +93,6 @@ def test_a_pooled_model_says_when_the_sites_confound_it(family):
     assert "SitesConfound" not in reasons(run(frame, **entry))
     frame.loc[frame.site == 3, ["ill", "falls", "pressure"]] = [1, 3, 150]
     assert "age" in reasons(run(frame, **entry))["SitesConfound"]
-    assert "SitesConfound" not in reasons(run(frame, min_sites=None, **entry))
 
 
 def test_a_term_that_is_constant_at_each_site_is_confounded_if_the_sites_differ():

@@ -72,7 +72,7 @@ def test_the_test_of_heterogeneity_holds_its_level_at_small_sites():
 
 @pytest.mark.parametrize(("size", "is_too_small"), [(6, True), (120, False)])
 def test_earlier_sites_keep_their_own_variances_and_the_result_says_if_they_are_too_small(size, is_too_small):
-    result = run(trial(0, 4, size), min_count=1, earlier=True, **SMALL_TRIAL)
+    result = run(trial(0, 4, size), min_count=1, details=False, **SMALL_TRIAL)
     assert (result.heterogeneity[0].residual_freedom, "SmallSample" in reasons(result)) == (None, is_too_small)
 
 
@@ -208,7 +208,7 @@ def test_the_calibration_of_a_rare_outcome_has_the_same_deciles_with_and_without
 
 def test_earlier_sites_give_approximate_deciles_and_the_result_says_so():
     entry = LOGISTIC | {"performance": True}
-    masked, unmasked = (run(patients(), masked=masked, earlier=True, **entry) for masked in (True, False))
+    masked, unmasked = (run(patients(), masked=masked, details=False, **entry) for masked in (True, False))
     exact = [each.risk for each in run(patients(), **entry).performance.calibration]
     assert masked.performance.calibration == unmasked.performance.calibration
     assert [each.risk for each in masked.performance.calibration] == pytest.approx(exact, abs=0.005)

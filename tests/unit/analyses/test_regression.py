@@ -118,18 +118,17 @@ def test_the_terms_that_take_over_the_effect_of_a_collinear_column_are_named():
     assert (problem.terms, "the estimates of 'low' include" in problem.message) == (["high"], True)
 
 
-@pytest.mark.parametrize("min_sites", [1, None], ids=["today", "earlier"])
 @pytest.mark.parametrize("values", [None, ["No", "Yes"]])
-def test_a_poisson_model_of_a_binary_outcome_has_risk_ratios(min_sites, values):
+def test_a_poisson_model_of_a_binary_outcome_has_risk_ratios(values):
     frame = patients()
     risks = frame.groupby("arm", observed=True).ill.mean()
     frame["ill"] = pd.Categorical.from_codes(frame.ill.astype(int), values) if values else frame.ill
     entry = LOGISTIC | {"family": "Poisson", "errors": "Robust", "terms": ["arm"]}
-    result = run(frame, min_sites=min_sites, **entry)
+    result = run(frame, **entry)
     assert (result.ratio_name, result.event_reference, result.event_value) == ("Risk ratio", *(values or "01"))
     assert result.terms[1].ratio == pytest.approx(risks["drug"] / risks["placebo"])
-    assert run(frame, min_sites=min_sites, **entry, exposure="days").ratio_name == "Rate ratio"
-    assert run(frame, min_sites=min_sites, **entry | {"outcome": "falls"}).ratio_name == "Rate ratio"
+    assert run(frame, **entry, exposure="days").ratio_name == "Rate ratio"
+    assert run(frame, **entry | {"outcome": "falls"}).ratio_name == "Rate ratio"
 
 
 @pytest.mark.parametrize("fewest", [0, 1])
@@ -244,10 +243,10 @@ def test_few_rows_are_named(rows, shown):
 
 @MODELS
 @pytest.mark.parametrize("codes", [(0, 1), (2, 1), pd.Categorical(["usual", "rare"])], ids=["0-1", "2-1", "category"])
-def test_without_the_review_a_rare_value_ends_the_analysis_before_a_question_could_show_it(entry, codes):
+def test_a_rare_value_in_an_interaction_ends_the_analysis_before_a_question_could_show_it(entry, codes):
     frame, log = patients(), []
     frame["rare"] = pd.Series(codes).take(1 * (frame.index < 3)).array
-    result = run(frame, log=log, min_sites=None, **entry | {"terms": ["age", "rare"]})
+    result = run(frame, log=log, **entry | {"terms": ["age", "rare", "age:rare"]})
     assert (reasons(result), result.terms, len(log)) == ({"SmallGroup": ["rare"]}, [], 1)
 
 

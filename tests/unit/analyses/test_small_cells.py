@@ -41,7 +41,7 @@ def test_an_adjusted_estimate_of_a_few_events_is_listed(entry, codes, events):
 
 
 def test_a_model_of_earlier_sites_is_listed_as_not_checked():
-    assert "was not checked" in reviewers_list(run(patients(), earlier=True, **LOGISTIC))
+    assert "was not checked" in reviewers_list(run(patients(), details=False, **LOGISTIC))
 
 
 @pytest.mark.parametrize(("sites", "shown"), [(2, []), (6, ["site-1", "site-2"])])
@@ -207,4 +207,4 @@ def test_there_is_no_model_if_all_subgroups_are_small():
 def test_a_site_leaves_out_no_subgroup_for_a_controller_that_would_not_say_so():
     frame = patients()
     with pytest.raises(AnalysisError, match="fewer than 11 rows in a subgroup of 'stage'"):
-        run(frame.drop(frame.index[frame.stage == "II"][8:]), masked=False, earlier=True, **LINEAR | BY_STAGE)
+        run(frame.drop(frame.index[frame.stage == "II"][8:]), masked=False, details=False, **LINEAR | BY_STAGE)

@@ -67,10 +67,11 @@ def test_neither_the_division_nor_restarts_nor_blocks_change_the_trees(family, m
 
 
 @FAMILIES
-def test_sites_send_one_of_two_siblings_unless_one_has_an_earlier_release(family):
+def test_sites_send_one_of_two_siblings_and_the_model_is_that_of_all_nodes(family, monkeypatch):
     frame, halves, whole = examples(family), [], []
     result = run(frame, log=halves, **TREES, trees=2)
-    assert result.model == run(frame, log=whole, min_sites=None, **TREES, trees=2).model
+    monkeypatch.setattr("metisfl_analyses.trees.stages.HALVES", "never asked")
+    assert result.model == run(frame, log=whole, **TREES, trees=2).model
     nodes = [[len(totals["rows"]) for _, totals in log if "rows" in totals] for log in (halves, whole)]
     assert nodes[1][:3] == [1, 2, 4]
     assert nodes[0] == [max(1, count // 2) for count in nodes[1]]

@@ -148,8 +148,7 @@ TREES = {"type": "BoostedTrees", "outcome": "ill", "trees": 5, "max_depth": 2}
 def test_trees_are_as_good_as_those_of_xgboost(seed):
     frame, random = with_ph(untidy(seed, 3000)[0], seed), np.random.default_rng(seed)
     frame.loc[random.choice(frame.index, [3, 80][seed % 2]), "ph"] *= [1e3, -1e5, 1e16][seed % 3]
-    # Sites of release 0.3.0 take part in the search for grids.
-    min_sites = [None, 1, 3, 1][seed % 4]
+    min_sites = 3 if seed % 4 == 2 else 1
     result = run(frame, restarts=seed == 0, min_sites=min_sites, **TREES, terms=["ph", *TERMS])
     assert_as_good_as_xgboost(result, frame, ["ph", *TERMS])
     assert (max(result.importance, key=result.importance.get), result.event_value) == ("ph", "1")

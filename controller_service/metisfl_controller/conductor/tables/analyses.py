@@ -25,14 +25,16 @@ from metisfl.spec import FederationSpec
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.studies import analyses_json
 from metisfl.text import listed, plural, shortened
+from metisfl.wire.rpc import AGGREGATOR
 from metisfl.wire.sums import SumError, Summands
-from metisfl_analyses.runner import MIN_SITES, AnalysisRunner, covering_curves, small_differences, with_site_names
+from metisfl_analyses.runner import AnalysisRunner, covering_curves, small_differences, with_site_names
 from metisfl_analyses.sums import Asked, Census, CensusOf, Sizes, Step
 from metisfl_controller.conductor.learners.task_messages import stop_message
 from metisfl_controller.conductor.tables.sums.host import Services, SumsHost
 from metisfl_controller.conductor.tables.sums.rounds import Quorum
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.values.names import by_number, site_names
+from metisfl_controller.state.registry import Learner
 from metisfl_controller.state.statistics import StoredSum
 
 _CENSUS = Census().to_json()
@@ -102,7 +104,7 @@ class Analyses(SumsHost[Asked]):
     async def _group_total(self, question: Asked) -> Summands:
         async with self._summing:
             if isinstance(question, Census):
-                return CensusOf.of_group(await self._take_census(), len(self.rounds.sums[_CENSUS].contributors))
+                return CensusOf.of_group(await self._take_census())
             return await self._total(question)
 
     async def _run(self) -> None:
@@ -136,16 +138,15 @@ class Analyses(SumsHost[Asked]):
     async def _analyse(self, position: int, entry: AnalysisSpec) -> None:
         """Compute the result of one analysis, and store it."""
         census = await self._take_census()
-        knows_rules = CensusOf.knows_rules(census, len(self.rounds.sums[_CENSUS].contributors))
         began_at = monotonic()
-        min_sites = (self._plan().min_contributors or 1) if knows_rules else None
+        min_sites = self._plan().min_contributors or 1
         study = list(self._entries.values())
         runner = await asyncio.to_thread(
             AnalysisRunner, entry, self._table, masked=self._masked, min_sites=min_sites, study=study
         )
 
         result, steps = await self._take_steps(position, entry, runner)
-        result = self._with_sites(entry, result, await self._take_census())
+        result = self._with_sites(entry, result, census)
         result = self._with_shared_problems(result)
 
         result_json = self._result_json(entry, result)
@@ -160,7 +161,10 @@ class Analyses(SumsHost[Asked]):
         """Ask the questions of an analysis, from the stored one on. Returns the result and the number of steps."""
         write = partial(self._stored.write, position, entry.name)
         stored_question = await self._committed.in_store(lambda: self._stored.question(entry.name))
-        step = Step.model_validate_json(stored_question) if stored_question else await self._first_step(runner)
+        step = Step.model_validate_json(stored_question) if stored_question else None
+        # An analysis that was stored without the rules on disclosure, as by release 0.3.0, begins again.
+        if step is None or step.lacks_rules(entry):
+            step = await self._first_step(runner)
         while True:
             storing = asyncio.create_task(self._committed.in_store(partial(write, question=step.to_json())))
             try:
@@ -189,19 +193,21 @@ class Analyses(SumsHost[Asked]):
 
     async def _first_step(self, runner: AnalysisRunner) -> Step:
         """Wait until the contributors of the census are connected, and return the first step of an analysis."""
-        # A restarted controller knows the capabilities of a learner only after it has joined again.
-        contributors = await self.rounds.wait_for_contributors(_CENSUS)
-        sites = [self._connections.registry.learners[learner] for learner in contributors]
-        pools_curves = all(site.pooled_curves for site in sites)
+        sites = await self._sites()
+        has_aggregator = _has_aggregator(sites)
         counts_cells = all(site.model_cells and (self._masked or site.unmasked_cells) for site in sites)
-        learners = by_number(contributors) if await self._all_know_model_reports() else []
         return await asyncio.to_thread(
-            runner.first, self.document.root, pools_curves=pools_curves, counts_cells=counts_cells, learners=learners
+            runner.first,
+            self.document.root,
+            pools_curves=not has_aggregator,
+            counts_cells=counts_cells and not has_aggregator,
+            learners=[] if has_aggregator else by_number(site.id for site in sites),
         )
 
-    async def _all_know_model_reports(self) -> bool:
+    async def _sites(self) -> list[Learner]:
+        """Return the contributors of the census. A restarted controller knows them once they have joined again."""
         contributors = await self.rounds.wait_for_contributors(_CENSUS)
-        return all(self._connections.registry.learners[learner].model_reports for learner in contributors)
+        return [self._connections.registry.learners[learner] for learner in contributors]
 
     def _result_json(self, entry: AnalysisSpec, result: AnalysisResult) -> str:
         """Return a result as JSON, for the store.
@@ -254,7 +260,7 @@ class Analyses(SumsHost[Asked]):
         if (min_contributors := self._plan().min_contributors) is not None:
             entry = self._entries[step.analysis]
             # An aggregator's parent counts the whole group as one site.
-            is_judged = entry.entrypoint is None and MIN_SITES in step.arrays and not self._plan().on_request
+            is_judged = entry.entrypoint is None and not self._plan().on_request
             least_contributors = await self._least_contributors(census, entry, min_contributors, judged=is_judged)
             step = step.model_copy(update={"contributors": least_contributors or len(contributors)})
 
@@ -285,7 +291,7 @@ class Analyses(SumsHost[Asked]):
 
         This must hold for every analysis, because those that leave out consenting sites can be subtracted from others.
         """
-        if not await self._all_know_model_reports():
+        if _has_aggregator(await self._sites()):
             return False
         contributors = self.rounds.sums[_CENSUS].contributors
         objecting = await self.rounds.total(_OBJECTING, self._census.shape, Quorum(contributors, len(contributors)))
@@ -340,3 +346,9 @@ class Analyses(SumsHost[Asked]):
         if summaries:
             message = f"results must be read with care, and `metisfl results` says why: {'; '.join(summaries)}"
             self._committed.warnings.add(WarningReason.ANALYSIS_PROBLEM, message)
+
+
+def _has_aggregator(sites: list[Learner]) -> bool:
+    """Return whether a site is an aggregator. It only passes on its group's totals, so it cannot send what needs a
+    single site's rows or consent."""
+    return any(site.framework == AGGREGATOR for site in sites)

@@ -1,25 +1,23 @@
-"""Decides whether a learner splits its table by the content of its rows, or by their position as release 0.2 did."""
+"""Keeps the split by the position of rows for the stored runs and learners that began with it."""
 
 from __future__ import annotations
 
 from metisfl.api.warnings import WarningReason
-from metisfl_controller.conductor.background import Background
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.registry import Learner
 from metisfl_controller.state.splits import EVERYONE
 
 _CONSEQUENCE = (
-    "rows are held out by their position; if a site adds, removes or reorders rows, or shares its file with another "
-    "release, metrics include rows that the model was trained on"
+    "rows are held out by their position; if a site adds, removes or reorders rows, or uses its file in another study, "
+    "metrics include rows that the model was trained on"
 )
 
 
 class Splits:
     """Knows which learners of a federation with `spec.table` hold out their rows by position."""
 
-    def __init__(self, committed: CommittedState, background: Background) -> None:
+    def __init__(self, committed: CommittedState) -> None:
         self._committed = committed
-        self._background = background
         self._by_position: set[str] = set()
 
     async def start(self, person: str | None) -> None:
@@ -36,16 +34,10 @@ class Splits:
             self._committed.warnings.add(WarningReason.SPLIT_BY_POSITION, message)
 
     def joined(self, learner: Learner) -> None:
-        """Record and warn that a joining learner of an earlier release splits its rows by position.
-
-        The learner keeps that split even after it has been upgraded.
-        """
-        if learner.stable_split or {EVERYONE, learner.id} & self._by_position:
-            return
-        self._by_position.add(learner.id)
-        message = f"it has joined with an earlier release, so its {_CONSEQUENCE}"
-        self._committed.warnings.add(WarningReason.SPLIT_BY_POSITION, message, learner=learner.id)
-        self._background.start(self._committed.in_store(lambda: self._committed.store.splits.add(learner.id)))
+        """Warn if the stored run says that a joining learner has trained with the split by position."""
+        if learner.id in self._by_position:
+            message = f"it first joined with release 0.2, so its {_CONSEQUENCE}"
+            self._committed.warnings.add(WarningReason.SPLIT_BY_POSITION, message, learner=learner.id)
 
     def is_stable(self, learner: Learner) -> bool:
         """Return whether a learner splits its table by the content of the rows, and not by their position."""

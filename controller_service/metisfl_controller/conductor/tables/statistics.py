@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Set
 from contextlib import suppress
 from dataclasses import replace
 
@@ -38,16 +37,12 @@ from metisfl_controller.conductor.learners.task_messages import stop_message
 from metisfl_controller.conductor.tables.private_statistics import PrivateStatistics
 from metisfl_controller.conductor.tables.splits import Splits
 from metisfl_controller.conductor.tables.sums.host import Services, SumsHost
-from metisfl_controller.conductor.tables.sums.rounds import NO_QUORUM, Quorum, SumRounds, UnknownQuestionError
+from metisfl_controller.conductor.tables.sums.rounds import NO_QUORUM, Quorum
 from metisfl_controller.rounds import messages as m
-from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.state.statistics import StoredSum
 
 _CONTENTS = {"Moments": "statistics", "Histograms": "histograms and quantiles", "PrivateMeans": "statistics"}
-"""The questions that every learner answers, if the federation lets it join."""
-
-_UPGRADED = "Presence among upgraded learners"
-"""The name under which the sum of `Presence` among the upgraded learners is stored."""
+"""What the statistics lack of a learner that is absent from the sum of each of these questions."""
 
 
 class Statistics(SumsHost[Question]):
@@ -63,15 +58,7 @@ class Statistics(SumsHost[Question]):
         self._private = private
         self.table = table
         self.document: StatisticsDocument | None = None
-        self._upgraded = SumRounds(
-            self._plan_of_upgraded,
-            services.waits_if_absent,
-            lambda: set(filter(self._is_upgraded, self._joined())),
-            lambda _, stored: self._save(_UPGRADED, stored),
-            self._log,
-            streams=self.rounds.streams,
-        )
-        self.splits = Splits(self._committed, self._background)
+        self.splits = Splits(self._committed)
         self._json = ""
         self._trained: Preparation | None = None
         # Exact statistics of an earlier federation must not pass for private ones.
@@ -109,8 +96,6 @@ class Statistics(SumsHost[Question]):
         await self.splits.start(self.table.person)
         stored_json = await self._committed.in_store(lambda: self._stored.statistics(self._declaration))
         self.rounds.sums = await self._committed.in_store(lambda: self._stored.sums(self._declaration))
-        if _UPGRADED in self.rounds.sums:
-            self._upgraded.sums = {Presence().to_json(): self.rounds.sums.pop(_UPGRADED)}
 
         document = None
         if stored_json and self.table.has_statistics:
@@ -139,7 +124,7 @@ class Statistics(SumsHost[Question]):
 
             # Each question depends on the answers to the earlier ones: moments, histograms, and then quantiles.
             totals = Moments().totals(table, await self._total(Moments()))
-            # Learners of release 0.2 add their values to every column.
+            # A site may have restarted with another table since the columns were counted.
             totals = totals.with_at_least(self._plan().min_contributors or 0)
             rare_values = await self._values_of_few_sites()
             table = table.model_copy(update={"min_count": await self._least_rows(totals.rows)})
@@ -180,9 +165,9 @@ class Statistics(SumsHost[Question]):
         if counted_rows != rows:
             self._committed.warnings.add(
                 WarningReason.PERSONS_NOT_COUNTED,
-                "a learner has release 0.3.0 or was lost, and has not said how many rows its persons have, so a count, "
-                f"a bin or a mean can be that of fewer than table.minCount ({min_count}) persons; review the "
-                "statistics and confusion matrices, or upgrade all sites",
+                "a learner was lost before it said how many rows its persons have, so a count, a bin or a mean can be "
+                f"that of fewer than table.minCount ({min_count}) persons; review the statistics and the "
+                "confusion matrices",
             )
         return least_rows(total.counts, min_count)
 
@@ -195,13 +180,6 @@ class Statistics(SumsHost[Question]):
         minimum = self._plan().min_contributors
         if not minimum:
             return {}
-        if not self._all_have_reported_presence():
-            self._committed.warnings.add(
-                WarningReason.DISCLOSURE_NOT_CHECKED,
-                "a learner has release 0.3.0 or earlier, so the statistics may show the sums of values that fewer "
-                f"than minContributors ({minimum}) sites have; review them, or upgrade all sites",
-            )
-            return {}
         question = ValuePresence()
         if rare_values := question.of_few_sites(self.table, await self._total(question), minimum):
             self._committed.warnings.add(
@@ -213,16 +191,6 @@ class Statistics(SumsHost[Question]):
             )
         return rare_values
 
-    def _all_have_reported_presence(self) -> bool:
-        """Return whether the total of `Presence` is stored, and counts each of its contributors."""
-        presence = Presence()
-        stored = self.rounds.sums.get(presence.to_json())
-        if stored is None or not stored.total:
-            return False
-        total = Summands.from_bytes(stored.total, presence.shape(self.table))
-        counted_learners = total.wide[0]
-        return bool(counted_learners == len(stored.contributors))
-
     async def _batched_total(self, question: Histograms | Ranges) -> Summands:
         """Return the sum of the learners' answers, asking for one batch of columns at a time. Raises SumError."""
         return joined([await self._total(batch) for batch in in_batches(question, self.table)])
@@ -232,10 +200,7 @@ class Statistics(SumsHost[Question]):
         SumError."""
         async with self._summing:
             question, quorum = await self._without_rare_columns(question)
-            try:
-                total = await self._sum(question, quorum)
-            except UnknownQuestionError:
-                return Summands.zeros(question.shape(self.table))  # The quantiles remain estimates.
+            total = await self._sum(question, quorum)
 
         reason = WarningReason.STATISTICS_INCOMPLETE
         content_in_words = _CONTENTS.get(question.kind)
@@ -247,71 +212,37 @@ class Statistics(SumsHost[Question]):
     async def _without_rare_columns(self, question: Question) -> tuple[Question, Quorum]:
         """Restrict a question to the columns that enough learners have, and return it with the quorum for its sum.
 
-        The question stays as it is without masks, with noise, or if it is unknown who has which columns.
+        The question stays as it is without masks, or with noise.
         """
         minimum = self._plan().min_contributors
         # With noise, every learner adds to every column, and whether it has values would be an exact answer.
         if isinstance(question, PrivateQuestion) or not minimum:
             return question, NO_QUORUM
-        presence = await self._presence(minimum)
-        if presence is None:
-            return question, NO_QUORUM
 
-        learners_per_column, counted_learners = presence
+        presence = Presence()
+        learners_per_column = presence.totals(self.table, await self._sum(presence))
         common_columns = {name: count for name, count in learners_per_column.items() if count >= minimum}
         restricted = question.among(common_columns)
         if len(common_columns) > MAX_COLUMNS and (batch := columns_of(question)):
             # Sites record each question, which must not repeat all columns of a wide table.
             restricted = restricted.among({name: common_columns[name] for name in batch if name in common_columns})
+
+        if next(iter(self.rounds.sums)) != presence.to_json():
+            # A run with release 0.2 has stored sums whose columns were not counted. They are taken again, and the
+            # difference would reveal a learner that is lost.
+            everyone = {learner for stored in self.rounds.sums.values() for learner in stored.contributors}
+            return restricted, Quorum(everyone, len(everyone))
+
         # Each learner that is lost may be one of the few that have a column.
         may_be_lost = min(common_columns.values(), default=MAX_COUNT) - minimum
+        counted_learners = self.rounds.sums[presence.to_json()].contributors
         return restricted, Quorum(counted_learners, len(counted_learners) - may_be_lost)
 
-    async def _presence(self, minimum: int) -> tuple[dict[str, int], Set[str]] | None:
-        """Return how many learners have each column, and which learners were counted, or None if that is unknown."""
-        question = Presence()
-        question_json = question.to_json()
-        with suppress(UnknownQuestionError):
-            if not self.rounds.sums or question_json in self.rounds.sums:
-                total = await self._sum(question)
-                return question.totals(self.table, total), self.rounds.sums[question_json].contributors
-
-        # Learners of release 0.2 cannot tell, but there may be enough others. The count must not change between sums.
-        if not self.rounds.sums and len(self._upgraded.present) >= minimum:
-            with suppress(SumError, TimeoutError):
-                async with asyncio.timeout(self._plan().round_deadline):
-                    await self._upgraded.total(question_json, question.shape(self.table))
-        stored = self._upgraded.sums.get(question_json)
-        if stored is None or stored.total is None:
-            return None
-
-        total_of_upgraded = Summands.from_bytes(stored.total, question.shape(self.table))
-        learners_per_column = question.totals(self.table, total_of_upgraded)
-        # If only the upgraded learners left a column out, the sum would reveal the values of the others.
-        if any(0 < count < minimum for count in learners_per_column.values()):
-            return None
-        return learners_per_column, stored.contributors
-
-    def _plan_of_upgraded(self) -> Plan:
-        """Return the plan for the sum among upgraded learners, which begins as soon as `min_contributors` are there."""
-        plan = self._plan()
-        return replace(plan, min_learners=plan.min_contributors or 0, gather_grace=0.0, starts_with_all_sites=False)
-
-    def _is_upgraded(self, learner: str) -> bool:
-        """Return whether a learner's release has the capability COLUMN_SUMS."""
-        return self._connections.registry.learners[learner].column_sums
-
     async def _sum(self, question: Question, quorum: Quorum = NO_QUORUM) -> Summands:
-        """Return the total of a question. Raises UnknownQuestionError if a learner's release cannot answer it."""
-
-        def knows(learner: str) -> bool:
-            if isinstance(question, RowsOfPersons):
-                return self._connections.registry.learners[learner].rows_of_persons
-            return question.kind in _CONTENTS or self._is_upgraded(learner)
-
+        """Return the total of a question, and log who has answered a new one. Raises SumError."""
         question_json = question.to_json()
         is_new = question_json not in self.rounds.sums
-        total = await self.rounds.total(question_json, question.shape(self.table), quorum, knows)
+        total = await self.rounds.total(question_json, question.shape(self.table), quorum)
         if is_new:
             contributors = self.rounds.sums[question_json].contributors
             self._log.info("query for %s answered by %s", question.kind, plural(len(contributors), "learner"))
@@ -344,7 +275,6 @@ class Statistics(SumsHost[Question]):
         replaces_earlier_statistics = self.document is not None
         self._use(document)
         self.rounds.sums = {}
-        self._upgraded.sums = {}
         self._log.info("statistics are known", extra={"learners": document.learners, "rows": document.rows})
         if replaces_earlier_statistics:
             self._connections.renew_all("the statistics have changed")

@@ -16,12 +16,9 @@ def execute(history, statement):
         database.execute(statement)
 
 
-def begin(folder, *earlier_learners):
+def begin(folder):
     with closing(sqlite3.connect(folder / "history.sqlite", isolation_level=None)) as database:
-        found = SplitTable(database).begin()
-        for learner in earlier_learners:
-            SplitTable(database).add(learner)
-        return found
+        return SplitTable(database).begin()
 
 
 @pytest.mark.parametrize("earlier", [False, True])
@@ -32,7 +29,8 @@ def test_the_release_of_the_first_round_decides(earlier, tmp_path):
     if earlier:
         execute(history, "DROP TABLE splits")
     else:
-        assert begin(tmp_path, "old-0") == set()
+        assert begin(tmp_path) == set()
+        execute(history, "INSERT INTO splits VALUES ('old-0', 1)")
     execute(history, "INSERT INTO rounds VALUES (1, 1, 0, 0, 1, 0, 0, 0, 0, 0)")
     assert began_by_position(history) == earlier
     execute(history, "CREATE TABLE IF NOT EXISTS splits (learner TEXT PRIMARY KEY, by_position INTEGER NOT NULL)")

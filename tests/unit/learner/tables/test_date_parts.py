@@ -8,7 +8,7 @@ import numpy as np
 import pandas as pd
 import pytest
 
-from metisfl.federation.terms import required_capabilities, table_of
+from metisfl.federation.terms import table_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.sites.policy import PolicySpec
@@ -18,7 +18,6 @@ from metisfl.spec import SpecError
 from metisfl.spec.studies import analyses_json
 from metisfl.tables.preparation import Preparation
 from metisfl.tables.questions import Moments
-from metisfl.wire.capabilities import DATE_PARTS, announced, refusal
 from metisfl.wire.model_files import PREPARATION_FILE
 from metisfl_analyses.runner import AnalysisRunner
 from metisfl_analyses.sums import Census
@@ -229,12 +228,8 @@ def test_a_wrong_declaration_is_refused(columns, table, message):
         federation(columns, table)
 
 
-def test_earlier_sites_are_refused_by_name_and_other_specs_are_sent_as_before():
-    earlier = set(announced()) - {DATE_PARTS.number}
-    assert "column 'seen' has parts" in refusal(required_capabilities(SPEC), earlier, "learner")
-
+def test_a_date_without_parts_is_sent_without_the_field():
     without = federation([{"name": "seen", "type": "Date"}, "age"])
-    assert refusal(required_capabilities(without.spec), earlier, "learner") is None
     assert json.loads(table_of(without.spec))["columns"][0] == {"name": "seen", "type": "Date"}
     assert "parts" not in StudyTerms.of(without, "uid", without.spec.learner_groups[0]).declaration
 

@@ -12,7 +12,7 @@ import yaml
 
 from metisfl.federation.fixed_fields import FixedFieldsError, check_adopted, check_resumed, fixed_values
 from metisfl.federation.inheritance import inherited_settings
-from metisfl.federation.terms import required_capabilities, table_of
+from metisfl.federation.terms import table_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.sites.policy import PolicySpec
@@ -22,7 +22,6 @@ from metisfl.spec import parse_federation
 from metisfl.spec.studies import analyses_json
 from metisfl.tables.preparation import Preparation, change_of
 from metisfl.tables.questions import Excluded
-from metisfl.wire.capabilities import EXPRESSIONS, announced, refusal
 from metisfl.wire.model_files import PREPARATION_FILE
 from metisfl.wire.sums import SumError
 from metisfl_analyses.runner import AnalysisRunner
@@ -344,7 +343,7 @@ def test_criteria_are_compared_with_those_of_earlier_studies(file, kind):
     "fields",
     [{"where": "age > 45"}, {"derived": [{"name": "it", "value": "age"}]}, {"analyses": [MEAN | {"where": "age>45"}]}],
 )
-def test_policy_approval_and_release_must_allow_expressions(file, fields):
+def test_policy_and_approval_must_allow_expressions(file, fields):
     study, plain = federation(**fields), federation(analyses=[MEAN] if "analyses" in fields else None)
     with pytest.raises(PolicyError, match=r"spec\.expressions"):
         take_part(file, {"expressions": None}, **fields)
@@ -357,8 +356,6 @@ def test_policy_approval_and_release_must_allow_expressions(file, fields):
     Approval(offered, {}).check_terms(terms_of(study.spec))
     with pytest.raises(PolicyError, match="has not approved these"):
         Approval(approved, {}).check_terms(terms_of(study.spec))
-    earlier = set(announced()) - {EXPRESSIONS.number}
-    assert "capability Expressions" in refusal(required_capabilities(study.spec), earlier, "learner")
 
 
 def test_the_policy_judges_columns_that_only_expressions_read(file):
@@ -392,8 +389,6 @@ def test_prediction_can_take_an_unknown_category_as_missing(tmp_path, caplog):
 
 @pytest.mark.parametrize("fields", [{}, {"where": "age > 45"}])
 def test_sites_get_the_same_terms_with_and_without_labels_of_values(fields):
-    """Sites of release 0.5.0 would refuse the field."""
-
     def study(**labels):
         coded = {"name": "coded", "type": "Category", "values": ["0", "1"], **labels}
         document = federation(analyses=[MEAN], **fields).model_dump(mode="json", by_alias=True, exclude_none=True)

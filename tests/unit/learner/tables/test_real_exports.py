@@ -10,15 +10,12 @@ import yaml
 from click.testing import CliRunner
 
 from metisfl.api.statistics import ColumnStatistics, StatisticsDocument
-from metisfl.federation.terms import required_capabilities
 from metisfl.sites.policy import PolicySpec
-from metisfl.spec import FederationSpec
 from metisfl.spec.derived import Recipe, read_table
 from metisfl.spec.table import TableSpec
 from metisfl.tables.kept_scaling import with_scaling_of
 from metisfl.tables.preparation import Preparation
 from metisfl.tables.units import Spread, has_other_unit
-from metisfl.wire.capabilities import LARGE_TABLES, announced, refusal
 from metisfl_cli.commands.new import new
 from metisfl_learner.privacy.rules import PolicyError, PolicyRules
 from metisfl_learner.tables.errors import TableError
@@ -234,28 +231,6 @@ def test_a_policy_sees_each_listed_column():
 def test_a_wrong_declaration_is_refused(table, problem):
     with pytest.raises(ValueError, match=problem):
         TableSpec.model_validate(table)
-
-
-@pytest.mark.parametrize(
-    ("column", "reason"),
-    [
-        (GENES, "column 'genes' has names"),
-        (POOLED, "column 'airline' has the field other"),
-        (category("c", *map(str, range(201))), "column 'c' has more than 200 values"),
-        (category("c", *map(str, range(200))), None),
-    ],
-)
-def test_an_earlier_site_is_refused_only_for_what_is_new(column, reason):
-    spec = FederationSpec.model_validate(
-        {
-            "learner": {"entrypoint": "a:B"},
-            "learnerGroups": [{"name": "a"}],
-            "termination": {"maxRounds": 1},
-            "table": {"columns": [column]},
-        }
-    )
-    message = refusal(required_capabilities(spec), set(announced()) - {LARGE_TABLES.number}, "learner")
-    assert (message and message.split(",")[0]) == reason
 
 
 def test_a_column_that_one_file_lacks_is_optional(tmp_path):

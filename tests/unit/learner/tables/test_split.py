@@ -10,11 +10,9 @@ import pytest
 
 from metisfl import logs
 from metisfl.federation.partitions import PartitionPlan
-from metisfl.federation.terms import required_capabilities
 from metisfl.logs import logger
 from metisfl.spec import parse_federation
 from metisfl.spec.table import TableSpec
-from metisfl.wire.capabilities import TABLES, refusal
 from metisfl_learner.learner import LearnerContext, PartitionPlace
 from metisfl_learner.tables.access import TableAccess
 from metisfl_learner.tables.contribution import StatisticsNeeded
@@ -224,12 +222,6 @@ def test_the_rows_of_an_evaluator(group, site, arguments, uses_all, warns, tmp_p
     assert reasons(context) == ["EvaluatorRows"] * warns
     if "table.evaluateOn" not in site:
         assert len(held_out("e.csv", local_context(replace(terms, stable_split=False), site), **arguments)) == 80
-
-
-def test_earlier_learners_are_only_refused_with_a_person():
-    plain, with_person = (required_capabilities(federation_of({}, **table).spec) for table in ({}, {"person": "id"}))
-    assert refusal(plain, [TABLES.number], "learner") is None
-    assert "table.person is set" in refusal(with_person, [TABLES.number], "learner")
 
 
 @pytest.mark.parametrize(

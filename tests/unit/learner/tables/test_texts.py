@@ -8,15 +8,12 @@ import numpy as np
 import pandas as pd
 import pytest
 
-from metisfl.federation.terms import required_capabilities
-from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.policy import PolicySpec
 from metisfl.spec import SpecError
 from metisfl.spec.derived import read_table
 from metisfl.tables.preparation import Preparation
 from metisfl.tables.questions import BucketCounts
 from metisfl.tables.rarities import bucket_weights, rarities_of
-from metisfl.wire.capabilities import TEXTS, refusal
 from metisfl.wire.sums import SumError, Summands
 from metisfl_driver.local.inputs.mock import invented
 from metisfl_learner.privacy.rules import PolicyError
@@ -179,14 +176,8 @@ def test_a_spec_that_cannot_work_is_refused(table, spec, message):
         federation(table, **spec)
 
 
-def test_earlier_sites_are_refused_by_name_and_see_nothing_new_otherwise():
-    earlier_release = set(pb.Capability.values()) - {TEXTS.number}
-    refused = refusal(required_capabilities(federation(declared()).spec), earlier_release, "learner")
-    assert "column 'note' has type Text" in refused
-    assert "Texts" in refused
-
+def test_a_study_without_texts_has_none_of_their_fields():
     plain = {"columns": [{"name": "age"}], "scaling": "None", "statistics": "Disabled"}
-    assert not refusal(required_capabilities(federation(plain).spec), earlier_release, "learner")
     assert "text" not in json.loads(study(plain).declaration)
     assert "texts" not in PolicySpec.model_validate({"table": {}}).model_dump_json(by_alias=True).lower()
     stored = Preparation.of(read_table(study(plain).declaration), None).to_json()

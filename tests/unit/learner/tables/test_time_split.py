@@ -11,13 +11,11 @@ import pytest
 
 from metisfl.differential_privacy.accountant import divergences
 from metisfl.display.held_out import held_out_text
-from metisfl.federation.terms import required_capabilities
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.policy import PolicyFile, PolicySpec
 from metisfl.spec import SpecError
 from metisfl.spec.derived import read_table
 from metisfl.tables.preparation import Preparation
-from metisfl.wire.capabilities import TIME_SPLIT, refusal
 from metisfl_driver.local.inputs.mock import invented
 from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy.rules import PolicyError
@@ -125,12 +123,7 @@ def test_a_spec_that_cannot_work_is_refused(table, spec, message):
         federation(table, **spec)
 
 
-def test_earlier_sites_are_refused_by_name_and_see_nothing_new_otherwise():
-    earlier_release = set(pb.Capability.values()) - {TIME_SPLIT.number}
-    refused = refusal(required_capabilities(federation(declared()).spec), earlier_release, "learner")
-    assert "table.time is set" in refused
-    assert "TimeSplit" in refused
-    assert not refusal(required_capabilities(federation(declared(None)).spec), earlier_release, "learner")
+def test_a_study_without_a_split_by_time_has_none_of_its_fields():
     assert "time" not in json.loads(study(declared(None)).declaration)
     assert "splitByTime" not in PolicySpec.model_validate({"table": {}}).model_dump_json(by_alias=True)
 

@@ -140,7 +140,7 @@ class MaskedAttempt(ClearAttempt):
             if message.attestation:
                 self._attestations[exchange.positions[learner]] = message.attestation[:SIGNATURE_BYTES]
             if following is not None:
-                with suppress(ValueError):  # A learner of release 0.3.0 sends no keys.
+                with suppress(ValueError):  # The values count. The following sum then has its own exchange.
                     following.add_keys(learner, message.following)
 
         self._contributors = await self._ask(tasks, self._seconds, add)

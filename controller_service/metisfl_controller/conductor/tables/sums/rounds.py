@@ -28,10 +28,6 @@ _SITES_POLL_SECONDS = 2.0
 """Sites may take weeks to approve a study. One that connects ends the pause at once."""
 
 
-class UnknownQuestionError(Exception):
-    """A learner's release cannot answer the question. Nobody was asked."""
-
-
 @dataclass(frozen=True)
 class Quorum:
     """A sum is only opened if `least` of these learners have contributed."""
@@ -102,15 +98,13 @@ class SumRounds:
         question: str,
         shape: Shape,
         quorum: Quorum = NO_QUORUM,
-        knows: Callable[[str], bool] = lambda _: True,
         on_answer: Callable[[str, Summands], object] = lambda *_: None,
     ) -> Summands:
         """Return the sum of the learners' answers to a question. A failed attempt is repeated.
 
-        `knows` says whether a learner's release can answer the question. `on_answer` is called with each learner's
-        values, unless masks hide them or the sum was already stored.
+        `on_answer` is called with each learner's values, unless masks hide them or the sum was already stored.
 
-        Raises SumError if all attempts fail, UnknownQuestionError if a learner cannot answer, and StateError.
+        Raises SumError if all attempts fail, and StateError.
         """
         if (stored := self.sums.get(question)) is not None and stored.total is not None:
             return Summands.from_bytes(stored.total, shape)
@@ -121,8 +115,6 @@ class SumRounds:
 
         for attempt_number in range(1, MAX_ATTEMPTS + 1):
             learners = await self._gather(question, quorum.least)
-            if not all(map(knows, learners)):
-                raise UnknownQuestionError
             attempt = self._create_attempt(learners, question, shape)
             attempt.on_answer = on_answer
             if self.plan().waits_for_work:
