@@ -2,7 +2,7 @@
 
 from model import build_model
 
-from metisfl_learner.adapters.torch import TorchLearner
+from metisfl_learner.adapters.torch import TorchLearner, torch_predictor
 
 
 class HospitalLearner(TorchLearner):
@@ -12,6 +12,4 @@ class HospitalLearner(TorchLearner):
 
     @classmethod
     def create_predictor(cls, trained):
-        from metisfl_learner.adapters.torch import torch_predictor
-
         return torch_predictor(build_model(), trained)

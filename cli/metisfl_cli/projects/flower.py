@@ -177,14 +177,10 @@ def _code_files(
     module, _, attribute = components["clientapp"].partition(":")
     # Flower's strategies treat buffers like all other arrays, which only matters beyond a plain mean.
     not_trainable = buffers(app.weights) if app.spec["aggregation"] == {"rule": "FedAvg"} else []
-    fields = dict(vars(app.server))
-    for name in ("skipped_evaluations", "has_own_aggregation"):
-        if not fields[name]:
-            del fields[name]  # Sites with release 0.9.0 do not know it.
     rule = {"app": components["serverapp"], "run_config": config, "nodes": app.server.nodes}
     if not app.own_code.is_rehearsed:
         rule["checks_requests"] = True
-    arguments = "".join(f"    {name}={_code(value)},\n" for name, value in fields.items())
+    arguments = "".join(f"    {name}={_code(value)},\n" for name, value in vars(app.server).items())
     arrays = "".join(f"    {name!r}: {(array.shape, array.dtype.name)},\n" for name, array in app.weights.items())
     replacements = {
         "ORIGINAL = None": f"ORIGINAL = {str(original) if original else None!r}",

@@ -116,7 +116,7 @@ def _show_unreadable(files: Sequence[Path]) -> None:
 def split_parameters(folders: Sequence[Path], person: str | None) -> dict[str, str]:
     """Return the learner parameters that decide which images stay together, and print how the images are split.
 
-    No parameter is set without need, because a site's policy may refuse it, and earlier releases do not read it.
+    No parameter is set without need, because a site's policy may refuse it.
     """
     if person:
         return {"person": person}

@@ -16,8 +16,8 @@ _MOST_INDICATORS = 250_000_000
 """A learner keeps a float32 for each row and each value of a category. So many of them take 1 GB."""
 
 _POOLED = (
-    f"has many values, so only common ones are declared, and the others count as '{OTHER}'. A site needs release 0.9.0 "
-    "for this, and table.otherValues if it has a policy"
+    f"has many values, so only common ones are declared, and the others count as '{OTHER}'. A site with a policy "
+    "needs table.otherValues for this"
 )
 
 

@@ -1,8 +1,7 @@
 """Images that are read from disk: their cache, their split, and the check before the first round."""
 
-import runpy
+import zlib
 from dataclasses import replace
-from importlib.resources import files as package_files
 from pathlib import Path
 
 import numpy as np
@@ -71,10 +70,11 @@ def test_no_person_changes_sides_or_training_learners_when_images_are_added(make
     assert set(places.values()) == {0, 1, "held out"}
 
 
-def test_sites_of_earlier_releases_have_the_same_split(make_context, folder):
-    earlier = runpy.run_path(str(package_files("metisfl_cli") / "templates/images/in_memory.py"))["split_images"]
-    arguments = (make_context(1, 2), folder, CLASSES, load)
-    torch.testing.assert_close([list(images) for images in split_images(*arguments)], earlier(*arguments))
+def test_the_checksum_of_a_file_decides_its_place_so_that_runs_keep_their_split(make_context, folder):
+    checksums = {file: zlib.crc32(file.read_bytes()) for file in sorted(folder.glob("*/*"))}
+    train, test = split_images(make_context(1, 2), folder, CLASSES, load)
+    assert list(train.files) == [file for file, checksum in checksums.items() if checksum % 5 and checksum // 5 % 2]
+    assert list(test.files) == [file for file, checksum in checksums.items() if checksum % 5 == 0][1::2]
 
 
 def test_a_restart_reads_only_the_files_that_have_changed(make_context, folder, tmp_path, monkeypatch):

@@ -4,13 +4,9 @@ import numpy as np
 import torch
 from torch import nn
 
-from metisfl_learner.adapters.torch import TorchLearner
-from metisfl_learner.images import read_image
-
-try:
-    from metisfl_learner.image_sets import split_images
-except ImportError:
-    from in_memory import split_images
+from metisfl_learner.adapters.torch import TorchLearner, torch_predictor
+from metisfl_learner.image_sets import split_images
+from metisfl_learner.images import image_reader, read_image
 
 SIZE = 32
 
@@ -54,8 +50,4 @@ class MyLearner(TorchLearner):
     @classmethod
     def create_predictor(cls, trained):
         """`metisfl predict` and `metisfl evaluate` call this. It must work without the training data."""
-        # Imported here, because a site that only trains does not need these.
-        from metisfl_learner.adapters.torch import torch_predictor
-        from metisfl_learner.images import image_reader
-
         return torch_predictor(build_model(len(CLASSES)), trained, read=image_reader(load_image))

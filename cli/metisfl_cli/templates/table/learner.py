@@ -9,7 +9,7 @@ from functools import partial
 import torch
 from torch import nn
 
-from metisfl_learner.adapters.torch import TorchLearner
+from metisfl_learner.adapters.torch import TorchLearner, torch_predictor
 
 NEVER_NEGATIVE = False  # Whether a numeric target is always 0 or more. No prediction is then negative.
 LINEAR_CLASSIFIER = False  # Whether there are too few rows for a network with so many inputs.
@@ -121,7 +121,7 @@ def choose_metrics(table, context):
         return ["rmse", "r2"]
     metrics = ["recall", "precision", "confusion_matrix"] if len(table.classes) <= 128 else []
     # For auc, a site sends histograms of its scores, which only masked metrics protect.
-    if len(table.classes) <= 8 and (not context.protects_updates or getattr(context, "masks_metrics", False)):
+    if len(table.classes) <= 8 and (not context.protects_updates or context.masks_metrics):
         metrics.append("auc")
     return metrics
 
@@ -142,7 +142,7 @@ class MyLearner(TorchLearner):
         weight_decay = 0 if LINEAR_CLASSIFIER else (4 if table.classes else 0.6) / rows
         scheduler = falling_rate
         # With differential privacy, only a plain network is trained.
-        if getattr(context, "learners_add_noise", context.private_training):
+        if context.learners_add_noise:
             model.keep_plain()
             weight_decay, scheduler = 0, None
         super().__init__(
@@ -159,7 +159,4 @@ class MyLearner(TorchLearner):
     @classmethod
     def create_predictor(cls, trained):
         """`metisfl predict` and `metisfl evaluate` call this. It must work without the training data."""
-        # Imported here, because a site that only trains does not need it.
-        from metisfl_learner.adapters.torch import torch_predictor
-
         return torch_predictor(build_model(trained), trained)
