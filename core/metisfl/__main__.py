@@ -1,9 +1,10 @@
 """`python -m metisfl` is the `metisfl` command."""
 
+from pkgutil import resolve_name
+
 from metisfl.host.first_process import end_on_sigterm
 
 end_on_sigterm(143)
 
-from metisfl.cli.main import main  # noqa: E402
-
-main(prog_name="metisfl")
+# By name, because the core imports no package above it.
+resolve_name("metisfl_cli.main:main")(prog_name="metisfl")

@@ -12,8 +12,8 @@ def main() -> None:
 
     end_on_sigterm(143)
 
-    from metisfl.cli.main import main as command
     from metisfl.host.windows import NEEDS_UNIX, UNIX_MODULES, on_windows
+    from metisfl_cli.main import main as command
 
     try:
         command()

@@ -14,7 +14,7 @@ for name in (
     "httpcore",
     "httpx",
     "pydantic.v1",
-    "metisfl.cli.main",
+    "metisfl_cli.main",
     "metisfl_cli.commands.join",
     "metisfl_cli.commands.site",
     "metisfl_site.offers.serving.service",

@@ -50,7 +50,7 @@ def test_each_command_works_or_names_wsl(tmp_path):
 
 def test_a_command_that_fails_later_on_windows_names_wsl(monkeypatch):
     command = Mock(side_effect=[ImportError(name="fcntl"), ValueError("unexpected")])
-    monkeypatch.setattr("metisfl.cli.main.main", command)
+    monkeypatch.setattr("metisfl_cli.main.main", command)
     monkeypatch.setattr("metisfl.host.first_process.end_on_sigterm", Mock())
     monkeypatch.setattr("metisfl.host.windows.on_windows", lambda: True)
     with pytest.raises(SystemExit, match="does not work on Windows; run it in WSL"):
