@@ -257,7 +257,7 @@ class SupervisedStudy:
             for offered in inbox.ids(study_id(run.federation, run.uid)) if run else ():
                 withdrawal = Withdrawal(withdrawn=offered, site=site, issued=datetime.now(UTC))
                 sealed = seal(withdrawal, read_signing_key(self._folder.signing_key), cards[site].key)
-                inbox.put(offered, sealed, withdraws=True)
+                inbox.put(offered, sealed)
 
     def _follow_announcement(self, request: Request, now: datetime) -> None:
         if (announcement := self._announcement) is not None:

@@ -134,7 +134,6 @@ def _try_learner(federation: Federation, terms: Terms, parameters: dict[str, str
 
 def _compare_with_sites(file: Path, sites: Path, overrides: tuple[str, ...]) -> int:
     """Print which sites would refuse the study, and return the exit status."""
-    require("cluster", "packaging", "pathspec")
     from metisfl_cli.trial import sites as trial_sites
     from metisfl_driver.local.definition import Definition, DefinitionError
     from metisfl_driver.submission import SubmissionError

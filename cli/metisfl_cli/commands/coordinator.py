@@ -51,7 +51,6 @@ def _open_folder(root: Path) -> CoordinatorFolder:
 
     _require_linux()
     require("local", *LOCAL)
-    require("cluster", "packaging", "pathspec")
     from metisfl_coordinator.folder import CoordinatorFolder
 
     return CoordinatorFolder(root)
@@ -197,6 +196,7 @@ def _check_against_sites(
     from metisfl_cli.extras import require
     from metisfl_cli.trial import sites as trial_sites
     from metisfl_site.offers import OfferError
+    from metisfl_site.offers.description import check_releases
     from metisfl_site.offers.settings import read_cards
 
     if definition.federation.spec.table is not None:
@@ -204,6 +204,7 @@ def _check_against_sites(
     verdicts = trial_sites.verdicts(definition, folder.sites, include)
     if unknown := sorted(verdicts.keys() - read_cards(folder.sites).keys()):
         raise OfferError(f"{folder.sites} has no .pub file of {listed(unknown)}; add it, or remove that learner group")
+    check_releases(folder.sites, verdicts, definition.federation.spec.learner.environment)
     print_escaped(trial_sites.lines(verdicts, folder.sites))
     refusing = [site for site, verdict in verdicts.items() if verdict and verdict.refusals]
     if refusing and not force:

@@ -69,7 +69,7 @@ def _print_installation_and_exit(context: click.Context, _: click.Parameter, mod
     if modules is not None:
         from metisfl_cli.extras import require
 
-        require("learner", "threadpoolctl", "packaging")
+        require("learner", "threadpoolctl")
         from metisfl_site.installation import Installation
 
         # An installation whose packages do not fit together fails here, as it would for a study.
@@ -572,7 +572,7 @@ def _read_policy(file: Path) -> PolicySpec:
 def _prepare_record(policy: PolicySpec, state_dir: Path) -> dict[str, str]:
     """Prepare the record of the data set's limits, and return the environment variables that locate it.
 
-    The other default state directories are added to the record, because earlier releases kept limits there.
+    The other default state directories are added to the record, because earlier releases have stored limits there.
     """
     from metisfl.sites.budget_file import RecordError
     from metisfl.sites.record import Record, limits_of, records_folder

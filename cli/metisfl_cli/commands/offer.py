@@ -142,9 +142,6 @@ def offer(
       metisfl offer study-2 --sites sites/ --sign consortium --to s3://files/consortium
       metisfl offer study-2 --sites sites/ --sign consortium --to s3://files/consortium --withdraw
     """
-    from metisfl_cli.extras import require
-
-    require("cluster", "packaging", "pathspec")
     from datetime import UTC, datetime, timedelta
 
     from metisfl.spec import SpecError
@@ -152,6 +149,7 @@ def offer(
     from metisfl_driver.bundle import BundleError
     from metisfl_driver.submission import SubmissionError
     from metisfl_site.offers import OfferError
+    from metisfl_site.offers.description import check_releases
     from metisfl_site.offers.format.keys import read_signing_key
     from metisfl_site.offers.format.offer import MAX_BYTES, TOO_LARGE, seal
     from metisfl_site.offers.settings import read_cards
@@ -175,6 +173,7 @@ def offer(
             groups = ", ".join(source.bundles) or "none"
             site_names = ", ".join(cards) or "none"
             raise OfferError(f"no external group ({groups}) has the name of a site in {sites} ({site_names})")
+        check_releases(sites, [site_offer.site for site_offer in offers], source.federation.spec.learner.environment)
         sealed = {site_offer.site: seal(site_offer, key, cards[site_offer.site].key) for site_offer in offers}
         if max(map(len, sealed.values())) > MAX_BYTES:
             raise OfferError(f"the offer cannot be sent: {TOO_LARGE}")
@@ -214,21 +213,19 @@ def _send(offer: Offer, sealed: bytes, to: str, *, dry_run: bool) -> None:
     if other_study_ids:
         click.echo(
             f"warning: {offer.site} was offered another run with this name ({other_study_ids[-1]}), and calls this one "
-            f"{offer.study_id}; a site of release 0.3.0 replaces that run with this one",
+            f"{offer.study_id}",
             err=True,
         )
 
 
-def _check_still_in_inbox(study_id: str, sent: dict[str, bytes], to: str, *, withdraws: bool = False) -> None:
+def _check_still_in_inbox(study_id: str, sent: dict[str, bytes], to: str) -> None:
     """Raise OfferError unless the inbox still has what was `sent` to each site."""
     from metisfl_site.offers import OfferError
     from metisfl_site.offers.format.inbox import Inbox
 
     if "://" in to:  # A command that has read the index before this one wrote it needs a moment to replace it.
         time.sleep(_SETTLING_SECONDS)
-    overwritten_sites = [
-        site for site, sealed in sent.items() if not Inbox(to, site).has(study_id, sealed, withdraws=withdraws)
-    ]
+    overwritten_sites = [site for site, sealed in sent.items() if not Inbox(to, site).has(study_id, sealed)]
     if overwritten_sites:
         raise OfferError(
             f"another command has overwritten {study_id} for {', '.join(overwritten_sites)}; run this one again"
@@ -251,9 +248,9 @@ def _withdraw(study: str, cards: dict[str, SiteCard], key: Ed25519PrivateKey, to
         if not dry_run:
             withdrawal = Withdrawal(withdrawn=study_id, site=site, issued=datetime.now(UTC))
             sealed_withdrawals[site] = seal(withdrawal, key, cards[site].key)
-            Inbox(to, site).put(study_id, sealed_withdrawals[site], withdraws=True)
+            Inbox(to, site).put(study_id, sealed_withdrawals[site])
         click.echo(f"{site}: {'would withdraw' if dry_run else 'withdrew'} {study_id}")
-    _check_still_in_inbox(study_id, sealed_withdrawals, to, withdraws=True)
+    _check_still_in_inbox(study_id, sealed_withdrawals, to)
 
     other_sites = [site for site in cards if site not in sites]
     if RunIdentity.of(Path(study)) is not None:
@@ -261,7 +258,7 @@ def _withdraw(study: str, cards: dict[str, SiteCard], key: Ed25519PrivateKey, to
     if other_sites:
         reason = "their part of the inbox does not list it, or may not be read"
         click.echo(f"warning: it is not withdrawn from {', '.join(other_sites)}: {reason}", err=True)
-    click.echo("sites keep the files that they have fetched; one of release 0.3.0 does not understand a withdrawal")
+    click.echo("sites keep the files that they have fetched")
 
 
 def _find_source(

@@ -36,7 +36,7 @@ def _open_folder(root: Path) -> SiteFolder:
 
     if on_windows():
         raise click.ClickException(f"`metisfl site` {NEEDS_UNIX}")
-    require("learner", "threadpoolctl", "packaging")
+    require("learner", "threadpoolctl")
     from metisfl_site.offers.folder import SiteFolder
 
     return SiteFolder(root)

@@ -92,7 +92,7 @@ def _offered_code(definition: Definition, include: Sequence[str]) -> OfferedCode
 
 def verdict(terms: StudyTerms, code: OfferedCode, description: Description) -> Verdict:
     """Compare a study with the description of one site."""
-    if refusal := description.spec.release_refusal(terms.environment):
+    if refusal := description.spec.release_refusal(terms.environment, description.metadata.name):
         return Verdict([refusal])
     if (dataset := description.spec.datasets.get(terms.dataset)) is None:
         return Verdict([f"it has no data set {terms.dataset}, only: {listed(description.spec.datasets) or 'none'}"])

@@ -43,7 +43,7 @@ def padded(size: int) -> int:
 
 
 def _manifest_json(manifest: Manifest) -> bytes:
-    # Older releases refuse unknown fields, so optional fields that are not set are left out.
+    # A reader refuses fields that its release does not know, so optional fields that are not set are left out.
     return manifest.model_dump_json(indent=2, exclude_none=True).encode() + b"\n"
 
 

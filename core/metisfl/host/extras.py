@@ -17,7 +17,7 @@ TABLES = ("pandas", "pyarrow", "openpyxl")
 
 CKKS = ("tenseal",)
 
-CLUSTER = ("kubernetes", "packaging", "pathspec")
+CLUSTER = ("kubernetes",)
 """Modules that submitting a project needs."""
 
 

@@ -77,10 +77,7 @@ def total(accounts: Iterable[Account]) -> Divergences:
 
 @dataclass(frozen=True)
 class BudgetFile:
-    """A file of accounts. Methods raise RecordError.
-
-    Earlier releases read and write the same format, under the same lock. They refuse a file with an account of persons.
-    """
+    """A file of accounts. Methods raise RecordError."""
 
     path: Path
 

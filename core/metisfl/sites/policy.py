@@ -43,11 +43,6 @@ _Values = Annotated[list[ParameterValue], Field(max_length=1000)]
 _ValueNames = Annotated[list[Annotated[str, Field(min_length=1, max_length=512)]], Field(max_length=1000)]
 
 
-def _is_unset(value: object) -> bool:
-    """Return whether to leave out a field, which earlier releases would refuse even without a value."""
-    return value is None
-
-
 def _below_one(text: str) -> str:
     if float(text) >= 1:
         raise ValueError("must be below 1")
@@ -81,8 +76,8 @@ class MaskingPolicy(SpecModel):
     uses identity keys."""
 
     require_attestations: bool | None = None
-    """With identity keys: refuse learners and controllers older than 0.4.0. Such a learner does not sign its model and
-    settings, which weakens the protection of all learners."""
+    """Whether the learner refuses to start without an identity key. With identity keys, all learners must always attest
+    their model and settings, whatever this field says."""
 
 
 class SharedNoisePolicy(SpecModel):
@@ -117,14 +112,13 @@ class TablePolicy(SpecModel):
     """Columns of the file that may be read, also by expressions. A federation then cannot change the options for
     reading the file."""
 
-    max_columns: _Count | None = Field(default=None, exclude_if=_is_unset)
+    max_columns: _Count | None = None
     """The most columns that a table may have, counting each of its `names`, derived columns and parts of dates. The
-    sums of many columns can show a person whose values are known. Upgrade the coordinator to 0.10.0 before you set
-    this."""
+    sums of many columns can show a person whose values are known."""
 
-    max_values: _Count | None = Field(default=None, exclude_if=_is_unset)
+    max_values: _Count | None = None
     """The most values that one category may have, also a derived one or a part of a date. With many values, such as
-    postcodes, most counts and weights describe one row. Upgrade the coordinator to 0.10.0 before you set this."""
+    postcodes, most counts and weights describe one row."""
 
     person: Text | None = None
     """The column that identifies persons. A federation with a table must have it as its `table.person`."""
@@ -137,17 +131,15 @@ class TablePolicy(SpecModel):
     """Whether a category may have the field `other`. A federation can then ask about a few values of any column, such
     as one name, without declaring the rest. Without this field, it may not."""
 
-    split_by_time: bool | None = Field(default=None, exclude_if=_is_unset)
+    split_by_time: bool | None = None
     """Whether a federation may have `table.time`, and with it the part Elapsed. Its date chooses rows, and two dates
-    reveal the rows between them. Without this field, it may not. Upgrade the coordinator to 0.10.0 before you set
-    this."""
+    reveal the rows between them. Without this field, it may not."""
 
-    texts: bool | None = Field(default=None, exclude_if=_is_unset)
+    texts: bool | None = None
     """Whether a table may have columns of type Text. The model, and the counts and updates behind it, can show whether
-    a rare word such as a name is in a text. Without this field, it may not. Upgrade the coordinator to 0.10.0 before
-    you set this."""
+    a rare word such as a name is in a text. Without this field, it may not."""
 
-    min_texts: _Count | None = Field(default=None, exclude_if=_is_unset)
+    min_texts: _Count | None = None
     """The lowest `table.text.minTexts` that a federation with texts may set. A value above 1 rules out pretrained
     encoders. Set `person` too, if a person can have several texts."""
 
@@ -185,10 +177,10 @@ class PolicySpec(SpecModel):
     is masked, and says which of two versions is better here by a metric that may be in a total. Without this field, the
     site does not vote."""
 
-    gradient_steps: bool | None = Field(default=None, exclude_if=_is_unset)
+    gradient_steps: bool | None = None
     """Whether a study with `training.gradientSteps` gets the gradient of all training examples, with a little noise,
     instead of a locally trained model. That gives a better model if the sites differ. Without this field, all sites of
-    the study train locally. Upgrade the coordinator to 0.10.0 before you set this."""
+    the study train locally."""
 
     received_values: _ValueNames | None = None
     """Names of the values that the federation's own rule may give to the learner's code, where `*` stands for any

@@ -1,10 +1,9 @@
 """The record of a data set: the ε, trainings, evaluations, statistics and sums that a site has spent on it.
 
-It consists of `NAME.json`, with ε, and `NAME.counts`. They are two files because earlier releases rewrite the first,
-and would drop anything else in it. Everything is stored by the state directory that has spent it. A state directory's
-own files can therefore be added to the record any number of times, and count once. `NAME.sets` has the rows of
-analyses (`row_history`), `NAME.shared` what each learner has spent in each federation, and `NAME.totals` the
-models whose metrics are in masked totals (`totalled_models`).
+It consists of `NAME.json`, with ε, and `NAME.counts`. Everything is stored by the state directory that has spent it. A
+state directory's own files can therefore be added to the record any number of times, and count once. `NAME.sets` has
+the rows of analyses (`row_history`), `NAME.shared` what each learner has spent in each federation, and `NAME.totals`
+the models whose metrics are in masked totals (`totalled_models`).
 """
 
 from __future__ import annotations
@@ -41,7 +40,7 @@ LIMITS: Mapping[Counted, str] = {kind: f"max{kind.capitalize()}" for kind in get
 """The fields of a policy that limit the counts."""
 
 OWN_BUDGET = "site-budget.json"
-"""The file in a state directory with its part of the ε in the user's record. Earlier releases know only this file."""
+"""The file in a state directory with its part of the ε in the user's record."""
 
 _USER = "_user"
 """The record for policies without `dataset`. No data set can have this name."""

@@ -87,7 +87,7 @@ class StudyTerms(SpecModel):
 
     differential_privacy: DifferentialPrivacySpec | None = None
     masked_metrics: bool | None = None
-    """Whether the site's metrics leave only in masked totals. Never False, which earlier releases could not read."""
+    """Whether the site's metrics leave only in masked totals. Never False, which would change an offer's digest."""
 
     @field_serializer("scheme")
     def _stored_scheme(self, scheme: Scheme) -> str:
@@ -118,8 +118,7 @@ class StudyTerms(SpecModel):
             derived=spec.derived,
             where=spec.where,
             analyses=spec.analyses,
-            # Sites of earlier releases could not read an offer with these fields. The seed needs no approval, and
-            # gradient steps need the permission of the site's policy.
+            # The seed needs no approval, and gradient steps need the permission of the site's policy.
             training=spec.training.model_copy(update={"seed": None, "gradient_steps": None}),
             protocol=spec.protocol.type,
             rounds=spec.termination.max_rounds,

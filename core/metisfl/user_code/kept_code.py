@@ -51,7 +51,7 @@ class CodeFiles(_Document):
     """The content of each module, by its name. It is empty if the code is unknown, too large, or contains a secret."""
 
     settings: dict[_FileName, bytes] = {}
-    """The content of each settings file. They have a field of their own, because release 0.7.0 refuses them above."""
+    """The content of each settings file, by its name."""
 
     script: _FileName = ""
     """The file of the training script, if this is the code of one. Copies of release 0.7.0 do not name it."""

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import json
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from datetime import UTC, datetime
 from itertools import islice
 from pathlib import Path
-from typing import Literal
+from typing import Annotated, Literal
 
-from pydantic import AwareDatetime
+from pydantic import AwareDatetime, BeforeValidator, ConfigDict
 
 from metisfl.sites.policy import PolicySpec
 from metisfl.spec.fields import ObjectName, SpecModel
@@ -28,7 +29,20 @@ _PARQUET = b"PAR1"
 _EXAMINED_FILES = 10_000
 
 
-class Column(SpecModel):
+class _Described(SpecModel):
+    """Unknown fields are ignored, because the site may have a later release than the coordinator."""
+
+    model_config = ConfigDict(extra="ignore")
+
+
+def _known_fields(policy: object) -> object:
+    """Read a described policy without its unknown fields. The site enforces its own file, which is read whole."""
+    if not isinstance(policy, dict):
+        return policy
+    return PolicySpec.model_validate_json(json.dumps(policy), strict=True, extra="ignore")
+
+
+class Column(_Described):
     name: str
     type: Literal["Number", "Category", "Other"]
     """The type Other stands for identifiers, dates and free text."""
@@ -37,23 +51,23 @@ class Column(SpecModel):
     """The values of a category that many persons have. The description does not say whether there are others."""
 
 
-class Size(SpecModel):
+class Size(_Described):
     """The number of rows is `at_least` or more, and less than `below`."""
 
     at_least: int
     below: int
 
 
-class Table(SpecModel):
+class Table(_Described):
     rows: Size
     columns: list[Column]
 
 
-class DatasetDescription(SpecModel):
+class DatasetDescription(_Described):
     table: Table | None = None
     """None if the data set is not a table that MetisFL reads."""
 
-    policy: PolicySpec
+    policy: Annotated[PolicySpec, BeforeValidator(_known_fields)]
     own_parameters: list[str] = []
     """The names of the site's own parameters, without their values."""
 
@@ -63,10 +77,10 @@ class DatasetDescription(SpecModel):
     has_model_key: bool = False
 
 
-class DescriptionSpec(SpecModel):
+class DescriptionSpec(_Described):
     """Packages and modules of a named environment are listed as ENVIRONMENT/NAME, among those of the service's Python.
 
-    They have no field of their own, because coordinators of earlier releases refuse a description with an unknown one.
+    They have no field of their own, because coordinators of 0.10.0 refuse a description with an unknown one.
     """
 
     written: AwareDatetime
@@ -91,14 +105,14 @@ class DescriptionSpec(SpecModel):
         packages, _ = self.software(environment)
         return packages.get("metisfl-operator", "")
 
-    def release_refusal(self, environment: str | None) -> str | None:
+    def release_refusal(self, environment: str | None, site: str) -> str | None:
         """Return which release to install, if that of the site's service or of the environment is too old."""
-        if refusal := release_refusal(self.release(None), "it"):
+        if refusal := release_refusal(self.release(None), site):
             return refusal
-        return release_refusal(self.release(environment), f"its environment {environment}")
+        return release_refusal(self.release(environment), f"the environment {environment} of {site}")
 
 
-class Description(SpecModel):
+class Description(_Described):
     api_version: Literal["metisfl.dev/v1alpha1"]
     kind: Literal["SiteDescription"]
     metadata: SiteName
@@ -175,3 +189,14 @@ def read_descriptions(folder: Path) -> dict[str, Description]:
                     f"{folder} has two different descriptions of {description.metadata.name}; remove the old one"
                 )
     return descriptions
+
+
+def check_releases(folder: Path, sites: Iterable[str], environment: str | None) -> None:
+    """Raise OfferError if the descriptions in a folder show that one of these sites has a release that is too old."""
+    try:
+        descriptions = read_descriptions(folder)
+    except OfferError:
+        return  # An offer needs no description. `metisfl check --sites` says what is wrong with it.
+    refusals = [descriptions[site].spec.release_refusal(environment, site) for site in sites if site in descriptions]
+    if any(refusals):
+        raise OfferError(f"{'; '.join(filter(None, refusals))}. Then put a new description into {folder}")

@@ -3,8 +3,8 @@
 The name None stands for the service's own Python.
 
 All of `metisfl join` runs in the study's environment. The sandbox therefore shows that installation, and the release
-in it enforces the policy. An older release cannot do that even if it reads the policy: it has fewer protections, and
-the absence of a field forbids something only in a release that knows the field.
+in it enforces the policy. One that is older than the service's cannot do that even if it reads the policy: it has fewer
+protections, and the absence of a field forbids something only in a release that knows the field.
 """
 
 from __future__ import annotations
@@ -110,6 +110,5 @@ def installation(
 def _cause(error: Exception) -> str:
     """Say in a few words why an interpreter has not described its installation."""
     if isinstance(error, subprocess.CalledProcessError) and error.stderr.strip():
-        last_line: str = error.stderr.decode(errors="replace").strip().splitlines()[-1]
-        return "its release of MetisFL is older than the service's" if "--installation" in last_line else last_line
+        return str(error.stderr.decode(errors="replace").strip().splitlines()[-1])
     return str(error) if isinstance(error, OSError) else "it has not described its installation"

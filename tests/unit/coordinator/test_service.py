@@ -344,11 +344,12 @@ def describe_site(stage, packages):
 
 def test_a_site_before_the_oldest_peer_is_refused_and_told_what_to_install(stage):
     describe_site(stage, {"metisfl-operator": "0.9.0"})
-    assert "it has release 0.9.0 of metisfl-operator, and needs 0.10.0 or later" in stage.start_study("one", status=1)
+    refusal = "a has release 0.9.0 of metisfl-operator, and needs 0.10.0 or later"
+    assert refusal in stage.start_study("one", "--force", status=1)
 
     describe_site(stage, {"metisfl-operator": "0.10.0", "gpu/metisfl-operator": "0.9.0"})
     learner = {"entrypoint": "learner:Mean", "dataset": "values", "environment": "gpu"}
-    assert "its environment gpu has release 0.9.0" in stage.start_study("one", status=1, learner=learner)
+    assert "the environment gpu of a has release 0.9.0" in stage.start_study("one", status=1, learner=learner)
     assert stage.folder.names() == []
     stage.start_study("one")
 

@@ -1,7 +1,6 @@
 """What a steward and an author learn before a study is approved, and the limits on the size of a table."""
 
 import html
-import json
 import shutil
 
 import pytest
@@ -240,8 +239,3 @@ def test_a_learner_limits_the_columns_and_values_that_a_steward_sees(spec, colum
         check(maxValues=values - 1)
     with pytest.raises(PolicyError, match=r"table\.maxColumns: .*; table\.maxValues: column"):
         check(maxColumns=columns - 1, maxValues=values - 1)
-
-
-def test_limits_that_are_not_set_are_not_written_for_earlier_releases():
-    written = json.loads(PolicySpec.model_validate({"table": {"minCount": 5}}).model_dump_json(by_alias=True))
-    assert not written["table"].keys() & {"maxColumns", "maxValues"}

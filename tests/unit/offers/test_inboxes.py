@@ -81,11 +81,30 @@ def test_commands_take_turns_in_a_folder(tmp_path):
     assert all(inbox.has(study, study.encode()) for study in studies)
 
 
-@pytest.mark.parametrize(("index", "options"), [("index", []), ("studies", []), ("studies", ["--withdraw"])])
-def test_the_coordinator_reads_that_another_command_has_overwritten_an_entry(staged, monkeypatch, index, options):
+def test_an_offer_is_stored_once_beside_the_index_that_sites_look_for(tmp_path):
+    Inbox(str(tmp_path), "a").put("one.00000001", b"1")
+    files = {file.name: file.read_text() for file in (tmp_path / "a").iterdir()}
+    assert files == {"index": "", "studies": f"one.00000001 {checksum(b'1')}\n", "one.00000001.offer": "1"}
+
+
+def test_a_stored_inbox_keeps_its_offers_and_does_not_list_a_replaced_one(tmp_path):
+    (site := tmp_path / "a").mkdir()
+    # Release 0.3.0 has offered `one` and `two`, and 0.10.0 has offered `three`.
+    (site / "index").write_text(f"one {checksum(b'1')}\ntwo {checksum(b'2')}\nthree {checksum(b'3')}\n")
+    (site / "studies").write_text(f"three.00000003 {checksum(b'3')}\n")
+    inbox = Inbox(str(tmp_path), "a")
+    assert list(inbox.index()) == ["one", "two", "three.00000003"]
+    inbox.put("three.00000003", b"withdrawn")
+    inbox.put("two.00000002", b"renewed")
+    expected = {"one": b"1", "three.00000003": b"withdrawn", "two.00000002": b"renewed"}
+    assert inbox.index() == {study: checksum(content) for study, content in expected.items()}
+
+
+@pytest.mark.parametrize("options", [[], ["--withdraw"]])
+def test_the_coordinator_reads_that_another_command_has_overwritten_an_entry(staged, monkeypatch, options):
     stage, put = staged(), Inbox.put
     stage.receive("one")
-    before = (file := stage.root / "inbox" / SITE / index).read_bytes()
-    monkeypatch.setattr(Inbox, "put", lambda *arguments, **more: put(*arguments, **more) or file.write_bytes(before))
+    before = (file := stage.root / "inbox" / SITE / "studies").read_bytes()
+    monkeypatch.setattr(Inbox, "put", lambda *arguments: put(*arguments) or file.write_bytes(before))
     printed = stage.metisfl("offer", stage.root / "one", *stage.where(), *options, status=1)
     assert f"for {SITE}; run this one again" in printed

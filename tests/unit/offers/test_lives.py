@@ -8,7 +8,7 @@ import pytest
 
 from metisfl_site.offers import OfferError
 from metisfl_site.offers.format import keys
-from metisfl_site.offers.format.inbox import Inbox, checksum
+from metisfl_site.offers.format.inbox import Inbox
 from metisfl_site.offers.format.offer import Offer, Withdrawal, seal
 from metisfl_site.offers.journal import DECISIONS
 from metisfl_site.offers.settings import read_cards
@@ -129,9 +129,6 @@ def test_two_runs_with_one_name_are_two_studies(staged):
     stage.complete.add(first.id)
     stage.settle()
     assert stage.command("pause", "heart") == f"{second.id}: paused\n"
-    # Release 0.3.0 reads this index, and finds the newest run under its name.
-    newest = checksum((stage.root / "inbox" / SITE / f"{second.id}.offer").read_bytes())
-    assert (stage.root / "inbox" / SITE / "index").read_text() == f"heart {newest}\n"
 
 
 def test_an_ended_study_is_continued_with_a_new_approval(staged):
@@ -244,7 +241,6 @@ def test_a_withdrawn_offer_stops_its_study_and_cannot_be_replayed(staged):
     assert "would withdraw" in stage.send("run-1", "--withdraw", "--dry-run")
     assert stage.state(first) is State.RUNNING
     stage.send("run-1", "--withdraw")
-    assert inbox.get("heart") == inbox.get(second.id)
     inbox.put(first.id, offered)
     assert "withdrawn" in stage.command("list")
     stage.settle()

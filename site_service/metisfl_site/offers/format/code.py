@@ -44,8 +44,8 @@ def files_of(archive: bytes) -> dict[str, bytes]:
 def with_rule_values(archive: bytes, names: Sequence[str]) -> bytes:
     """Return the archive with a note that the study's rule defines `instruct`, and gives these values in round 1.
 
-    The note is the archive's comment, because sites of earlier releases refuse an offer with an unknown field. It is
-    not part of the digest and permits nothing: the learner checks each value that arrives against the site's policy.
+    The note is the archive's comment, because sites refuse an offer with an unknown field. It is not
+    part of the digest and permits nothing: the learner checks each value that arrives against the site's policy.
     """
     noted = io.BytesIO(archive)
     with zipfile.ZipFile(noted, "a") as opened:

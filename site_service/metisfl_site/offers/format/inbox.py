@@ -2,8 +2,8 @@
 
 SITE/studies        one line for each study: its id, and the SHA-256 of its file
 SITE/ID.offer       its offer, or the withdrawal of it
-SITE/index          the same for the newest study of each name; release 0.3.0 reads and writes only these
-SITE/NAME.offer
+SITE/index          marks the inbox, and must exist even if it is empty; release 0.3.0 has listed its offers here
+SITE/NAME.offer     such an offer, by the study's name
 SITE/waits          the site's studies that wait for other sites
 """
 
@@ -68,7 +68,7 @@ class Inbox:
     def index(self, *, expected: bool = False) -> dict[str, str]:
         """Return the checksum of each file in the inbox, by the study's ID.
 
-        A file that is listed without an ID, as release 0.3.0 does, is returned by the study's name. `expected` says
+        A file that is listed without an ID, as release 0.3.0 did, is returned by the study's name. `expected` says
         that the site has had offers before. A missing index is then an error.
         """
         by_name = self._read_index(_BY_NAME)
@@ -79,10 +79,8 @@ class Inbox:
                 )
             return {}
 
-        # A file that both indexes list has the same checksum in both, and is returned once, by its ID.
         by_id = self._read_index(_BY_ID, optional=True) or {}
-        only_by_name = {name: sha256 for name, sha256 in by_name.items() if sha256 not in by_id.values()}
-        return only_by_name | by_id
+        return _only_by_name(by_name, by_id) | by_id
 
     def ids(self, name: str) -> list[str]:
         """Return the ids of the studies with this name or id."""
@@ -94,19 +92,22 @@ class Inbox:
             raise InboxError(f"{self._redacted_location}/{study}.offer is in the index, but does not exist")
         return sealed
 
-    def put(self, study: str, sealed: bytes, *, withdraws: bool = False) -> None:
-        """Store a file under a study's id, or only its name. A withdrawal leaves a newer study of that name listed."""
+    def put(self, study_id: str, sealed: bytes) -> None:
+        """Store a study's file, and list it last. The index keeps the newest MAX_STUDIES entries."""
         if self.location.startswith(_WEB):
             raise OfferError("offers cannot be written to a web address; name the folder or bucket that it serves")
-        name = study.partition(".")[0]
         with self._locked():
-            by_name = self._read_index_to_extend(_BY_NAME)
-            by_id = self._read_index_to_extend(_BY_ID)
-            if study != name:
-                self._add(_BY_ID, study, sealed)
-            name_lists_other_study = study in by_id and by_name.get(name) != by_id[study]
-            if not (withdraws and name_lists_other_study):
-                self._add(_BY_NAME, name, sealed)
+            # A file that stayed listed by its name would look like another offer, once its successor is listed by ID.
+            by_name = _only_by_name(self._read_index_to_rewrite(_BY_NAME), self._read_index_to_rewrite(_BY_ID))
+            by_name.pop(study_id.partition(".")[0], None)
+            self._write_index(_BY_NAME, by_name)
+
+            self._write(f"{study_id}.offer", sealed)
+            # Read the index only after the upload, so that another command has little time to change it before it is
+            # written.
+            by_id = self._read_index(_BY_ID) or {}
+            by_id.pop(study_id, None)
+            self._write_index(_BY_ID, by_id | {study_id: checksum(sealed)})
 
     def waits(self) -> bytes | None:
         return self._read(_WAITS)
@@ -114,15 +115,10 @@ class Inbox:
     def put_waits(self, sealed: bytes) -> None:
         self._write(_WAITS, sealed)
 
-    def has(self, study: str, sealed: bytes, *, withdraws: bool = False) -> bool:
-        """Return whether the inbox still has what `put` has written for this study.
-
-        Another command may have overwritten it.
-        """
-        by_name = self._read_index(_BY_NAME) or {}
+    def has(self, study_id: str, sealed: bytes) -> bool:
+        """Return whether the inbox still has what `put` has written. Another command may have overwritten it."""
         by_id = self._read_index(_BY_ID) or {}
-        name_is_listed = withdraws or by_name.get(study.partition(".")[0]) in by_id.values()
-        return name_is_listed and by_id.get(study) == checksum(sealed) and self._read(f"{study}.offer") == sealed
+        return by_id.get(study_id) == checksum(sealed) and self._read(f"{study_id}.offer") == sealed
 
     @contextmanager
     def _locked(self) -> Iterator[None]:
@@ -138,19 +134,12 @@ class Inbox:
                     locks.try_lock(folder, wait_seconds=_LOCK_SECONDS)
             yield
 
-    def _add(self, index: str, study: str, sealed: bytes) -> None:
-        """Upload a study's file, and list it last in this index, which keeps the newest MAX_STUDIES entries."""
-        self._write(f"{study}.offer", sealed)
-        # Read the index only after the upload, so that another command has little time to change it before it is
-        # written.
-        listed = self._read_index(index) or {}
-        entries = [(name, sha256) for name, sha256 in listed.items() if name != study]
-        entries.append((study, checksum(sealed)))
-        lines = [f"{name} {sha256}\n" for name, sha256 in entries[-MAX_STUDIES:]]
-        self._write(index, "".join(lines).encode())
+    def _write_index(self, index: str, checksums: dict[str, str]) -> None:
+        lines = [f"{study} {sha256}\n" for study, sha256 in checksums.items()]
+        self._write(index, "".join(lines[-MAX_STUDIES:]).encode())
 
-    def _read_index_to_extend(self, index: str) -> dict[str, str]:
-        """Read an index to which an entry will be added, or return an empty one if it does not exist.
+    def _read_index_to_rewrite(self, index: str) -> dict[str, str]:
+        """Read an index that will be rewritten, or return an empty one if it does not exist.
 
         S3 can deny access both to a missing index and to an existing one, which must not be replaced. So if access is
         denied, an empty index is created only if there is none, and is then read again.
@@ -254,6 +243,11 @@ class Inbox:
             raise InboxError(
                 f"{self._redacted_location}/{name} cannot be written: {error.strerror or error}"
             ) from error
+
+
+def _only_by_name(by_name: dict[str, str], by_id: dict[str, str]) -> dict[str, str]:
+    """Return the entries by name whose files are not also listed by ID. Releases up to 0.10.0 have listed both."""
+    return {name: sha256 for name, sha256 in by_name.items() if sha256 not in by_id.values()}
 
 
 def _in_store(url: str, name: str, content: bytes | None = None, *, only_new: bool = False) -> bytes | None:

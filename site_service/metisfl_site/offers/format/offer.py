@@ -102,7 +102,7 @@ class Offer(SpecModel):
     archive: bytes
     bundle: Bundle
     statement: Statement | None = None
-    """What the study says about itself. Release 0.3.0 refuses an offer that has a statement."""
+    """What the study says about itself."""
 
     @property
     def study_id(self) -> str:
