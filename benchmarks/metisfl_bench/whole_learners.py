@@ -26,7 +26,7 @@ from metisfl.host.allocator import keep_chunk_memory
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.schemes import Scheme
-from metisfl.wire.capabilities import ATTACHMENTS, announced
+from metisfl.wire.capabilities import announced
 from metisfl.wire.ckks import CHECKSUM_BYTES, checksum
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
 from metisfl.wire.limits import PROTOCOL_VERSION
@@ -202,7 +202,7 @@ class _Learner:
             codecs=supported_codecs(),
             compressions=supported_compressions(),
             # These learners take turns, so they download a model when they can hold it.
-            capabilities=[number for number in announced() if number != ATTACHMENTS.number],
+            capabilities=[number for number in announced() if number != pb.CAPABILITY_ATTACHMENTS],
             key_fingerprint="" if self.key is None else self.key.fingerprint,
         )
         terms = await self.client.join(request)

@@ -9,7 +9,6 @@ from typing import Any
 
 import numpy as np
 
-from metisfl_learner.compat.members import documented
 from metisfl_learner.learner import Learner
 
 _BAR_WIDTH = 24
@@ -30,7 +29,7 @@ class DataShare:
     @classmethod
     def of(cls, name: str, learner: Learner) -> DataShare:
         """Count a learner's examples. Classes are only counted if it has one label for each training example."""
-        labels = np.asarray(documented(learner).train_labels())
+        labels = np.asarray(learner.train_labels())
         classes = {}
         if labels.shape == (learner.train_examples,):
             values, counts = np.unique(labels, return_counts=True)

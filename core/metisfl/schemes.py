@@ -35,12 +35,8 @@ class Scheme(StrEnum):
 class SchemeProperties:
     """What other code needs to know about a scheme."""
 
-    setting: str = ""
-    """The setting that chooses the scheme, for messages."""
     label: str = ""
     """The scheme's name in a summary."""
-    capability: str = ""
-    """The name of the capability that learners must announce, from `metisfl.wire.capabilities`."""
     masked: bool = False
     """Updates are masked integers, of which the controller can read only the sum."""
     encrypted: bool = False
@@ -56,22 +52,16 @@ class SchemeProperties:
 FACTS = {
     Scheme.CLEAR: SchemeProperties(),
     Scheme.MASKS: SchemeProperties(
-        setting="privacy.secureAggregation is set",
         label="secure aggregation",
-        capability="SecureAggregation",
         masked=True,
     ),
     Scheme.SWARM: SchemeProperties(
-        setting="topology.type is Swarm",
         label="swarm",
-        capability="Swarm",
         encrypted=True,
         learners_merge=True,
     ),
     Scheme.CKKS: SchemeProperties(
-        setting="privacy.secureAggregation.type is Ckks",
         label="encrypted with CKKS",
-        capability="Ckks",
         encrypted=True,
     ),
 }

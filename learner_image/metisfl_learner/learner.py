@@ -104,13 +104,10 @@ class PartitionPlace:
 
 @dataclass
 class Layouts:
-    """Records how an adapter's model would have been declared by release 0.3. See `LearnerContext.earlier_layout`."""
+    """Records how runs that release 0.3 has stored declare an adapter's model. See `LearnerContext.earlier_layout`."""
 
     differ: bool = False
     """Whether release 0.3 declares the model's tensors differently."""
-
-    can_mix: bool = False
-    """Whether release 0.3 still trains the model correctly, so that its learners may be averaged with newer ones."""
 
 
 @dataclass(frozen=True)
@@ -176,19 +173,18 @@ class LearnerContext:
     """True if the federation's model has no `not_trainable` tensors, or if there is no model yet and `plain_mean` is
     set."""
 
-    wrapped_name: str | None = field(default="", kw_only=True)
+    wrapped_name: str = field(default="", kw_only=True)
     """torch.compile and DataParallel add prefixes to the names of tensors. If the tensor names of the global model have
-    such a prefix, this attribute holds one of those names as an example. It is None if the controller's release is too
-    old to report this."""
+    such a prefix, this attribute holds one of those names as an example."""
 
     frozen_scales: bool = field(default=True, kw_only=True)
-    """Whether the scales of quantised weights count as frozen tensors. This is false if an earlier release started the
-    federation or is running it."""
+    """Whether the scales of quantised weights count as frozen tensors. This is false if the federation's stored model
+    has them as buffers."""
 
     earlier_layout: bool = field(default=False, kw_only=True)
-    """If true, an adapter must declare its tensors as release 0.3 did, which recognised parameters by their names. It
-    is set if the controller has refused the adapter's declaration, and `layouts` shows that release 0.3 would have
-    declared the tensors differently."""
+    """If true, an adapter must declare its tensors as in a model that release 0.3 has stored, which recognised
+    parameters by their names. It is set if the controller has refused the adapter's declaration, and `layouts` shows
+    that the two declarations differ."""
 
     layouts: Layouts = field(default_factory=Layouts, repr=False, compare=False, kw_only=True)
 

@@ -12,9 +12,10 @@ from typing import TYPE_CHECKING
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation.graph import most_colluders
 from metisfl.wire.codecs import CodecError
+from metisfl.wire.releases import release_refusal, too_old
 from metisfl.wire.transport import Transport
-from metisfl_learner.compat.layout_flags import LayoutFlags
 from metisfl_learner.exits import ExitCode, FatalError
+from metisfl_learner.layout_flags import LayoutFlags
 from metisfl_learner.learner import PartitionPlace
 
 if TYPE_CHECKING:
@@ -53,8 +54,6 @@ class Terms:
     learners_add_noise: bool = field(default=False, compare=False, kw_only=True)
     """Whether the federation's learners train with differential privacy. Unlike `differential_privacy`, it is also set
     for evaluators. Not compared, as it only decides which counts are sent."""
-    passes_attestations: bool = field(default=True, compare=False, kw_only=True)
-    """Whether the controller passes attestations on. Not compared, as it only decides on a warning or a refusal."""
     statistics: str = ""
     """The statistics of the table as JSON, once they are known."""
     preparation: str = field(default="", kw_only=True)
@@ -87,7 +86,6 @@ class Terms:
             layout_flags=LayoutFlags.of(response),
             has_contributed=response.has_contributed,
             learners_add_noise=response.HasField("differential_privacy"),
-            passes_attestations=pb.CAPABILITY_ATTESTATIONS in response.capabilities,
             seed=response.seed if response.HasField("seed") else None,
             evaluator=response.evaluator,
             transport=transport,
@@ -156,7 +154,7 @@ class Terms:
         return bool(self.table) and json.loads(self.table).get("statistics") == "Private"
 
     def with_earlier_layout(self) -> Terms:
-        """Return the same terms for a learner that declares its tensors as release 0.3 did."""
+        """Return the same terms for a federation whose stored model has the layout of release 0.3."""
         return replace(self, layout_flags=replace(self.layout_flags, earlier_layout=True))
 
     def differences(self, other: Terms) -> list[str]:
@@ -165,6 +163,16 @@ class Terms:
         different = [name for name in compared if getattr(self, name) != getattr(other, name)]
         # Layout flags can differ only in `earlier_layout`, which is the name that users know.
         return ["earlier_layout" if name == "layout_flags" else name for name in different]
+
+
+def require_release(response: pb.JoinResponse) -> None:
+    """Raise FatalError if the controller that has answered a Join is too old."""
+    peer = "the federation's controller"
+    # Release 0.10.0 does not state its version, and is the first one with this capability.
+    is_known = response.software_version or pb.CAPABILITY_TEXTS in response.capabilities
+    refusal = release_refusal(response.software_version, peer) if is_known else too_old(peer)
+    if refusal:
+        raise FatalError(ExitCode.REFUSED, refusal)
 
 
 def has_expressions(declaration: str) -> bool:

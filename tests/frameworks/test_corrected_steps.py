@@ -9,7 +9,7 @@ from torch import nn
 from torch.nn.functional import mse_loss
 
 from metisfl_learner import TrainingTask
-from metisfl_learner.adapters.torch import Correction, TorchLearner
+from metisfl_learner.adapters.torch import TorchLearner
 from tests.conformance.rounds import context
 
 # Keras' own, with PyTorch and NumPy 2.
@@ -126,10 +126,3 @@ def test_the_correction_shrinks_with_a_scheduled_rate(optimizer):
     ):
         found = trained(learner, [0, 0], [1, -3], epochs=2)
         assert found == pytest.approx(1.1 * STEPS * RATE * np.array([-1, 3]), rel=1e-5)
-
-
-def test_a_loop_with_plain_sgd_can_correct_its_gradients_instead():
-    line = nn.Linear(2, 1)
-    line.bias.grad = torch.ones(1)
-    Correction(line, {"weight": np.float32([[1, -3]]), "bias": np.float32([2])}).add_to_gradients()
-    assert (line.weight.grad.tolist(), line.bias.grad.tolist()) == ([[1, -3]], [3])

@@ -372,18 +372,6 @@ def of_both_releases(earlier: int) -> type[FlowerLearner]:
     return Site
 
 
-@pytest.mark.parametrize("earlier", [0, 1])
-def test_learners_of_earlier_releases_take_part_in_a_plain_mean(tmp_path: Path, earlier: int) -> None:
-    result = federate(of_both_releases(earlier), tmp_path, {}, sites=2)
-    assert result.model["12"] == pytest.approx([0.01] * 3)
-    assert not result.warnings
-
-
-def test_refusal_of_an_earlier_release_says_what_to_do(tmp_path: Path) -> None:
-    with pytest.raises(metisfl.RunError, match=r"upgrade all learners.*self\.not_trainable = \[\]"):
-        federate(of_both_releases(1), tmp_path, {"serverOptimizer": {"type": "Momentum"}}, sites=2)
-
-
 @pytest.mark.parametrize("library", ["numpy.random", "torch"])
 def test_the_training_seed_decides_the_random_numbers_of_a_client(library):
     rand = pytest.importorskip(library).rand

@@ -187,25 +187,6 @@ def test_a_field_that_is_set_to_its_default_is_named_if_it_has_no_effect(field, 
     assert "does not read" in warnings(lambda config, node: 0, {})["SettingIgnored"]
 
 
-@pytest.mark.parametrize(
-    "server", [None, RecordedServer(train=RecordedMessages(configs={1: {"local_epochs": 4}}), evaluate=None)]
-)
-def test_an_earlier_controller_is_told_which_defaults_the_app_has_replaced(server, tmp_path, monkeypatch):
-    (tmp_path / "pyproject.toml").write_text("[tool.flwr.app.config]\nlocal-epochs = 4\n")
-    monkeypatch.setitem(globals(), "__file__", str(tmp_path / "client.py"))
-
-    class Wrapper(FlowerLearner):
-        pass
-
-    def reported(**task):
-        context = site()
-        assert trained(lambda config, node: config.get("local_epochs", 4), context, Wrapper, server, **task)[0] == 4
-        return [(warning.reason, warning.settings) for warning in context.warnings.latest]
-
-    assert reported(max_rounds=0) == [("AppSettingsUsed", ("epochs",))]
-    assert reported() == []
-
-
 def test_a_subclass_can_rename_the_settings():
     class Renames(FlowerLearner):
         def config(self, task):

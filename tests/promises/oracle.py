@@ -31,7 +31,7 @@ FIELDS = {
     "JoinRequest": "protocolVersion group ordinal framework softwareVersion codecs compressions capabilities "
     "keyFingerprint codeSha256 wantsModel onlyToLeave readsSourcePartitions",
     "LearnerMessage": "ready heartbeat evaluation failure masking sum warnings delayed hasPersonalTensors",
-    "Ready": "leaseId trainExamples testExamples layout heldTasks runningTask unsent inputNames offersEarlierLayout "
+    "Ready": "leaseId trainExamples testExamples layout heldTasks runningTask unsent inputNames "
     "usableRows rowsWithoutTarget partitions fingerprints opened takesGradientSteps",
     "Heartbeat": "activity taskId progress advanced",
     "DelayedHeartbeat": "heartbeat ageMilliseconds",

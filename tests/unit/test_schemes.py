@@ -3,7 +3,7 @@
 import pytest
 
 from metisfl.encryption.keys import ModelKey
-from metisfl.federation.terms import common_terms, required_capabilities
+from metisfl.federation.terms import common_terms
 from metisfl.logs import logger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
@@ -31,10 +31,10 @@ HIDDEN_LEARNERS = {
 }
 # What a Join carries: its fields, the capability that it requires, and the scheme that the learner derives.
 JOINS = {
-    Scheme.CLEAR: ([], [], Scheme.CLEAR),
-    Scheme.MASKS: (["secure_aggregation"], [pb.CAPABILITY_SECURE_AGGREGATION], Scheme.MASKS),
-    Scheme.SWARM: (["encryption"], [pb.CAPABILITY_SWARM], Scheme.SWARM),
-    Scheme.CKKS: (["encryption"], [pb.CAPABILITY_CKKS], Scheme.CKKS),
+    Scheme.CLEAR: ([], Scheme.CLEAR),
+    Scheme.MASKS: (["secure_aggregation"], Scheme.MASKS),
+    Scheme.SWARM: (["encryption"], Scheme.SWARM),
+    Scheme.CKKS: (["encryption"], Scheme.CKKS),
 }
 
 
@@ -45,8 +45,7 @@ def test_a_scheme_gets_from_the_spec_to_the_learner(scheme, settings):
     assert spec.scheme is scheme
     response = common_terms(spec)
     fields = [name for name in ("secure_aggregation", "encryption") if response.HasField(name)]
-    needs = [need.capability.number for need in required_capabilities(spec)]
-    assert (fields, needs, Terms.of(response).transport.scheme) == JOINS[scheme]
+    assert (fields, Terms.of(response).transport.scheme) == JOINS[scheme]
     assert scheme.facts.readable_updates == (not fields)
 
 

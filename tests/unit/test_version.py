@@ -7,10 +7,8 @@ import tomllib
 from pathlib import Path
 
 import yaml
-from packaging.version import Version
 
 from metisfl import __version__
-from metisfl.wire.capabilities import KNOWN
 
 ROOT = Path(__file__).parents[2]
 
@@ -27,10 +25,3 @@ def test_package_charts_and_citation_have_the_same_version() -> None:
 
 def test_the_changelog_describes_this_version() -> None:
     assert __version__ in re.findall(r"^## (\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
-
-
-def test_refusals_do_not_ask_for_a_release_that_does_not_exist() -> None:
-    newest = Version(__version__)
-    if "\n## Unreleased\n" in (ROOT / "CHANGELOG.md").read_text():
-        newest = Version(f"{newest.major}.{newest.minor + 1}")
-    assert max(Version(capability.since) for capability in KNOWN) <= newest

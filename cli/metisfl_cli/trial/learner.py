@@ -41,7 +41,7 @@ def prepare(federation: Federation, terms: Terms, parameters: Mapping[str, str])
     """
     spec = federation.spec
     learner_class = load_class(spec.learner.entrypoint)
-    if message := refusal(required_capabilities(spec), announced(learner_class.supports), "learner"):
+    if message := refusal(required_capabilities(spec), announced(learner_class.supports)):
         raise FatalError(ExitCode.REFUSED, message)
     context = local_context(terms, parameters)
     return execution.prepare(spec.learner.entrypoint, learner_class, context, terms.transport, checks_predictor=True)

@@ -7,7 +7,6 @@ from dataclasses import replace
 from functools import partial
 from typing import BinaryIO
 
-from metisfl.extensions.instructions import instruction_needs
 from metisfl.federation.terms import required_capabilities
 from metisfl.logs import ContextLogger
 from metisfl.spec import FederationSpec
@@ -112,7 +111,7 @@ def assemble_conductor(
         handle=events.put,
         clock=clock,
         log=log,
-        needs=(*required_capabilities(spec), *instruction_needs(spec.aggregation)),
+        needs=required_capabilities(spec),
         hides_activity=spec.noise.facts.secret_participants,
         waits_for_work=lambda: machine.plan.waits_for_work,
         stop=handover.stop,

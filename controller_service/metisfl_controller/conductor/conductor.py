@@ -26,7 +26,6 @@ from dataclasses import dataclass, field
 from typing import assert_never
 
 from metisfl.api.pods import PodsReport
-from metisfl.extensions.instructions import instruction_needs
 from metisfl.federation.terms import required_capabilities
 from metisfl.logs import ContextLogger
 from metisfl.spec import Federation
@@ -375,7 +374,7 @@ class Conductor:
         self.committed.store.keep_versions = spec.controller.keep_versions
         self.committed.store.best_by = spec.best
         self.background.start(self.committed.find_best())
-        self.connections.require_capabilities((*required_capabilities(spec), *instruction_needs(spec.aggregation)))
+        self.connections.require_capabilities(required_capabilities(spec))
         self.connections.renew_outdated()
 
     # ---- starting and closing

@@ -15,8 +15,8 @@ from metisfl_controller.state.registry import Registry
 from metisfl_controller.state.warnings import WarningList
 
 _REQUIREMENTS = (
-    "a learner needs release 0.10.0, gradientSteps: true in its site's policy if there is one, and a TorchLearner "
-    "without its own train(), personal tensors or 16-bit parameters"
+    "a learner needs gradientSteps: true in its site's policy if there is one, and a TorchLearner without "
+    "its own train(), personal tensors or 16-bit parameters"
 )
 
 

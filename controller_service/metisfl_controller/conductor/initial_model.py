@@ -51,8 +51,7 @@ class InitialModelAdoption:
         assert learner.layout is not None
         assert self.given is not None
         ties = learner.unsent.ties
-        without_ties = self.connections.ties_are_known(learner.id)
-        layout, unsent = learner.unsent.agreed(learner.layout, without_ties=without_ties)
+        layout, unsent = learner.unsent.agreed(learner.layout, without_ties=True)
         self.connections.take_input_names(learner.id)
 
         file = await self.given
@@ -74,9 +73,7 @@ class InitialModelAdoption:
 
     def _report(self, result: m.Event) -> None:
         """Tell the state machine whether version 0 was committed, after refusing the learners with another model."""
-        layout = self.versions.committed.layout
-        if layout is not None:
+        if self.versions.committed.layout is not None:
             self.connections.refuse_other_models()
-            self.monitor.after_initial_model(self.specs.in_effect(), layout)
         self.connections.handle(result)
         self.delivery.notify()

@@ -15,7 +15,7 @@ from typing import TypeAlias
 
 from metisfl.api.warnings import WarningReason
 from metisfl.federation.inheritance import inherited_settings
-from metisfl.federation.terms import common_terms, join_response, tolerates_earlier_layout
+from metisfl.federation.terms import common_terms, join_response
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.input_names import InputNames
 from metisfl.wire.layout import Buffer, Layout
@@ -25,7 +25,6 @@ from metisfl.wire.rpc import AGGREGATOR
 from metisfl.wire.unsent import UnsentTensors
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.conductor.learners.connections import StreamRefusedError, TaskStream
-from metisfl_controller.conductor.learners.earlier_releases import warn_of_release
 from metisfl_controller.conductor.learners.reports import evaluation_report
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.phases import Phase
@@ -114,13 +113,7 @@ class LearnerCalls:
             self._conductor.registry.refuse(request.group, request.ordinal, refusal)
         learner = self.join(request)
         code_check.joined(learner.id, request)
-
-        terms = self.terms(learner)
-        if code_check.needs_whole_partition(request):
-            terms.partition.CopyFrom(pb.Partition(index=0, count=1))
-        if not learner.evaluator:
-            code_check.check_partition(learner.id, request, terms.partition.count)
-        return terms
+        return self.terms(learner)
 
     def holder(self, lease: str) -> Learner:
         """Return the learner that holds a lease, and extend the lease. Raises UnknownLeaseError."""
@@ -143,7 +136,6 @@ class LearnerCalls:
             spec = self._conductor.federation.spec
             self._conductor.note_return(learner.id)
             self._conductor.privacy.joined(learner.id, spec)
-            warn_of_release(learner.id, request.capabilities, spec, self._conductor.committed.warnings)
             # The learner's group may have been given storage since. If not, the learner sends the warning again.
             self._conductor.committed.warnings.withdraw(WarningReason.LEARNER_STATE_AT_RISK, learner.id)
         return learner
@@ -189,8 +181,6 @@ class LearnerCalls:
     ) -> TaskStream:
         """Open the stream in whose outbox the learner gets its tasks from now on. Raises StreamRefusedError if its
         model does not match the federation's."""
-        spec = self._conductor.federation.spec
-        learner.offers_earlier_layout = ready.offers_earlier_layout and tolerates_earlier_layout(spec)
         self.compare_sources(learner, ready.fingerprints)
         self._conductor.source_check.check_shares(learner.group, ready.fingerprints)
         return self._conductor.connections.open_stream(learner, ready, *model, outbox)
@@ -275,7 +265,7 @@ class LearnerCalls:
 
     def warn(self, learner: Learner, warnings: Sequence[pb.LearnerWarning]) -> None:
         if warnings:
-            self._conductor.monitor.reported(learner.id, warnings, self._conductor.federation.spec.training)
+            self._conductor.monitor.reported(learner.id, warnings)
             self._conductor.privacy.warned({warning.reason for warning in warnings})
 
     def leave(self, learner: Learner, error: str = "", reason: int = 0, *, forget: bool = False) -> None:
@@ -447,7 +437,7 @@ class LearnerCalls:
         attempt.learner.last_seen = self.clock()
 
     def received(self, attempt: Attempt, nbytes: int) -> None:
-        """Count a chunk of an upload. Learners of earlier releases do not report that their uploads advance."""
+        """Count a chunk of an upload, which shows that its learner advances."""
         self.metrics.received(nbytes)
         self._conductor.connections.progress.advanced(attempt.learner.id, self.clock())
 

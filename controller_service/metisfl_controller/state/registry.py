@@ -70,8 +70,6 @@ class Learner:
     """The task of its latest evaluation."""
     uploaded_task: str = ""
     """The task of the latest upload that it has begun."""
-    downloaded_at: float | None = None
-    """Since when it has had the whole model for a task that it has not started."""
     unresponsive: bool = False
     """Whether it is connected but cannot start a task, because its code has not returned from an earlier one."""
     message: str = ""
@@ -85,26 +83,15 @@ class Learner:
     unsent: UnsentTensors = ALL_SENT
     own_names: dict[str, str] = field(default_factory=dict)
     """The map from the federation's names of tensors to the learner's, if they differ by PyTorch's wrappers."""
-    offers_earlier_layout: bool = False
-    """Whether it can declare its model as release 0.3 did, and the spec tolerates that."""
     input_names: InputNames = NO_NAMES
     compared_kinds: Collection[str] | None = None
     """The kinds of input names with which it was last accepted, even if it has left; None if it never was."""
-    partial_models: bool = False
-    """Whether its release supports unsent tensors."""
     attachments: bool = False
-    """Whether its release supports models and grants that come with a task."""
-    stable_split: bool = False
-    """Whether its release can hold out the rows of a table by their content."""
-    column_sums: bool = False
-    """Whether its release answers the questions of release 0.3.0 for the statistics of a table."""
-    rows_of_persons: bool = False
-    """Whether its release answers the question `RowsOfPersons`, about how many rows the persons in its table have."""
-    pooled_curves: bool = False
-    """Whether it can test proportional hazards along the survival curve of all sites."""
-    model_reports: bool = False
+    """Whether it takes models and grants that come with a task."""
     model_cells: bool = False
+    """Whether its site counts a regression's outcomes in the cells of its terms, and in the deciles of its risks."""
     unmasked_cells: bool = False
+    """Whether its site also sends those counts without masks."""
     only_trains_locally: bool = False
     """Whether it has been ready to train, but not to take gradient steps."""
     wants_model: bool = False
@@ -139,7 +126,6 @@ class Learner:
         self.progress = 0.0
         self.has_long_task = False
         self.unresponsive = False
-        self.downloaded_at = None
         self.input_names = NO_NAMES
         self.departure = ""
         self.has_left = False
@@ -372,10 +358,3 @@ class Registry:
         if learner.has_long_task:
             return max(self.lease_seconds, RECONNECT_SECONDS)
         return self.lease_seconds if learner.has_been_ready else max(self.lease_seconds, SETUP_SECONDS)
-
-    @property
-    def all_support_partial_models(self) -> bool:
-        """Whether all possible learners and evaluators are connected and have a release that supports unsent
-        tensors."""
-        present = self._by_lease.values()
-        return len(present) == sum(self.sizes.values()) and all(learner.partial_models for learner in present)

@@ -78,12 +78,6 @@ class WarningReason(StrEnum):
     DOMINANT_WEIGHT = "DominantWeight"
     """Secure aggregation: one learner had at least 90 % of the total weight in a round, so the sum reveals most of its
     update."""
-    PEERS_NOT_ATTESTING = "PeersNotAttesting"
-    """Identity keys: some learners are older than 0.4.0, so a malicious controller could obtain the update of a single
-    learner."""
-    ATTESTATIONS_NOT_PASSED = "AttestationsNotPassed"
-    """Identity keys: the controller is older than 0.4.0, so the sum of a round cannot be unmasked if a learner is lost
-    after its upload. Upgrade the controller."""
     WRONG_SHARE = "WrongShare"
     """Secure aggregation: a learner sent an invalid secret share during unmasking. The share was ignored."""
     MERGE_FAILED = "MergeFailed"
@@ -97,8 +91,7 @@ class WarningReason(StrEnum):
     PARTITIONS_CHANGED = "PartitionsChanged"
     """The data is divided differently than in earlier rounds, so rows have moved between learners. Or a new learner
     has found other data than those with which it divides a source, or a group does not read its share of a mounted
-    folder. For one site: its release is 0.5.0 or earlier, and `divide=True` makes it use only a part of its own
-    rows."""
+    folder."""
     EARLIER_PRIVACY_UNKNOWN = "EarlierPrivacyUnknown"
     """The controller cannot know how much privacy budget has already been spent on the learners' rows, so the true ε
     may exceed the reported one. There are four causes. (1) The run began from an archive, a kept volume, or a model
@@ -124,8 +117,6 @@ class WarningReason(StrEnum):
     time. Such periods count towards the limit."""
     TENSORS_SKIPPED = "TensorsSkipped"
     """The file of spec.initialModel has tensors that the learners' model does not have."""
-    TIED_TENSORS_SENT_TWICE = "TiedTensorsSentTwice"
-    """Tied tensors are sent under each of their names, which changes what clipNorm, TopK or a robust rule computes."""
     TRACKING_FAILED = "TrackingFailed"
     """Metrics could not be sent to a tracker. The controller keeps trying, and removes this warning if it succeeds."""
     EVENT_LOOP_BUSY = "EventLoopBusy"
@@ -157,7 +148,7 @@ class WarningReason(StrEnum):
     TOO_FEW_ROWS = "TooFewRows"
     """Private metrics: a metric is not shown, because the noise would give it an error above 0.05."""
     SPLIT_BY_POSITION = "SplitByPosition"
-    """A run or a learner of an earlier release holds out rows by their position, so its tables must not change."""
+    """An earlier release began the run and held out rows by their position, so the tables must not change."""
     INITIAL_MODEL_NOT_RESULT = "InitialModelNotResult"
     """spec.initialModel takes the final version of an earlier run, whose result is another, better version."""
     SCALING_CHANGED = "ScalingChanged"
@@ -181,17 +172,11 @@ class WarningReason(StrEnum):
     CONTROL_VARIATES_RESET = "ControlVariatesReset"
     """Scaffold: a learner lost its control variate or its weight in the average has changed, so all control variates
     restarted at zero."""
-    CORRECTION_IN_GRADIENTS = "CorrectionInGradients"
-    """Scaffold: a learner runs an older release that adds the correction to its gradients. This ruins the model unless
-    the optimiser is plain SGD. Upgrade the learner."""
     TOO_MANY_WARNINGS = "TooManyWarnings"
     """Learners have reported more warnings than the list holds."""
 
     # Learners: state, tables and privacy
 
-    MEMBER_IGNORED = "MemberIgnored"
-    """A learner has an attribute with the same name as an optional member of its base class, but with another type or
-    signature. The attribute does not override that member."""
     LEARNER_STATE_AHEAD = "LearnerStateAhead"
     """The federation was rolled back, and a learner no longer has its own state from that round, only state from later
     rounds."""
@@ -250,7 +235,7 @@ class WarningReason(StrEnum):
     """Persons can have several rows, and the threshold for hiding small counts was computed without counting the rows
     of some persons. A statistic or a cell of a confusion matrix may therefore describe fewer than minCount persons. The
     controller warns if a learner takes part in the statistics but does not report how many rows its persons have,
-    because it has stopped responding or runs release 0.3.0. A learner or evaluator warns if it sends a confusion matrix
+    because it has stopped responding. A learner or evaluator warns if it sends a confusion matrix
     and its own held-out rows would need a higher threshold. That can happen to evaluators, to learners that join late,
     and if table.statistics is Disabled or Private."""
     BUDGET_RECORD_LOST = "BudgetRecordLost"
@@ -290,9 +275,6 @@ class WarningReason(StrEnum):
     GROUP_NOT_MASKED = "GroupNotMasked"
     """The learners behind an external site's aggregator do not mask their updates, because there are too few of them,
     or because the aggregator's own uploads are not masked."""
-    GROUP_SETTINGS_UNKNOWN = "GroupSettingsUnknown"
-    """The controller runs an older release that does not send an aggregator the settings for its group of learners, so
-    the group does not apply these settings."""
 
     # Learners: examples and settings
 
@@ -312,9 +294,6 @@ class WarningReason(StrEnum):
     SETTING_IGNORED = "SettingIgnored"
     """A setting, such as a field of spec.training, is not applied. For example, batchSize is ignored if the learner
     brings its own DataLoader."""
-    APP_SETTINGS_USED = "AppSettingsUsed"
-    """Flower, if the site or the controller has release 0.8 or earlier: the Federation file sets a field of
-    spec.training to its default value, and the app has another value. The app's value is used."""
     APP_FILES_SHARED = "AppFilesShared"
     """Flower: a moved app runs in a project that links to the original app's files, or in the original's folder. What
     it saves may overwrite earlier results."""
@@ -350,7 +329,7 @@ class WarningReason(StrEnum):
     """Training changed no weight, for example because mixed precision skipped all steps of the round."""
     SEED_NOT_APPLIED = "SeedNotApplied"
     """`training.seed` does not control all random numbers of a learner, so the run cannot be repeated exactly. The
-    learner's site has joined without `--fixed-seeds`, or runs an earlier release."""
+    learner's site has joined without `--fixed-seeds`."""
     TERM_NOT_APPLIED = "TermNotApplied"
     """A learner trained without FedProx's proximal penalty or SCAFFOLD's correction, although its task asked for it."""
     METRICS_RENAMED = "MetricsRenamed"

@@ -13,7 +13,6 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec.aggregation import AggregationSpec
 from metisfl.spec.custom import CustomSpec
 from metisfl.text import listed
-from metisfl.wire.capabilities import INSTRUCTIONS, Need
 from metisfl.wire.limits import GLOBAL_MODEL, MAX_NAMED_MODELS, MODEL_NAME
 from metisfl.wire.values import encode_values
 
@@ -26,13 +25,6 @@ def instructs(rule: type[Aggregation]) -> bool:
 def has_instructions(spec: AggregationSpec) -> bool:
     """Return whether the spec names a rule that defines `instruct`. Raises ExtensionError."""
     return spec.custom is not None and instructs(load(AGGREGATION, spec.custom))
-
-
-def instruction_needs(spec: AggregationSpec) -> tuple[Need, ...]:
-    """Return the capabilities that learners need because of the user's rule. Raises ExtensionError."""
-    if spec.custom is None or not has_instructions(spec):
-        return ()
-    return (Need(INSTRUCTIONS, f"the rule {spec.custom.entrypoint} defines instruct()", "leave this learner out"),)
 
 
 def instruction_for(

@@ -112,8 +112,7 @@ class Aggregation(Extension, ABC):
         self.state: dict[str, Any] = {}
         """Arrays and numbers to keep for the next round. The controller stores them together with the model version.
         Numbers are restored as arrays with shape ()."""
-        # A rule that was written for an earlier release may have its own member of this name.
-        self.models: dict[str, Weights] = getattr(self, "models", {})
+        self.models: dict[str, Weights] = {}
         """Up to 256 named models for `instruct`, each with the tensors of `model`. `aggregate` may add, replace and
         remove entries, and the controller stores them with the version. Names have lower-case letters, digits, - and _.
         Tensors that rules do not get, such as running means, are averaged over the learners that get the model next."""

@@ -3,61 +3,30 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator
 
+from metisfl import __version__
 from metisfl.federation.sources import Sources
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
 from metisfl.spec.aggregation_rules import AggregationRule
-from metisfl.spec.analyses import TYPES
 from metisfl.spec.gradient_steps import steps_of
 from metisfl.spec.noise import noise_of
 from metisfl.spec.privacy import DifferentialPrivacySpec, PrivacyUnit
 from metisfl.spec.server_optimizer import ServerOptimizerType
 from metisfl.spec.studies import analyses_json
-from metisfl.spec.table import MAX_VALUES, ListedColumn, TableSpec
 from metisfl.spec.training import TrainingSpec
-from metisfl.wire.capabilities import (
-    ANALYSED_ROWS,
-    ANALYSES,
-    CONTROL_VARIATES,
-    DATE_PARTS,
-    ENVIRONMENTS,
-    EXPRESSIONS,
-    FURTHER_MODELS,
-    KNOWN,
-    LARGE_TABLES,
-    MASKED_METRICS,
-    MODEL_REPORTS,
-    OVERLAP,
-    PACKED_MASKS,
-    PERSONS,
-    PRIVATE_METRICS,
-    PRIVATE_STATISTICS,
-    PRIVATE_TRAINING,
-    PROXIMAL_TERM,
-    SHARED_NOISE,
-    STABLE_SPLIT,
-    TABLES,
-    TEXTS,
-    TIME_SPLIT,
-    VALIDATION,
-    Need,
-    announced,
-)
+from metisfl.wire.capabilities import CONTROL_VARIATES, PRIVATE_TRAINING, PROXIMAL_TERM, SHARED_NOISE, Need, announced
 from metisfl.wire.codecs import Codec
 from metisfl.wire.compression import Compression
 from metisfl.wire.training import TrainingSettings
 from metisfl.wire.transport import Transport
-
-_CREATE_WITHOUT_IT = "create the federation without it"
-_LEAVE_OUT = "leave this learner out"
 
 
 def common_terms(spec: FederationSpec) -> pb.JoinResponse:
     """Return the part of the response to a Join that is the same for all learners of a federation without a model."""
     plain_mean = is_plain_mean(spec)
     terms = pb.JoinResponse(
+        software_version=__version__,
         all_trainable=plain_mean,
         wrapped_name="",
         frozen_scales=True,
@@ -190,25 +159,6 @@ def is_plain_mean(spec: FederationSpec) -> bool:
 
     A group does not know what its parent does, so this is false on both sides of an aggregator.
     """
-    return (
-        _only_averages(spec)
-        and Codec(spec.transport.codec) is Codec.FLOAT32
-        and not any(group.aggregator for group in spec.learner_groups)
-    )
-
-
-def tolerates_earlier_layout(spec: FederationSpec) -> bool:
-    """Return whether the federation still trains correctly if parameters are declared as buffers, as some were in
-    release 0.3.
-
-    It does if it only averages and has no proximal term. The only effect is that a codec leaves those parameters
-    uncompressed.
-    """
-    return _only_averages(spec) and not float(spec.training.proximal_mu)
-
-
-def _only_averages(spec: FederationSpec) -> bool:
-    """Return whether each version is just a weighted mean of the learners' models, without any further step."""
     aggregation = spec.aggregation
     return (
         aggregation.rule in (AggregationRule.FED_AVG, AggregationRule.FED_STRIDE, AggregationRule.FED_REC)
@@ -218,105 +168,22 @@ def _only_averages(spec: FederationSpec) -> bool:
         and not spec.protocol.outlives_versions
         and not spec.protocol.synchronous_or_default.overlap
         and spec.differential_privacy is None
+        and Codec(spec.transport.codec) is Codec.FLOAT32
         and spec.parent is None
+        and not any(group.aggregator for group in spec.learner_groups)
     )
 
 
-def required_capabilities(spec: FederationSpec) -> tuple[Need, ...]:
-    """Capabilities that learners must have. Learners without them are refused when they join."""
-    return (*_training_needs(spec), *_table_needs(spec), *_privacy_needs(spec))
-
-
-def _training_needs(spec: FederationSpec) -> Iterator[Need]:
-    if spec.analyses is not None:
-        yield Need(ANALYSES, "spec.analyses is set", _LEAVE_OUT)
-    if spec.learner.environment is not None:
-        # An earlier site refuses the offer, but would go on in its own Python with one that it has approved before.
-        yield Need(ENVIRONMENTS, f"learner.environment is {spec.learner.environment}", "remove it")
+def required_capabilities(spec: FederationSpec) -> list[Need]:
+    """Return the capabilities that the learners' class must have. Learners without them are refused when they join."""
+    needs = []
     if float(spec.training.proximal_mu):
-        yield Need(PROXIMAL_TERM, f"training.proximalMu is {spec.training.proximal_mu}", "set proximalMu to 0")
-    if spec.protocol.synchronous_or_default.overlap:
-        yield Need(OVERLAP, "protocol.synchronous.overlap is true", "set it to false")
+        needs.append(Need(PROXIMAL_TERM, f"training.proximalMu is {spec.training.proximal_mu}", "set proximalMu to 0"))
     if spec.aggregation.properties.control_variates:
-        yield Need(CONTROL_VARIATES, f"aggregation.rule is {spec.aggregation.rule}", "choose another rule")
-    scheme = spec.scheme.facts
-    for capability in KNOWN:
-        if capability.name == scheme.capability:
-            yield Need(capability, scheme.setting, _CREATE_WITHOUT_IT)
-    if transport_of(spec).packs:
-        reason = f"transport.codec is {spec.transport.codec} with masks"
-        yield Need(PACKED_MASKS, reason, "create the federation with codec Float32")
-
-
-def _table_needs(spec: FederationSpec) -> Iterator[Need]:
-    table = spec.table
-    if table is None:
-        return
-    yield Need(TABLES, "spec.table is set", _CREATE_WITHOUT_IT)
-    for column in table.columns:
-        if column.is_text:
-            yield Need(TEXTS, f"column '{column.name}' has type Text", _LEAVE_OUT)
-    if table.person is not None:
-        yield Need(STABLE_SPLIT, "table.person is set", _CREATE_WITHOUT_IT)
-    if table.time is not None:
-        yield Need(TIME_SPLIT, "table.time is set", _CREATE_WITHOUT_IT)
-    if table.analysed_rows is not None:
-        yield Need(ANALYSED_ROWS, "table.analysedRows is set", _CREATE_WITHOUT_IT)
-    for column in table.columns:
-        if column.parts:
-            yield Need(DATE_PARTS, f"column '{column.name}' has parts", "create the federation without them")
-    if reason := _why_large(table):
-        yield Need(LARGE_TABLES, reason, _LEAVE_OUT)
-    yield from _expression_and_model_needs(spec)
-    if table.event is not None:
-        yield Need(VALIDATION, "table.event is set", _CREATE_WITHOUT_IT)
-    if spec.evaluates_only:
-        yield Need(VALIDATION, "evaluators alone evaluate a model on spec.table", "leave this site out")
-    if table.is_private:
-        yield Need(PRIVATE_STATISTICS, "table.statistics is Private", "create the federation with Disabled")
-
-
-def _why_large(table: TableSpec) -> str | None:
-    """Name the first column that needs the capability LARGE_TABLES."""
-    for column in table.columns:
-        if isinstance(column, ListedColumn):
-            return f"column '{column.entry}' has names"
-        if column.other is not None:
-            return f"column '{column.name}' has the field other"
-        if len(column.values or ()) > MAX_VALUES:
-            return f"column '{column.name}' has more than {MAX_VALUES} values"
-    return None
-
-
-def _expression_and_model_needs(spec: FederationSpec) -> Iterator[Need]:
-    recipe = spec.recipe
-    assert recipe is not None, "the spec has a table"
-    analyses = spec.analyses or ()
-    if not recipe.is_plain or any(entry.where for entry in analyses):
-        reason = "the spec has where, derived, or a column that is a date, auxiliary or optional"
-        yield Need(EXPRESSIONS, reason, _LEAVE_OUT)
-    capabilities = {capability.name: capability for capability in KNOWN}
-    for entry in analyses:
-        capability = capabilities[TYPES[entry.type].capability]
-        if capability is not ANALYSES:  # Every study needs that one.
-            yield Need(capability, f"analysis {entry.name} has type {entry.type}", _LEAVE_OUT)
-        if option := entry.further_option(recipe.resolved()):
-            yield Need(FURTHER_MODELS, f"analysis {entry.name} has {option}", _LEAVE_OUT)
-        for option in ("subgroups", "performance", "validation"):
-            if getattr(entry, option) is not None:
-                yield Need(MODEL_REPORTS, f"analysis {entry.name} has {option}", _LEAVE_OUT)
-
-
-def _privacy_needs(spec: FederationSpec) -> Iterator[Need]:
-    if spec.masks_metrics:
-        yield Need(MASKED_METRICS, "privacy.secureAggregation.metrics is Masked", _CREATE_WITHOUT_IT)
-    budget = differential_privacy_of(spec.differential_privacy)
-    if budget is None:
-        return
-    if budget.persons:
-        yield Need(PERSONS, "privacy.differentialPrivacy.unit is Person", "choose another unit")
-    if budget.private_evaluations:
-        yield Need(PRIVATE_METRICS, "differentialPrivacy.metrics is Private", "set it to Exact")
-    yield Need(PRIVATE_TRAINING, "privacy.differentialPrivacy is set", _CREATE_WITHOUT_IT)
-    if budget.colluders:
-        yield Need(SHARED_NOISE, "differentialPrivacy.sharedNoise is set", _CREATE_WITHOUT_IT)
+        needs.append(Need(CONTROL_VARIATES, f"aggregation.rule is {spec.aggregation.rule}", "choose another rule"))
+    if budget := differential_privacy_of(spec.differential_privacy):
+        otherwise = "create the federation without it"
+        needs.append(Need(PRIVATE_TRAINING, "privacy.differentialPrivacy is set", otherwise))
+        if budget.colluders:
+            needs.append(Need(SHARED_NOISE, "differentialPrivacy.sharedNoise is set", otherwise))
+    return needs

@@ -16,11 +16,8 @@ a contributor may be lost before it confirms, it sends an *attestation* with its
 statement without the contributors, who are not known yet. The controller passes that on in place of a missing
 confirmation. A controller that withholds both only keeps the sum closed.
 
-Earlier learners send no attestation, and are exempt. Their signed keys show that (`Announcement.attests`), so the
-controller cannot make another learner look like one.
-
-Deriving the masks from the statement would protect as well. But earlier controllers could then not remove the masks of
-lost learners, and a difference would give a meaningless sum instead of an error.
+Deriving the masks from the statement would protect as well, but a difference would then give a meaningless sum instead
+of an error.
 """
 
 from __future__ import annotations
@@ -44,7 +41,7 @@ class Told(NamedTuple):
     """The model and the settings of the training, or the question of a sum."""
 
     terms: str = ""
-    """Further settings, which earlier learners do not compare."""
+    """The settings of the federation that decide what the values mean."""
 
 
 @dataclass(frozen=True)
@@ -74,8 +71,8 @@ class Identities:
     def check(self, roster: Roster) -> None:
         """Check a roster against the known identity keys.
 
-        Raises SecureAggregationError if a member is unknown, has not signed its keys or appears twice, if the graph is
-        not complete, or if too few learners could open a sum.
+        Raises SecureAggregationError if a member is unknown, too old, has not signed its keys or appears twice, if the
+        graph is not complete, or if too few learners could open a sum.
         """
         identities = [member.identity for member in roster.members]
         for position, member in enumerate(roster.members):
@@ -86,6 +83,8 @@ class Identities:
                 )
             if not _is_signed(member.identity, member.signature, _keys_text(member)):
                 raise SecureAggregationError(f"the keys of position {position} are not signed by their learner")
+            if not member.attests:
+                raise SecureAggregationError(f"the learner at position {position} is too old to attest; upgrade it")
 
         if len(set(identities)) < len(identities):
             raise SecureAggregationError("a learner takes part twice")
@@ -125,11 +124,11 @@ class Identities:
                 "needed: the controller has told learners different contributors, models or settings"
             )
 
-        # Each other contributor that attests must have signed what this learner was told.
+        # Each other contributor must have signed what this learner was told.
         attestation_text = _attestation_text(roster, told)
         for position in sorted(set(contributors).difference(confirmers)):
             member = roster.members[position]
-            if member.attests and not _is_signed(member.identity, confirmations.get(position, b""), attestation_text):
+            if not _is_signed(member.identity, confirmations.get(position, b""), attestation_text):
                 raise SecureAggregationError(
                     f"the contributor at position {position} has not signed what this learner was told: the controller "
                     "has told learners different contributors, models or settings, or has not passed on its signature"
@@ -142,12 +141,8 @@ def _keys_text(member: Announcement) -> bytes:
 
 
 def _confirmation_text(roster: Roster, contributors: Collection[int], told: Told) -> bytes:
-    """The text that a confirmation signs. If a contributor is of an earlier release, it leaves out `told.terms`, as
-    that release does."""
-    all_attest = all(roster.members[position].attests for position in contributors)
-    compared_fields = told if all_attest else [told.task]
-    fields = ["metisfl/contributors", *_session_fields(roster), sorted(contributors), *compared_fields]
-    return json.dumps(fields).encode()
+    """Return the bytes that a confirmation signs: the session, its contributors, and what the learner was told."""
+    return json.dumps(["metisfl/contributors", *_session_fields(roster), sorted(contributors), *told]).encode()
 
 
 def _attestation_text(roster: Roster, told: Told) -> bytes:

@@ -45,7 +45,7 @@ class Announcement:
 
     @property
     def attests(self) -> bool:
-        """Whether the learner attests what it masks (`identities`). Learners before 0.4.0 do not."""
+        """Whether the learner attests what it masks (`identities`)."""
         return bool(self.encryption_key[-1] & _ATTESTS)
 
     def attesting(self) -> Announcement:

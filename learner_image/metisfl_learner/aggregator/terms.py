@@ -17,10 +17,9 @@ from typing import Any
 
 import grpc
 import grpc.aio
-import numpy as np
 
 from metisfl.federation.group_terms import GroupTerms
-from metisfl.federation.inheritance import CLIP_NORM, DIFFERENTIAL_PRIVACY, MASKS
+from metisfl.federation.inheritance import DIFFERENTIAL_PRIVACY, MASKS
 from metisfl.federation.terms import differential_privacy_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.settings import SettingsError
@@ -40,16 +39,12 @@ from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.process.run import certificates, join_request, report
 from metisfl_learner.process.settings import Settings
 from metisfl_learner.process.site import site_gate
-from metisfl_learner.terms import Terms
+from metisfl_learner.terms import Terms, require_release
 
 _UNUSABLE = "the federation's settings cannot be used for a group; use the controller's release"
 _NOT_MASKED = (
     "the federation does not mask the sums of this site's aggregator, so the site's group uses no masks either, and "
     "each of its learners applies table.minCount to its own rows"
-)
-_OLDER_CONTROLLER = (
-    "the federation's controller is of an older release, which sends no settings for groups: quorumPercent, "
-    "minContributors and, without secure aggregation, clipNorm are not applied within this group"
 )
 
 
@@ -93,8 +88,7 @@ def group_terms(response: pb.JoinResponse, own_parameters: Mapping[str, str]) ->
             federation_uid=response.federation_uid,
             earlier_uids=list(response.earlier_uids),
             parameters=parameters,
-            settings=json.loads(response.group_settings) if response.group_settings else _implied_settings(response),
-            warnings={} if response.group_settings else {"GroupSettingsUnknown": _OLDER_CONTROLLER},
+            settings=json.loads(response.group_settings),
         )
         _check_budget(terms, response)
     except ValueError as error:
@@ -140,20 +134,6 @@ def _declaration(settings: Mapping[str, Any]) -> str:
     if settings.get("table") is None:
         return ""
     return json.dumps({**settings["table"], **_expressions(settings)})
-
-
-def _implied_settings(response: pb.JoinResponse) -> dict[str, Any]:
-    """Derive the group's settings from the aggregator's own terms.
-
-    This is for older controllers, which send none for groups.
-    """
-    if not response.HasField("secure_aggregation"):
-        return {}
-    masks = response.secure_aggregation
-    settings: dict[str, Any] = {MASKS: {"clippingRange": np.format_float_positional(masks.clipping_range, trim="-")}}
-    if masks.clip_norm:
-        settings[CLIP_NORM] = np.format_float_positional(masks.clip_norm, trim="-")
-    return settings
 
 
 async def ask(settings: Settings) -> pb.JoinResponse:
@@ -205,7 +185,8 @@ def _refusal(gate: Gate, entrypoint: str, response: pb.JoinResponse) -> FatalErr
     """Return the error with which the site refuses the terms, if it does. They are checked now, because the group's
     learners import `entrypoint` and get their settings before the aggregator itself joins."""
     try:
-        settings = dict(json.loads(response.group_settings or "{}"))
+        require_release(response)
+        settings = dict(json.loads(response.group_settings))
         _check_analyses(settings, response)
         gate.accept_entrypoint(entrypoint)
         gate.accept_for_group(Terms.of(response), _declaration(settings))

@@ -16,7 +16,6 @@ from typing import Any
 
 from metisfl.text import listed
 from metisfl.user_code.entrypoints import users_frames
-from metisfl_learner.compat.members import documented
 from metisfl_learner.learner import Learner
 
 _BATCH = "the batch: "
@@ -68,7 +67,7 @@ def advise(error: BaseException, learner: Learner | None = None) -> None:
     remedy = _remedy(error)
     if learner is not None and not _has_batch_note(error):
         with suppress(Exception):  # The learner may be incomplete, and its own error matters more.
-            train, _ = documented(learner).example_sets()
+            train, _ = learner.example_sets()
             if isinstance(train, tuple | Mapping):
                 error.add_note(f"the training examples: {_describe_shapes(train)}")
 

@@ -82,15 +82,12 @@ def has_large_integers(array: Array) -> bool:
 
 
 def warn_of_earlier_layout(context: LearnerContext) -> None:
-    """Warn a learner that declares its tensors as an earlier release did: see `LearnerContext.earlier_layout`."""
-    sites = ""
-    if not context.layouts.can_mix:
-        sites = ". If state_dict() renames tensors, its sites never load the global model"
+    """Warn a learner that continues a model stored by an earlier release: see `LearnerContext.earlier_layout`."""
     context.warn(
         "EarlierLayout",
         "this federation began with a release that confused some of this model's parameters, statistics and constants, "
-        f"and keeps that layout, so clipping, server optimizers and codecs treat these tensors wrongly{sites}; to "
-        "correct that, upgrade all sites, and start a new federation with this model as initialModel",
+        "and keeps that layout, so clipping, server optimizers and codecs treat these tensors wrongly; to correct "
+        "that, start a new federation with this model as initialModel",
     )
 
 

@@ -53,23 +53,16 @@ class _Session:
 
 @dataclass(frozen=True)
 class ComparedTerms:
-    """The terms that a learner with an identity key checks to be equal at all learners of a sum.
-
-    It also says what to do if other learners or the controller are too old for this check.
-    """
+    """The terms that a learner with an identity key checks to be equal at all learners of a sum."""
 
     for_sums: str = ""
     for_training: str = ""
     """The terms that decide what a learner's values mean."""
 
-    is_controller_outdated: bool = False
-    is_required: bool = False
-    """Whether the policy refuses learners that do not sign (attest) the terms that they were given."""
-
     @classmethod
-    def of(cls, terms: Terms, *, is_required: bool = False) -> ComparedTerms:
+    def of(cls, terms: Terms) -> ComparedTerms:
         privacy = terms.differential_privacy or pb.DifferentialPrivacy()
-        # `stable_split` is not compared, because a site that began with release 0.2 keeps its own.
+        # `stable_split` is not compared, because a site keeps the split that it has stored.
         common = [terms.table, terms.analyses, privacy.epsilon, privacy.delta, privacy.clip_norm]
         common += [privacy.noise_multiplier, privacy.persons]
         if privacy.colluders:
@@ -78,12 +71,7 @@ class ComparedTerms:
 
         # A learner that joins during the sums may know statistics that the others do not have yet.
         with_statistics = [*common, terms.statistics, terms.preparation]
-        return cls(
-            for_sums=json.dumps(common),
-            for_training=json.dumps(with_statistics),
-            is_controller_outdated=not terms.passes_attestations,
-            is_required=is_required,
-        )
+        return cls(for_sums=json.dumps(common), for_training=json.dumps(with_statistics))
 
 
 class Masks(Protection):
@@ -164,9 +152,7 @@ class Masks(Protection):
                         f"the controller would unmask sums of {step.roster.min_contributors} updates, and this learner "
                         f"has agreed to at least {self._terms.min_contributors}"
                     )
-                roster = _roster(step.roster)
-                self._check_releases(roster)
-                shares = session.secrets.share(roster, step.roster.position)
+                shares = session.secrets.share(_roster(step.roster), step.roster.position)
                 session.roster = step.roster
                 session.reply = pb.MaskingReply(task_id=task_id, shares=_shares(shares))
             case "shares" if not session.exchanged.is_set():
@@ -186,41 +172,6 @@ class Masks(Protection):
                 return None
         return pb.LearnerMessage(masking=session.reply)
 
-    def _check_releases(self, roster: Roster) -> None:
-        """Check for members of the roster, or a controller, whose release does not support attestations.
-
-        Raises SecureAggregationError if the policy refuses a member.
-        """
-        if self._identities is None:
-            return
-        if self._comparison.is_controller_outdated:
-            self._warn(
-                "AttestationsNotPassed",
-                "the controller's release does not pass on attestations, so a sum cannot be unmasked if a contributor "
-                "is lost after it has sent its values; upgrade the controller",
-            )
-
-        outdated_count = sum(not member.attests for member in roster.members)
-        if not outdated_count:
-            return
-
-        # Check identities first, so that a stranger is not mistaken for an older learner.
-        self._identities.check(roster)
-        problem = (
-            f"the release of {outdated_count} of {len(roster.members)} learners does not attest what they were told"
-        )
-        if self._colluders:
-            raise SecureAggregationError(f"{problem}, so they would not add their shares of the noise; upgrade them")
-        if self._comparison.is_required:
-            raise SecureAggregationError(
-                f"{problem}, and this site's policy sets secureAggregation.requireAttestations; upgrade them"
-            )
-        self._warn(
-            "PeersNotAttesting",
-            f"{problem}, so a modified controller could single out an update by telling learners different models or "
-            "settings; upgrade all learners",
-        )
-
     @property
     def compares_trainings(self) -> bool:
         return self._identities is not None
@@ -233,7 +184,6 @@ class Masks(Protection):
         training = task.training
         # The number of steps may differ between learners. `_weight` requires at least one.
         settings = digest, training.batch_size, training.learning_rate, training.proximal_mu
-        # Without a step, the values are those that learners of earlier releases confirm.
         return (*settings, "gradient step", task.round) if task.gradient_step else (*settings, task.round)
 
     def _statement(self, session: _Session, task: tuple[str | float, ...]) -> str:
@@ -341,7 +291,7 @@ class Masks(Protection):
     def _told(self, session: _Session, result: Result, layout: Layout) -> Told:
         """Return what this learner was told for the result's training, which all contributors must agree on."""
         shared_step = () if result.share is None else astuple(result.share.step)
-        # The round decides the learning rate of a schedule. It is among the terms, which earlier learners do not sign.
+        # The round decides the learning rate of a schedule.
         settings = result.trained_from[:-1]
         round_number = result.trained_from[-1:]
         terms = json.dumps([self._comparison.for_training, _structure(layout, result), *round_number])

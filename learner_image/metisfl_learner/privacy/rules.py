@@ -135,7 +135,7 @@ class PolicyRules:
         self._check_sizes(terms)
 
         if not terms.evaluator:
-            self._check_masks(terms.secure_aggregation, passes_attestations=terms.passes_attestations)
+            self._check_masks(terms.secure_aggregation)
             self._check_budget(terms.differential_privacy)
             # Otherwise, the federation could name a column in which every row is another person.
             if terms.protected_person and self.spec.protected_person == "":
@@ -380,16 +380,13 @@ class PolicyRules:
                 advice = f"unless the policy's parameters list the value {parameters[name]!r}"
                 raise PolicyError(rule, f"only the site may set the parameter {name!r}, {advice}")
 
-    def _check_masks(self, offered: pb.SecureAggregation | None, *, passes_attestations: bool) -> None:
+    def _check_masks(self, offered: pb.SecureAggregation | None) -> None:
         """Check that the federation's secure aggregation is at least as strong as the policy requires."""
         if (required := self.spec.secure_aggregation) is None:
             return
         if offered is None:
             raise PolicyError("secureAggregation", "this learner's updates would not be masked")
-        if required.require_attestations and not passes_attestations:
-            raise PolicyError("secureAggregation.requireAttestations", "the controller's release does not pass them on")
-        # Earlier controllers announce 0. Their rosters are checked instead.
-        if 0 < offered.min_contributors < required.min_contributors:
+        if offered.min_contributors < required.min_contributors:
             raise PolicyError(
                 "secureAggregation.minContributors",
                 f"the federation has {offered.min_contributors}, and must have {required.min_contributors} or more",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from copy import copy
 from dataclasses import replace
 from pathlib import Path
@@ -14,7 +14,6 @@ from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.schemes import Scheme
 from metisfl.secure_aggregation.identities import Identities
-from metisfl.wire.capabilities import IDENTITY_KEYS, Need
 from metisfl.wire.layout import Layout
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import Weights
@@ -49,13 +48,6 @@ class Safeguards:
         self._file = None if state_dir is None else state_dir / FILE
         self._guarantees = Guarantees() if self._file is None else Guarantees.read(self._file)
         self._untrained: dict[str, Weights] = {}
-
-    @property
-    def needs(self) -> Sequence[Need]:
-        """Capabilities that the controller must have."""
-        if self._identities is None:
-            return ()
-        return (Need(IDENTITY_KEYS, "this learner has an identity key", "join without it"),)
 
     @property
     def identities(self) -> Identities | None:
@@ -142,8 +134,7 @@ class Safeguards:
         if terms.evaluator or terms.secure_aggregation is None:
             return Clear()
 
-        requires_attestations = bool(policy and policy.require_attestations)
-        if requires_attestations and self._identities is None:
+        if policy and policy.require_attestations and self._identities is None:
             raise FatalError(
                 ExitCode.SETTINGS,
                 "the policy sets secureAggregation.requireAttestations, and this learner has no identity key; join "
@@ -153,8 +144,7 @@ class Safeguards:
         log.info("updates are masked: the controller learns only the sum of several learners' updates")
         masking = copy(terms.secure_aggregation)
         masking.min_contributors = max(self._guarantees.min_contributors, policy.min_contributors if policy else 0)
-        comparison = ComparedTerms.of(terms, is_required=requires_attestations)
-        return Masks(masking, threads, warn, self._identities, comparison, colluders=terms.colluders)
+        return Masks(masking, threads, warn, self._identities, ComparedTerms.of(terms), colluders=terms.colluders)
 
     def _guarantees_of(self, terms: Terms) -> Guarantees:
         """Return the guarantees that these terms give this learner."""
@@ -169,14 +159,12 @@ class Safeguards:
         )
         if terms.secure_aggregation is None:
             return without_masks
-        # Earlier controllers do not announce the minimum. Their rosters are checked against the recorded one.
-        min_contributors = terms.secure_aggregation.min_contributors or self._guarantees.min_contributors
         return replace(
             without_masks,
             secure_aggregation=True,
             masked_metrics=terms.masks_metrics,
             identity_keys=self._identities is not None,
-            min_contributors=min_contributors,
+            min_contributors=terms.secure_aggregation.min_contributors,
         )
 
     def _record(self, guarantees: Guarantees, log: ContextLogger) -> None:

@@ -8,7 +8,7 @@
     N.RANK.reply    JSON; number 0 describes the model. Every rank replies to every request.
     RANK.warnings   JSON: messages by reason
     RANK.parameters JSON: the names of the parameters that the script has asked for
-    progress        JSON: how far rank 0 is with a request; earlier releases do not write it
+    progress        JSON: how far rank 0 is with a request
     examples        see `LearnerExamples`
     *.state         see `StateFile`
     *.values        see `ValuesFile`
@@ -118,13 +118,12 @@ class ScriptContext:
 class LoopSettings:
     """The settings that the script's loop needs before it describes the model.
 
-    The first fields are those of `LearnerContext`. The defaults apply if the learner's release does not write this
-    file.
+    The first fields are those of `LearnerContext`.
     """
 
     evaluator: bool = False
     all_trainable: bool = False
-    earlier_layout: bool = True
+    earlier_layout: bool = False
     gives_result: bool = False
     """Whether the learner can end the loop with the run's result instead of the final version."""
     states: str = ""
@@ -182,7 +181,7 @@ class Exchange:
 
     def read_settings(self) -> LoopSettings:
         """Read the settings. Unknown ones are ignored and missing ones get defaults, as releases may differ."""
-        values = self.read(_SETTINGS) if _SETTINGS in self.names() else {}
+        values = self.read(_SETTINGS)
         known_values = {
             setting.name: values[setting.name] for setting in fields(LoopSettings) if setting.name in values
         }

@@ -70,16 +70,16 @@ class ScriptLearner(Learner):
         ScriptLearner._current = self
         atexit.register(self._close)
         self._described = described = self._job.description(Progress())
-        if described["protocol"] != PROTOCOL:
+        if described["protocol"] != PROTOCOL or "rewinds" not in described:
             raise self._job.refusal("the script imports another release of metisfl; install that of the learner")
         self.train_examples = described["examples"]
         self.test_examples = described["test_examples"]
         self._examples = self._job.examples()
         self._declare_layout(described)
         self._take_state(described)
-        self.wants_result: bool = described.get("wants_result", False)
+        self.wants_result: bool = described["wants_result"]
         """Whether the script's loop ends with the run's result, and not with the final version."""
-        self._keeps: bool = described.get("keeps", False)
+        self._keeps: bool = described["keeps"]
         if self._keeps:
             self._states.require()
         self.smallest_batch: int | None = described["smallest_batch"]
@@ -106,11 +106,10 @@ class ScriptLearner(Learner):
         """Declare the tensors and input names as the script has described them."""
         self.not_trainable = described["not_trainable"]
         self.ties = described["ties"]
-        self.has_personal_weights = bool(described.get("personal"))
-        self.input_names = InputNames.from_json(described.get("input_names", "{}")).lists
+        self.has_personal_weights = bool(described["personal"])
+        self.input_names = InputNames.from_json(described["input_names"]).lists
         context = self.context
-        context.layouts.differ = described.get("has_earlier_layout", False)
-        context.layouts.can_mix = described.get("can_mix_layouts", False)
+        context.layouts.differ = described["has_earlier_layout"]
         # Without a model, all_trainable implies plain_mean, in which statistics are treated like other tensors.
         trains_statistics = context.all_trainable and not context.plain_mean
         if context.layouts.differ and (context.earlier_layout or trains_statistics):
@@ -261,7 +260,7 @@ class ScriptLearner(Learner):
         return replies
 
     def _take_state(self, reply: Message) -> None:
-        """Make the script's `context().state` this learner's. A script of an earlier release has none."""
+        """Make the script's `context().state` this learner's."""
         self._job.exchange.read_state(StateFile.FROM_SCRIPT, reply.get("state", ""), into=self.context.state)
 
     def _provide_model(self, weights: Weights, progress: Progress) -> Message:
@@ -299,7 +298,7 @@ class ScriptLearner(Learner):
 
         This applies to a Trainer, which cannot return to an earlier state while it runs.
         """
-        rewinds_itself = self._described.get("rewinds", True)
+        rewinds_itself = self._described["rewinds"]
         if rewinds_itself:
             return False
         return self._untrained_state not in (None, self._states.current())

@@ -258,9 +258,7 @@ class Loop:
                     metrics = self._evaluate()
                 with refusals(self._exchange):
                     reply = _evaluation(metrics) if self._rank == 0 else _optional_evaluation(metrics)
-                    if "state" in request:  # A learner of an earlier release accepts no further field.
-                        reply["state"] = self._send_state()
-                    self._reply(number, reply)
+                    self._reply(number, {**reply, "state": self._send_state()})
 
     def _join(self, model: ScriptModel, examples: LearnerExamples, of_data: Message) -> None:
         """Claim this process's rank, begin to watch the learner, and send it the initial model and its description."""
@@ -288,7 +286,6 @@ class Loop:
             "not_trainable": model.not_trainable,
             "ties": model.ties,
             "has_earlier_layout": model.has_earlier_layout,
-            "can_mix_layouts": model.can_mix_layouts,
             "personal": model.personal,
             "wants_result": self._version == "result",
             "keeps": self._kept is not None,
@@ -310,10 +307,9 @@ class Loop:
         with refusals(self._exchange):
             if self._kept is not None:
                 self._kept.restore(request["restore"], trains=request["kind"] == "train")
-            if "state" in request:
-                self._exchange.read_state(StateFile.FOR_SCRIPT, request["state"], into=OWN_STATE)
             if request["kind"] == "personal":
                 return request
+            self._exchange.read_state(StateFile.FOR_SCRIPT, request["state"], into=OWN_STATE)
             GIVEN_VALUES.clear()
             GIVEN_VALUES.update(self._exchange.read_values(ValuesFile.FOR_SCRIPT, request))
             if request["frozen"]:
@@ -345,8 +341,6 @@ class Loop:
             self._send(Tensors.TRAINED, model, model.sent)
             state = self._send_state()
             has_values = self._rank == 0 and self._exchange.write_values(ValuesFile.FROM_SCRIPT, RETURNED_VALUES)
-            if state and "state" not in request:
-                raise ValueError("the learner's release does not store context().state; upgrade it")
         if self._kept is not None:
             self._kept.save(request["save"])
         self._send_warnings(model)

@@ -30,8 +30,6 @@ class ScriptModel(Protocol):
     """Whether each rank has only a part of some tensors."""
     has_earlier_layout: bool
     """Whether `LoopSettings.earlier_layout` changes which tensors are sent, frozen or not trainable."""
-    can_mix_layouts: bool
-    """See `Layouts.can_mix`."""
     warnings: dict[str, str]
     """The messages of the warnings so far, by reason."""
 
@@ -123,7 +121,6 @@ class Arrays:
 
     personal: Sequence[str] = ()
     sharded = False
-    can_mix_layouts = False
 
     def __init__(self, arrays: dict[str, Any], not_trainable: Collection[str], settings: LoopSettings) -> None:
         not_arrays = [name for name, array in arrays.items() if not isinstance(array, np.ndarray)]

@@ -16,7 +16,6 @@ from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.time_limits import HANG_SECONDS
 from metisfl.user_code.script_command import has_cancel_limit
-from metisfl.wire.capabilities import Need, refusal
 from metisfl.wire.rpc import AGGREGATOR, MAX_SILENCE_SECONDS
 from metisfl_learner.connection.certificates import OTHER_SERVER, explain_tls_error
 from metisfl_learner.connection.client import GrpcClient, StreamClosedError, TaskStream
@@ -36,7 +35,7 @@ from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_learner.tasks.execution import PreparedLearner
 from metisfl_learner.tasks.steps import admit
 from metisfl_learner.tasks.warnings import WarningSender
-from metisfl_learner.terms import Terms
+from metisfl_learner.terms import Terms, require_release
 from metisfl_learner.user_code.worker import Worker
 from metisfl_learner.warnings.pending_warnings import PendingWarnings
 
@@ -94,7 +93,6 @@ class Session:
         worker: Worker,
         connect_deadline_seconds: float,
         log: ContextLogger,
-        needs: Sequence[Need] = (),
         *,
         first_connect_seconds: float | None = None,
         share_errors: bool = False,
@@ -105,13 +103,12 @@ class Session:
     ) -> None:
         """Set up the session without connecting yet.
 
-        `needs` are the capabilities that the controller must have. `output` stores the published model. Without one,
-        `personal_output` creates an output if the learner turns out to have personal tensors.
-        `first_connect_seconds` replaces `connect_deadline_seconds` until the learner has joined.
+        `output` stores the published model. Without one, `personal_output` creates an output if the learner turns out
+        to have personal tensors. `first_connect_seconds` replaces `connect_deadline_seconds` until the learner has
+        joined.
         """
         self.lease = Lease()
         self._gate = gate or Gate()
-        self._needs = [*needs, *self._gate.safeguards.needs]
         self._client = client
         self._request = request
         request.key_fingerprint = self._gate.safeguards.key_fingerprint
@@ -142,7 +139,7 @@ class Session:
         self._layout_refusal = ""
         """The controller's reason for refusing the learner's layout.
 
-        It is set once the learner tries the layout of an earlier release instead.
+        It is set once the learner tries the layout of a model that an earlier release has stored.
         """
 
     @property
@@ -192,10 +189,6 @@ class Session:
         """Create an output for a learner that has personal tensors, unless it has one. Raises FatalError."""
         if self.output is not None or self._personal_output is None:
             return
-        if not self._join_response.HasField("sends_model"):
-            # A controller of an earlier release would not wait for the download.
-            self._log.warning("this site's complete model is not stored; to get it, join with --output")
-            return
         self.output = self._personal_output()
         self.output.joined(self._join_response)
         self._request.wants_model = True
@@ -241,7 +234,7 @@ class Session:
     async def _join(self, group: asyncio.TaskGroup) -> TaskRunner:
         """Get a lease. Returns the runner for its terms, which is the current one if they have not changed."""
         response = await self._request_lease()
-        _require(self._needs, response)
+        require_release(response)
         terms = Terms.of(response)
         if self._layout_refusal:
             terms = terms.with_earlier_layout()
@@ -256,7 +249,7 @@ class Session:
 
         self._terms = terms
         try:
-            return await self._create_runner(group, terms, response)
+            return await self._create_runner(group, terms)
         finally:
             self._retries.contact()  # The time for loading data does not count towards the limit for connecting.
 
@@ -268,10 +261,9 @@ class Session:
                 "the federation has changed: joining again with its new settings (%s)", ", ".join(changed_terms)
             )
 
-    async def _create_runner(self, group: asyncio.TaskGroup, terms: Terms, response: pb.JoinResponse) -> TaskRunner:
+    async def _create_runner(self, group: asyncio.TaskGroup, terms: Terms) -> TaskRunner:
         """Set up a new learner for `terms`, check it against the site's policy, and return the runner of its tasks."""
         prepared = await self._set_up(terms)
-        _require(prepared.needs, response)
         self._has_earlier_layout = prepared.context.layouts.differ
 
         prepared = admit(prepared, self._gate)
@@ -484,7 +476,7 @@ class Session:
 
         Raises FatalError if another attempt would not help, or if the controller has been unreachable for too long.
         """
-        # A refused layout gets one more attempt, with the layout of earlier releases.
+        # A refused layout gets one more attempt, because an earlier release may have stored the federation's model.
         if code in REFUSALS and _OTHER_LAYOUT in details:
             if self._has_earlier_layout and not self._layout_refusal:
                 self._log.info("trying the layout of earlier releases, because %s", details)
@@ -529,9 +521,3 @@ class Session:
         if self._retries.unanswered >= MAX_UNANSWERED:
             # A new channel connects without gRPC's own delays, resolves the name again, and rereads the trusted roots.
             await self._client.reopen()
-
-
-def _require(needs: Sequence[Need], response: pb.JoinResponse) -> None:
-    """Raise FatalError if the controller lacks a capability in `needs`."""
-    if message := refusal(needs, response.capabilities, "controller"):
-        raise FatalError(ExitCode.REFUSED, message)

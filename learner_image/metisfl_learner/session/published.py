@@ -96,9 +96,7 @@ class ModelOutput:
     def joined(self, response: pb.JoinResponse) -> None:
         """Note from the response to Join whether the controller will send the model, and warn if it will not."""
         self._why_no_model = ""
-        if not response.HasField("sends_model"):
-            self._why_no_model = "the controller's release cannot send it; ask the coordinator for the file"
-        elif not response.sends_model:
+        if not response.sends_model:
             self._why_no_model = "the federation withholds it (learner.withholdModel), or this is an aggregator's group"
         if self._why_no_model and self._link is None:
             self._log.warning("no model will be stored in %s: %s", self._file.parent, self._why_no_model)

@@ -24,7 +24,6 @@ from metisfl.user_code.script_command import publish_seconds
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS
 from metisfl.wire.model_files import find_model
 from metisfl.wire.rpc import AGGREGATOR
-from metisfl_learner.compat.members import documented
 from metisfl_learner.connection.client import GrpcClient
 from metisfl_learner.connection.lease import Lease
 from metisfl_learner.connection.persistent_transfers import PersistentTransfers, RefusedError
@@ -155,7 +154,6 @@ class TaskRunner:
                 layout=description.layout.to_proto(),
                 unsent=description.unsent.to_proto() if description.unsent else None,
                 input_names=description.input_names.to_proto(),
-                offers_earlier_layout=context.layouts.can_mix and not context.earlier_layout,
                 fingerprints=context.sources.fingerprints.messages,
                 opened=self._opened.all,
                 takes_gradient_steps=description.takes_gradient_steps and self._gate.allows_gradient_steps,
@@ -286,7 +284,7 @@ class TaskRunner:
 
     async def notify_end(self, reason: str) -> None:
         """Tell the learner that the federation has ended, unless its code is busy for too long."""
-        federation_ended = documented(self._prepared.learner).federation_ended
+        federation_ended = self._prepared.learner.federation_ended
         if getattr(federation_ended, "__func__", None) is Learner.federation_ended:
             return  # The learner does not override the method, so there is nothing to wait for.
         try:

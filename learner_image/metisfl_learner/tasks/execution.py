@@ -16,7 +16,6 @@ import threadpoolctl
 from metisfl.logs import ContextLogger
 from metisfl.metrics.private import PREDICTIONS, Predictions
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.wire.capabilities import PARTIAL_MODELS, Need
 from metisfl.wire.codecs import CodecError
 from metisfl.wire.layout import Buffer, Layout, LayoutError, aligned_zeros
 from metisfl.wire.rpc import AGGREGATOR
@@ -31,7 +30,6 @@ from metisfl_learner.checks.example_sets.description import ExampleSet, LearnerE
 from metisfl_learner.checks.example_sets.records import TrainedExamples
 from metisfl_learner.checks.ignored_settings import ParameterCheck
 from metisfl_learner.checks.training_checks import observed_task
-from metisfl_learner.compat.members import documented
 from metisfl_learner.context.fingerprints import Fingerprints
 from metisfl_learner.context.parameters import Parameters
 from metisfl_learner.context.persons import PersonIds
@@ -118,14 +116,6 @@ class PreparedLearner:
         """A mapping from the names of tied tensors that are not sent to the names under which they are sent."""
         ties = self.description.unsent.tied_to(tensor.name for tensor in self.layout.tensors)
         return ties if self.without_ties else {}
-
-    @property
-    def needs(self) -> Sequence[Need]:
-        """Capabilities that a controller needs for this model."""
-        if self.description.unsent.frozen is None:
-            return ()
-        otherwise = "let the learner send all tensors"
-        return (Need(PARTIAL_MODELS, "this learner's model has tensors that are not sent in each round", otherwise),)
 
     def pack(self, source: str, weights: Weights, into: Buffer | None = None) -> Buffer:
         """Return the weights that the method `source` returned, as a flat buffer. Raises LearnerError."""
@@ -272,7 +262,7 @@ def prepare(
 
         untrained = checks.copy_of("initial_weights()", weights) if keeps_untrained else None
         if first:
-            _call("a first try with a few examples", documented(learner).check_one_batch, learner)
+            _call("a first try with a few examples", learner.check_one_batch, learner)
 
         prepared = PreparedLearner(
             learner=learner,
@@ -314,7 +304,7 @@ def pool_examples(learner: Learner, parts: Sequence[Any]) -> None:
 def _describe_examples(learner: Learner, context: LearnerContext) -> LearnerExamples:
     """Describe the learner's training and held-out examples, for the checks that compare sets of examples."""
     try:
-        train, test = documented(learner).example_sets()
+        train, test = learner.example_sets()
     except Exception as error:  # noqa: BLE001 - a subclass with its own loops may have replaced the adapter's data
         context.logger.warning("the examples are not compared, because example_sets() raised %s", explain(error))
         train = test = None
@@ -340,7 +330,7 @@ def _create_baseline(
     def create() -> tuple[Learner, OwnState]:
         learner = construct(entrypoint, learner_class, context)
         if prepared.description.unsent.frozen is not None:
-            documented(learner).load_frozen_weights(documented(prepared.learner).frozen_weights())
+            learner.load_frozen_weights(prepared.learner.frozen_weights())
         return learner, OwnState(context)
 
     return LocalBaseline(
@@ -355,7 +345,7 @@ def _create_baseline(
 def initialise(prepared: PreparedLearner, task: pb.Task) -> Result:
     """Return the learner's own initial weights, as version 0. Raises LearnerError."""
     is_for_controller = task.kind == pb.TASK_KIND_INITIALISE  # `metisfl check` may try the code with any weights.
-    if documented(prepared.learner).needs_initial_model and is_for_controller:
+    if prepared.learner.needs_initial_model and is_for_controller:
         raise checks.LearnerError("this learner needs pretrained weights; name their file in spec.initialModel")
     if not prepared.learner.has_untrained_weights:
         raise checks.DivergedError("this learner only has trained weights, which it does not send as an initial model")
@@ -391,7 +381,7 @@ def _load_frozen(prepared: PreparedLearner, untied: Weights) -> None:
     """Pass frozen tensors to the learner, after adding the further names of those that are tied."""
     ties = prepared.description.unsent.tied_to(untied)
     weights = {**untied, **{name: untied[same_as] for name, same_as in ties.items()}}
-    _call("load_frozen_weights()", lambda: documented(prepared.learner).load_frozen_weights(weights))
+    _call("load_frozen_weights()", lambda: prepared.learner.load_frozen_weights(weights))
 
 
 def personal_weights(prepared: PreparedLearner) -> Weights:
@@ -399,7 +389,7 @@ def personal_weights(prepared: PreparedLearner) -> Weights:
     if not prepared.learner.has_personal_weights:
         return {}
     prepared.own_state.restore()
-    weights = _call("personal_weights()", documented(prepared.learner).personal_weights)
+    weights = _call("personal_weights()", prepared.learner.personal_weights)
     return checks.copy_of("personal_weights()", weights)
 
 
@@ -408,7 +398,7 @@ def export(prepared: PreparedLearner, weights: Weights, frozen_weights: Weights,
     Raises LearnerError."""
     if frozen.describe(dict(frozen_weights)) != prepared.description.unsent.frozen:
         _load_frozen(prepared, frozen_weights)
-    _call("export_model()", lambda: documented(prepared.learner).export_model(weights, folder, merge=merge))
+    _call("export_model()", lambda: prepared.learner.export_model(weights, folder, merge=merge))
 
 
 def evaluate(
@@ -443,17 +433,17 @@ def _call_evaluate(prepared: PreparedLearner, task: pb.Task, model: Buffer, prog
     """Call the learner's method for evaluating the model, and return its result after checking the type."""
     prepared.context.timeline.enter(task)
     _seed(prepared, task)
-    members = documented(prepared.learner)
+    learner = prepared.learner
     weights = prepared.weights(model)
     restored_state = prepared.own_state.restore()
 
     if progress is None or task.kind != pb.TASK_KIND_TRAIN:
         outcome = _call(
-            "evaluate()", lambda: members.evaluate_without_training(weights, progress or Progress()), prepared.learner
+            "evaluate()", lambda: learner.evaluate_without_training(weights, progress or Progress()), learner
         )
     else:
         training = _training(prepared, task, progress)
-        outcome = _call("evaluate()", lambda: members.evaluate_before_training(weights, training), prepared.learner)
+        outcome = _call("evaluate()", lambda: learner.evaluate_before_training(weights, training), prepared.learner)
 
     checks.require_type("evaluate()", outcome, Evaluation)
     _with_state("evaluate()", lambda: prepared.own_state.warn_if_changed(restored_state))
@@ -485,13 +475,11 @@ def fit(
         training = replace(training, correction=control.correction(received.variate))
 
     _seed(prepared, task)
-    members = documented(prepared.learner)
+    learner = prepared.learner
     prepared.own_state.restore()
     started_at = clock()
     with observed_task(prepared.context, training) as observed:
-        outcome = _call(
-            "train()", lambda: members.train_without_copy(prepared.weights(model), observed), prepared.learner
-        )
+        outcome = _call("train()", lambda: learner.train_without_copy(prepared.weights(model), observed), learner)
 
     checks.require_type("train()", outcome, TrainingResult)
     report = checks.training_report(outcome, training, clock() - started_at)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from metisfl_learner.compat.members import documented
 from metisfl_learner.exits import ConfidentialError, ExitCode, FatalError, is_about_data
 from metisfl_learner.learner import TaskCancelled
 from metisfl_learner.tasks.steps import TaskSteps
@@ -46,7 +45,7 @@ def failure_of(steps: TaskSteps, error: LearnerError | TaskCancelled, in_a_row: 
 
     if isinstance(error, RaisedError):
         in_a_row += 1
-    has_attempts_left = in_a_row < MAX_FAILURES or documented(steps.prepared.learner).continues_after_failures
+    has_attempts_left = in_a_row < MAX_FAILURES or steps.prepared.learner.continues_after_failures
     if isinstance(error, DivergedError) or (isinstance(error, RaisedError) and has_attempts_left):
         steps.log.warning("this update is lost; the learner continues with the next task")
         return Failure(message, in_a_row)

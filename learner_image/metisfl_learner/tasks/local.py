@@ -13,7 +13,7 @@ from metisfl.federation.terms import common_terms, join_response, transport_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import Federation
 from metisfl.wire.transport import Transport
-from metisfl_learner.compat.layout_flags import LayoutFlags
+from metisfl_learner.layout_flags import LayoutFlags
 from metisfl_learner.learner import LearnerContext, PartitionPlace
 from metisfl_learner.privacy.budgets import Budgets
 from metisfl_learner.privacy.gate import Gate

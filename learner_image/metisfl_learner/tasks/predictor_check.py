@@ -13,7 +13,6 @@ import numpy as np
 
 from metisfl.wire.input_names import CLASSES
 from metisfl_learner.checks.predictions import TRANSFORMED_INPUTS, Comparison, HeldOutRows
-from metisfl_learner.compat.members import documented
 from metisfl_learner.context.parameters import unobserved
 from metisfl_learner.learner import Learner, LearnerContext, Weights
 from metisfl_learner.prediction import Predictor, TrainedModel
@@ -46,12 +45,11 @@ class PredictorCheck:
         """Compare, and warn of a difference. The learner must have just evaluated `weights`, with these `metrics`."""
         self.is_pending = False
         try:
-            members = documented(learner)
-            personal = members.personal_weights() if learner.has_personal_weights else {}
+            personal = learner.personal_weights() if learner.has_personal_weights else {}
             copies = {name: array.copy() for name, array in weights.items()}
             preparation = self._rows.preparation
             trained = TrainedModel(
-                weights={**members.frozen_weights(), **copies, **personal},
+                weights={**learner.frozen_weights(), **copies, **personal},
                 parameters=unobserved(self._context.parameters),
                 classes=preparation.classes if preparation else list(description.input_names.names(CLASSES)),
                 preparation=preparation,

@@ -19,7 +19,6 @@ from metisfl.wire.layout import Buffer, Layout, LayoutError, is_float
 from metisfl.wire.limits import MAX_METRIC_NAME, MAX_METRICS, METRIC_NAME
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
 from metisfl.wire.values import encode_values
-from metisfl_learner.compat.members import documented
 from metisfl_learner.context.persons import PersonIds, SitePersons
 from metisfl_learner.context.row_tally import DataSize
 from metisfl_learner.exits import ReportedError
@@ -110,13 +109,13 @@ def copy_of(source: str, weights: Weights) -> Weights:
 
 def frozen_arrays(learner: Learner) -> dict[str, np.ndarray[Any, Any]]:
     """Return the tensors that never change. Tied tensors are only included once. Raises LearnerError."""
-    return frozen.without(documented(learner).ties, _arrays("frozen_weights()", documented(learner).frozen_weights()))
+    return frozen.without(learner.ties, _arrays("frozen_weights()", learner.frozen_weights()))
 
 
 def _unsent(learner: Learner, layout: Layout) -> UnsentTensors:
     """Describe the learner's frozen and tied tensors. Raises LearnerError if they do not fit the layout."""
     try:
-        unsent = UnsentTensors(frozen.describe(frozen_arrays(learner)), dict(documented(learner).ties))
+        unsent = UnsentTensors(frozen.describe(frozen_arrays(learner)), dict(learner.ties))
         sent, _ = unsent.agreed(layout, without_ties=True)
         unsent.whole(sent)  # This raises if the ties or the frozen tensors do not fit the layout.
     except LayoutError as error:
@@ -132,7 +131,7 @@ def _input_names(learner: Learner) -> InputNames:
             f"spec.table is set, and {type(learner).__name__}'s constructor does not call context.table()"
         )
     try:
-        return InputNames.of(documented(learner).input_names).extended_by(tables.input_names)
+        return InputNames.of(learner.input_names).extended_by(tables.input_names)
     except LayoutError as error:
         raise LearnerError(f"{type(learner).__name__}: {error}") from error
 

@@ -12,6 +12,7 @@ from metisfl.user_code.entrypoints import location as location
 from metisfl_learner.checks.advice import advise
 from metisfl_learner.exits import ExitCode, FatalError, is_about_data
 from metisfl_learner.learner import Learner, LearnerContext, Reusable
+from metisfl_learner.members import check_members
 from metisfl_learner.state.seeds import seed_construction
 from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_learner.tables.errors import TableError
@@ -47,6 +48,7 @@ def construct(entrypoint: str, learner_class: Callable[[LearnerContext], Learner
     seed_construction(context)
     with _explained(entrypoint, "the constructor", context):
         learner = learner_class(context)
+        check_members(learner)
     load_client(entrypoint, learner, context)
     return learner
 

@@ -5,8 +5,6 @@ Every other warning stays in the site's log, including one that is added later.
 """
 
 _FROM_CODE_OR_SETTINGS = {
-    "AppSettingsUsed",
-    "AttestationsNotPassed",
     "BaselineWithheld",
     "BatchNormFrozen",
     "BatchNormInMicroBatches",
@@ -21,10 +19,8 @@ _FROM_CODE_OR_SETTINGS = {
     "GlobalModelIgnored",
     "GroupNotMasked",
     "GroupOutdated",
-    "GroupSettingsUnknown",
     "LightningHooksIgnored",
     "LossIsSum",
-    "MemberIgnored",
     "MetricsRenamed",
     "MonitorUnavailable",
     "NoMetricsLogged",
@@ -33,7 +29,6 @@ _FROM_CODE_OR_SETTINGS = {
     "OverlapDeclined",
     "ParameterNotInState",
     "ParameterNotRead",
-    "PeersNotAttesting",
     "ScheduleRestarts",
     "ScoresNotMasked",
     "ScriptSettingsIgnored",

@@ -42,7 +42,7 @@ from metisfl_controller.state.splits import began_by_position
 from metisfl_driver.local.plan import THREAD_VARIABLES
 from metisfl_driver.local.results.outcome import Outcome
 from metisfl_driver.local.run import Failure
-from metisfl_learner.compat.layout_flags import LayoutFlags
+from metisfl_learner.layout_flags import LayoutFlags
 from metisfl_simulation.children import when_readable
 from metisfl_simulation.coordination.clock import SimulatedClock
 from metisfl_simulation.coordination.learners import Learners, RealLearners, StandIns
@@ -242,8 +242,7 @@ class Coordination:
         conductor.monitor.population = Population(is_known=not self._scenario.rotates, stays=False)
         conductor.machine.termination.learners_take_turns = self._scenario.rotates
         if conductor.tables.statistics is not None:
-            warn = partial(conductor.monitor.reported, training=self._scenario.federation.spec.training)
-            conductor.tables.statistics.rounds.simulated = partial(self._sums.total, warn)
+            conductor.tables.statistics.rounds.simulated = partial(self._sums.total, conductor.monitor.reported)
         await conductor.start()
         self._conductor = conductor
         return conductor
@@ -282,7 +281,7 @@ class Coordination:
         """Return the sizes of transfers for the real model and codec, also in a simulation without training."""
         transport = transport_of(self._scenario.federation.spec)
         description = introduction.description
-        layout, _ = description.unsent.agreed(description.layout, without_ties=not self._scenario.rotates)
+        layout, _ = description.unsent.agreed(description.layout, without_ties=True)
         whole = transport.download_sections(layout)
         difference = None
         if transport.holds and not self._scenario.training:

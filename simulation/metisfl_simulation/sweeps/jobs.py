@@ -47,7 +47,7 @@ class Check:
                 learner_class = load_class(spec.learner.entrypoint)
             except (EntrypointError, ExtensionError) as error:
                 return Done(f"{name}: {error}")
-            problem = refusal(required_capabilities(spec), announced(learner_class.supports), "learner")
+            problem = refusal(required_capabilities(spec), announced(learner_class.supports))
             if problem := problem or pooling_problem(spec, learner_class):
                 return Done(f"{name}: {problem}")
         return Done()

@@ -14,7 +14,7 @@ from metisfl.federation.partitions import PartitionPlan
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import Federation
 from metisfl.wire.layout import Buffer
-from metisfl_learner.compat.layout_flags import LayoutFlags
+from metisfl_learner.layout_flags import LayoutFlags
 from metisfl_learner.learner import Weights
 from metisfl_learner.tasks.steps import PaidTraining
 from metisfl_learner.updates.results import ReceivedModel

@@ -18,7 +18,6 @@ from typing import Any
 
 from metisfl import logs
 from metisfl.user_code.entrypoints import explain
-from metisfl_learner.compat.members import documented
 from metisfl_learner.context.devices import automatic_device
 from metisfl_learner.learner import Learner, LearnerContext
 from metisfl_learner.state.seeds import seed_construction
@@ -127,7 +126,7 @@ def _reference_values_and_states(
 
     weight_digests = Counter[str]()
     with suppress(Exception):  # The weights may not exist before load_client().
-        tensors = (*learner.initial_weights().values(), *documented(learner).frozen_weights().values())
+        tensors = (*learner.initial_weights().values(), *learner.frozen_weights().values())
         weight_digests.update(map(digest, tensors))
 
     other_digests = Counter(snapshot.values.values()) - weight_digests

@@ -144,17 +144,6 @@ async def test_a_faulty_rule_ends_the_federation(tmp_path, rule, message):
     assert message in status["message"]
 
 
-async def test_an_earlier_release_is_refused_only_if_the_rule_instructs(tmp_path):
-    async with controller(tmp_path / "one", with_rule("Parity", learners=1)) as addresses:
-        with pytest.raises(FatalError, match=r"Parity defines instruct.*capability Instructions"):
-            await train(addresses, tmp_path, sites=1, capabilities=OLD)
-    async with controller(tmp_path / "two", with_rule("Mean", learners=1)) as addresses:
-        gate = Gate(PolicyRules(PolicySpec()))  # It would refuse the learner's values, which this rule does not take.
-        status = await train(addresses, tmp_path, sites=1, capabilities=OLD, gate=gate)
-        assert status["state"] == "Complete"
-        assert "namedModels" not in status
-
-
 @pytest.mark.parametrize(
     ("policy", "refused"),
     [

@@ -16,10 +16,8 @@ import pytest
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.wire import frames, rpc
-from metisfl.wire.capabilities import Need, ProtocolCapability
 from metisfl.wire.limits import CHUNK_BYTES, MAX_MESSAGE_BYTES
 from metisfl.wire.transport import Transport
-from metisfl_controller.conductor import assembly
 from tests.support.waiting import HANG_SECONDS
 
 ALONE = {"learnerGroups": [{"name": "a", "replicas": 1}]}
@@ -84,6 +82,19 @@ async def test_a_learner_that_lacks_what_models_travel_with_is_told_what_to_do(
         assert learner["message"] == ""
 
 
+async def test_a_learner_before_the_oldest_release_is_told_what_to_install(served: Served) -> None:
+    async with served() as table:
+        with pytest.raises(grpc.aio.AioRpcError) as error:
+            await table.player("a-0").join(software_version="0.9.0")
+        code, details = refusal(error)
+        assert code is grpc.StatusCode.FAILED_PRECONDITION
+        assert details.startswith("this learner has release 0.9.0 of metisfl-operator, and needs 0.10.0 or later")
+        (learner,) = (await table.status())["learners"]
+        assert (learner["id"], learner["message"]) == ("a-0", details)
+        for release in ("0.10.0", "0.11.0.dev1", "1.0", ""):
+            await table.player("a-0").join(software_version=release)
+
+
 async def test_a_learner_whose_code_cannot_do_what_the_spec_asks_for_is_refused_before_its_first_task(
     served: Served,
 ) -> None:
@@ -96,25 +107,6 @@ async def test_a_learner_whose_code_cannot_do_what_the_spec_asks_for_is_refused_
         (learner,) = (await table.status())["learners"]
         assert (learner["id"], learner["message"]) == ("a-0", details)
         await table.player("a-0").join(capabilities=[pb.CAPABILITY_PROXIMAL_TERM])
-
-
-async def test_a_learner_of_a_release_without_a_needed_capability_is_refused_with_the_one_that_has_it(
-    served: Served, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    made_up: Any = ProtocolCapability(1000, "TimeTravel", since="3.1.4", meaning="train before it is asked")  # type: ignore[arg-type]
-    need = Need(made_up, "training.travel is true", "set travel to false")
-    monkeypatch.setattr(assembly, "required_capabilities", lambda spec: (need,))
-    async with served() as table:
-        with pytest.raises(grpc.aio.AioRpcError) as error:
-            await table.player("a-0").join()
-        code, details = refusal(error)
-        assert code is grpc.StatusCode.FAILED_PRECONDITION
-        assert details.endswith(
-            "(capability TimeTravel): set travel to false, or upgrade the learner to release 3.1.4 or later"
-        )
-        (learner,) = (await table.status())["learners"]
-        assert (learner["id"], learner["activity"], learner["message"]) == ("a-0", "Lost", details)
-        await table.player("a-0").join(capabilities=[1000])
 
 
 async def test_tasks_carry_steps_and_the_proximal_term(training: Any) -> None:
@@ -266,17 +258,6 @@ async def test_a_layout_that_differs_is_refused_with_names(served: Served) -> No
         mended = table.player("a-1")
         await mended.enter()
         assert (await mended.task("TRAIN")).model_version == 0
-
-
-async def test_a_flower_learner_that_trains_other_tensors_is_told_about_buffers(served: Served) -> None:
-    async with served() as table:
-        first, second = table.player("a-0"), table.player("a-1", frozen=())
-        await first.enter()
-        await second.join(framework="flower")
-        await second.open()
-        await first.delivers(await first.task("INITIALISE"))
-        with pytest.raises(grpc.aio.AioRpcError, match=r"'steps'.*FlowerLearner declare buffers as trainable"):
-            await second.task("TRAIN")
 
 
 # ---- Download

@@ -7,7 +7,7 @@ import itertools
 import os
 import subprocess
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -18,10 +18,10 @@ import grpc.aio
 import numpy as np
 import pytest
 
+from metisfl import __version__
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.wire import frames, rpc
-from metisfl.wire.capabilities import Need
 from metisfl.wire.frames import Chunk, PackedChunk
 from metisfl.wire.layout import Buffer, Layout
 from metisfl.wire.transport import LOSSLESS, Transport
@@ -175,7 +175,7 @@ class FakeController:
             federation_uid="uid",
         )
         self.transport.tell(response)
-        response.MergeFrom(pb.JoinResponse(**self.terms))
+        response.MergeFrom(pb.JoinResponse(**{"software_version": __version__, "group_settings": "{}", **self.terms}))
         return response
 
     async def _tasks(self, requests: AsyncIterator[pb.LearnerMessage], context: Any) -> AsyncIterator[pb.Task]:
@@ -353,7 +353,6 @@ def attach() -> Callable[..., Any]:
         learner_class: Any,
         connect_deadline_seconds: float = HANG_SECONDS,
         state_dir: Path | None = None,
-        needs: Sequence[Need] = (),
     ) -> AsyncIterator[asyncio.Task[None]]:
         log = logs.logger("test")
 
@@ -372,7 +371,7 @@ def attach() -> Callable[..., Any]:
 
         async with GrpcClient(address) as client:
             request = pb.JoinRequest(protocol_version=1, group="silo", ordinal=0)
-            session = Session(client, request, make, Worker(), connect_deadline_seconds, log, needs)
+            session = Session(client, request, make, Worker(), connect_deadline_seconds, log)
             task = asyncio.create_task(session.run())
             try:
                 yield task

@@ -11,7 +11,6 @@ import numpy as np
 import pytest
 
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.wire.capabilities import Need, ProtocolCapability
 from metisfl_learner import Evaluation, Learner, TrainingResult
 from metisfl_learner.connection.client import GrpcClient, TaskStream
 from metisfl_learner.exits import ExitCode, FatalError
@@ -302,22 +301,17 @@ async def test_refused_update_is_forgotten(controller: Any, attach: Any, outcome
         assert (await controller.next_message()).failure.task_id == "t"
 
 
-async def test_a_learner_does_not_work_for_a_controller_that_lacks_what_it_needs(controller: Any, attach: Any) -> None:
-    """It announces nothing, as controllers of the first release do."""
-    made_up: Any = ProtocolCapability(1000, "TimeTravel", since="3.1.4", meaning="wait for yesterday's updates")  # type: ignore[arg-type]
-    need = Need(made_up, "this learner trains in the past", "use another class")
-    async with attach(controller.address, AddOne, needs=[need]) as session:
-        with pytest.raises(FatalError) as error:
+@pytest.mark.parametrize("version", ["", "0.9.0"])
+async def test_a_learner_refuses_a_controller_before_the_oldest_release(controller, attach, version):
+    controller.terms = {"software_version": version}
+    async with attach(controller.address, AddOne) as session:
+        with pytest.raises(FatalError, match=r"controller has .* and needs 0\.10\.0 or later") as error:
             await asyncio.wait_for(session, HANG_SECONDS)
     assert error.value.code is ExitCode.REFUSED
-    assert error.value.message == (
-        "this learner trains in the past, and this controller's release does not wait for yesterday's updates "
-        "(capability TimeTravel): use another class, or upgrade the controller to release 3.1.4 or later"
-    )
     assert controller.readies.empty()
 
-    controller.terms = {"capabilities": [1000]}
-    async with attach(controller.address, AddOne, needs=[need]):
+    controller.terms = {"software_version": "", "capabilities": [pb.CAPABILITY_TEXTS]}  # as 0.10.0 answers
+    async with attach(controller.address, AddOne):
         await controller.next_ready()
 
 

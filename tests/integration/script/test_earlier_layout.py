@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import nullcontext
 from dataclasses import replace
 
 import pytest
@@ -60,53 +59,3 @@ def test_an_upgraded_learner_continues_and_another_model_is_still_refused(tmp_pa
     asyncio.run(run(Upgraded))
     assert [each.not_trainable for each in learners[1:]] == [statistics, learners[0].not_trainable]
     assert learners[-1].context.timeline.now.version == 3
-
-
-@pytest.mark.parametrize(
-    ("first", "send", "spec", "is_renamed", "accepted"),
-    [
-        ("earlier", "all", {}, False, True),
-        ("upgraded", "trainable", {"transport": {"codec": "Float16"}}, False, True),
-        ("upgraded", "all", {"aggregation": {"clipNorm": "1"}}, False, False),
-        ("upgraded", "all", {"training": {"proximalMu": "1"}}, False, False),
-        ("upgraded", "all", {}, True, False),
-    ],
-)
-def test_a_new_federation_admits_an_earlier_release_if_its_result_is_right(
-    tmp_path, first, send, spec, is_renamed, accepted
-):
-    from torch.distributed.algorithms._checkpoint.checkpoint_wrapper import checkpoint_wrapper
-
-    from metisfl_learner.adapters.torch import TorchLearner
-    from tests.support.renamed_parameters import DATA, network, renamed
-
-    contexts = []
-
-    class Upgraded(TorchLearner):
-        def __init__(self, context):
-            model = renamed(network()) if is_renamed else network(checkpoint_wrapper)
-            model[0][0].bias.requires_grad_(send == "all")
-            super().__init__(context, model, DATA, DATA, send=send)
-            contexts.append(context)
-
-    class Earlier(Upgraded):
-        def __init__(self, context):
-            super().__init__(replace(context, earlier_layout=True))
-            contexts.pop()
-            context.layouts.differ = context.layouts.can_mix = False
-
-    async def run():
-        async with controller(tmp_path, federation(2, 1, **spec)) as addresses:
-            # Version 0 comes from site-0, which is the upgraded one.
-            sites = [(0, Upgraded), (1, Earlier)][:: 1 if first == "upgraded" else -1]
-            tasks = [asyncio.create_task(learn(addresses["grpc"], *site, tmp_path)) for site in sites]
-            try:
-                await asyncio.gather(*tasks)
-            finally:
-                for task in tasks:
-                    task.cancel()
-                await asyncio.wait(tasks)
-
-    with nullcontext() if accepted else pytest.raises(FatalError, match="another layout"):
-        asyncio.run(run())
-    assert [each.earlier_layout for each in contexts] == ([False, True] if accepted else [False])

@@ -6,13 +6,10 @@ import numpy as np
 import pytest
 from sklearn.metrics import roc_auc_score
 
-from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_controller.conductor.learner_calls import LearnerCalls
 from metisfl_learner import Evaluation
-from metisfl_learner.exits import FatalError
 from metisfl_learner.pooling import PooledMetrics
 from metisfl_learner.privacy.metric_totals import MetricTotals
-from tests.support.in_process import controller, federation, learn
 from tests.support.masked_runs import ALLOWING, BY_LOSS, MASKED, Steepening, held_out, loss, run, warnings_of
 from tests.support.masking_sessions import identities
 from tests.support.site_policies import entries
@@ -63,13 +60,6 @@ async def test_a_run_without_metrics_names_the_criterion_that_cannot_work(tmp_pa
     )
     assert not metrics
     assert "evaluation.best cannot work" in warnings_of(status)["NoMetrics", ""]
-
-
-async def test_an_earlier_learner_is_refused_by_name(tmp_path):
-    earlier = set(pb.Capability.values()) - {pb.CAPABILITY_MASKED_METRICS}
-    async with controller(tmp_path, federation(3, 1, privacy=MASKED)) as addresses:
-        with pytest.raises(FatalError, match=r"does not mask its metrics.*release 0\.8\.0"):
-            await learn(addresses["grpc"], 0, Steepening, tmp_path, capabilities=earlier)
 
 
 async def test_a_site_that_refuses_a_total_is_named_and_the_run_goes_on(tmp_path, monkeypatch):

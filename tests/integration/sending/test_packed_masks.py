@@ -15,7 +15,6 @@ from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.secure_aggregation.learner_session import LearnerSession
 from metisfl_controller.conductor.summation.masking_steps import StepEncoder
 from metisfl_learner import Evaluation, Learner, LearnerContext, TrainingResult
-from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy.masking import Masks
 from tests.integration.sending.masks import MASKS
 from tests.integration.sending.sites import Site, assert_same, client_of, run
@@ -197,10 +196,3 @@ async def test_learners_with_identity_keys_open_no_sum_of_different_shifts(
     monkeypatch.setattr(LearnerSession, "answer", watched)
     await status_after(tmp_path, federation(3, 2, **INT4), scaled([1, 1]), identities(3))
     assert ["different contributors, models or settings" in each for each in refusals] == [True] * 3
-
-
-async def test_learners_of_earlier_releases_are_told_why(tmp_path: Path) -> None:
-    old = [number for number in pb.Capability.values() if number != pb.CAPABILITY_PACKED_MASKS]
-    async with controller(tmp_path, federation(3, 1, **INT4)) as addresses:
-        with pytest.raises(FatalError, match=r"codec is Int4 with masks, .* does not pack .* codec Float32"):
-            await learn(addresses["grpc"], 0, scaled([1]), tmp_path / "learners", capabilities=old)

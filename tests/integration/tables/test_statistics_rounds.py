@@ -18,7 +18,6 @@ from metisfl.encryption.files import decrypt_file
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.secure_aggregation.identities import Identities
-from metisfl.secure_aggregation.roster import Announcement
 from metisfl.spec.table import TableSpec
 from metisfl.tables.counted import Counted
 from metisfl.tables.questions import Moments, Presence, ValuePresence
@@ -195,13 +194,6 @@ async def test_with_identity_keys_a_sum_is_opened_although_a_contributor_does_no
     async with federation_of(tmp_path, 4, **MASKS) as (start, get):
         await asyncio.gather(*(start(number, identities=keys) for number, keys in enumerate(known)))
         assert_statistics(await get("statistics"), range(4))
-
-
-async def test_sums_warn_of_learners_that_do_not_attest(tmp_path, monkeypatch):
-    monkeypatch.setattr(Announcement, "attesting", lambda self: self)
-    async with federation_of(tmp_path, 3, **MASKS) as (start, get):
-        await asyncio.gather(*(start(number, identities=keys) for number, keys in enumerate(identities(3))))
-        assert "PeersNotAttesting" in [each["reason"] for each in (await get("federation"))["warnings"]]
 
 
 async def test_with_ckks_the_values_are_masked_and_the_decrypted_model_has_its_scaling(tmp_path, monkeypatch):

@@ -154,12 +154,6 @@ def test_a_sites_group_that_cannot_mask_has_a_warning_and_still_clips(learners):
     assert f"needs 4 to 1000 learners, and the site's group has {learners}" in terms.warnings["GroupNotMasked"]
 
 
-def test_a_site_takes_masks_from_the_terms_of_a_controller_that_sends_no_group_settings():
-    site, terms = at_site(4, group_settings="", secure_aggregation={"clipping_range": 2, "clip_norm": 2e-5})
-    assert (site.spec.secure_aggregation.clipping_range, site.spec.aggregation.clip_norm) == ("2", "0.00002")
-    assert list(terms.warnings) == ["GroupSettingsUnknown"]
-
-
 @pytest.mark.parametrize("path", ["privacy.futureScheme", "learner.entrypoint", "output"])
 def test_a_site_refuses_settings_that_are_unknown_or_its_own_to_decide(path):
     with pytest.raises(FatalError, match=f"cannot apply {path}"):

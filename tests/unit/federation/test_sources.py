@@ -115,7 +115,9 @@ def test_the_learners_behind_an_aggregator_divide_its_part_of_the_source():
 
 
 def test_the_learners_behind_the_aggregator_of_a_site_divide_all_of_its_file():
-    response = pb.JoinResponse(learner_id="a-0", federation="f", partition=pb.Partition(index=1, count=3))
+    response = pb.JoinResponse(
+        learner_id="a-0", federation="f", partition=pb.Partition(index=1, count=3), group_settings="{}"
+    )
     members = SiteGroup("mine:Mine", 2, 0, None, Path()).members
     assert places(group_terms(response, {"data": "own.csv"}).federation("mine:Mine", members)) == SHARED
 

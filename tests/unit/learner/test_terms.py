@@ -14,6 +14,7 @@ CONNECTION = {
     "frozen_scales": True,
     "has_contributed": True,
     "sends_model": True,
+    "software_version": "1.0",
     "trained_on": {"data": True},
     "possibly_shared": ["data"],
     "group_settings": "{}",
@@ -60,8 +61,3 @@ def test_every_field_of_the_response_is_part_of_the_terms(name):
 
 def test_a_new_lease_and_an_upgraded_controller_leave_the_terms_equal():
     assert terms(**OTHER, **CONNECTION) == terms(**OTHER)
-
-
-def test_controllers_of_earlier_releases_expect_trainable_buffers() -> None:
-    assert Terms.of(pb.JoinResponse(**USUAL)).layout_flags.all_trainable
-    assert not Terms.of(pb.JoinResponse(**USUAL, all_trainable=False)).layout_flags.all_trainable

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from metisfl.federation.terms import is_plain_mean, required_capabilities
+from metisfl.federation.terms import is_plain_mean
 from metisfl.spec import SpecError, parse_federation
-from metisfl.wire.capabilities import OVERLAP, announced, refusal
 from metisfl_controller.conductor.learners.task_messages import task_message
 from metisfl_controller.rounds.messages import Dispatch
 from metisfl_controller.rounds.values.tasks import TaskId
@@ -40,14 +39,6 @@ def test_what_cannot_overlap_is_refused_by_name(parts, named):
         spec_with(**parts)
     assert named in str(raised.value)
     assert "protocol.synchronous.overlap" in str(raised.value)
-
-
-def test_a_learner_of_an_earlier_release_is_refused_by_name():
-    needs = required_capabilities(spec_with())
-    assert refusal(needs, announced(), "learner") is None
-    message = refusal(needs, set(announced()) - {OVERLAP.number}, "learner")
-    assert "protocol.synchronous.overlap is true" in message
-    assert "upgrade the learner to release 0.3.0" in message
 
 
 def test_buffers_must_not_count_as_trained():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import zipfile
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
@@ -14,8 +15,7 @@ from metisfl.spec import FederationSpec
 from metisfl.spec.studies import ENTRYPOINT as BUILT_IN
 from metisfl.text import listed
 from metisfl.user_code.code_digest import SHOWN_DIGITS
-from metisfl.wire.rpc import AGGREGATOR
-from metisfl_controller.conductor.learners.coordinator_code import CoordinatorCode
+from metisfl.user_code.kept_code import code_in
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.learner_code import LearnerCode
 from metisfl_controller.state.registry import Registry
@@ -35,62 +35,12 @@ class CodeCheck:
     registry: Registry
     expected: str = ""
     folders: Sequence[Path] = ()
-    _code_at_start: CoordinatorCode = field(default_factory=CoordinatorCode, init=False)
-    _edited_code: CoordinatorCode = field(default_factory=CoordinatorCode, init=False)
-    """The coordinator's copy of the code, as it was last read. It can be edited without a restart."""
-
-    _divides_since: dict[str, int] = field(default_factory=dict, init=False)
-    """For each site that `check_partition` has warned of: the newest version at that time."""
+    _edited: str = field(default="", init=False)
+    """The digest of the coordinator's copy of the code, as it was last read. It can be edited without a restart."""
 
     def __post_init__(self) -> None:
-        if self.folders:
-            self._code_at_start = CoordinatorCode.read(self.spec().learner.entrypoint, self.folders)
-            self.expected = self.expected or self._code_at_start.sha256
-
-    def needs_whole_partition(self, request: pb.JoinRequest) -> bool:
-        """Return whether a joining learner must get partition 0 of 1, so that it uses all of its site's table.
-
-        Earlier releases apply `divide` by `context.partition`. That can only be changed for code that is known to make
-        no other use of it, and not for an aggregator, whose group cannot resume with another partition.
-        """
-        if request.reads_source_partitions or request.framework == AGGREGATOR or not self._is_external(request.group):
-            return False
-        known_revisions = (self._code_at_start, self._edited_code)
-        return any(code.sha256 == request.code_sha256 and code.only_divides_tables for code in known_revisions)
-
-    def check_partition(self, learner: str, request: pb.JoinRequest, partitions: int) -> None:
-        """Warn if a site of an earlier release will use only a part of its own table, because it was told that there
-        are several `partitions`. Such a site cannot notice that itself."""
-        if request.only_to_leave:
-            return
-        warnings = self.committed.warnings
-        latest = self.committed.latest
-        version = 0 if latest is None else latest.version
-
-        is_earlier_site = self._is_external(request.group) and not request.reads_source_partitions
-        if is_earlier_site and partitions > 1 and self._may_divide_tables:
-            if warnings.get(WarningReason.PARTITIONS_CHANGED, learner) is not None:
-                return
-            self._divides_since[learner] = version
-            warnings.add(
-                WarningReason.PARTITIONS_CHANGED,
-                f"in round {version + 1}, it has joined with a release that uses only about one in {partitions} of the "
-                "site's rows if its code passes divide=True; upgrade the site, or remove divide=True from its code",
-                learner=learner,
-            )
-        elif self._divides_since.pop(learner, None) == version:
-            # No version was trained on a part of its rows.
-            warnings.withdraw(WarningReason.PARTITIONS_CHANGED, learner)
-
-    @property
-    def _may_divide_tables(self) -> bool:
-        """Whether the learners' code may divide a table. Code that the controller cannot read may do so, and studies
-        without a model run no such code."""
-        spec = self.spec()
-        if spec.table is None or not spec.kind.facts.has_model:
-            return False
-        latest_code = self._edited_code if self._edited_code.sha256 else self._code_at_start
-        return latest_code.divides_tables or not latest_code.sha256
+        if self.folders and not self.expected:
+            self.expected = self._read_digest()
 
     def refusal(self, request: pb.JoinRequest) -> str | None:
         """Return why a learner may not join with its code, or None if it may."""
@@ -102,8 +52,8 @@ class CodeCheck:
             if not self._is_external(request.group):
                 return None
             return (
-                "learner.sameCode is set, and this learner sends no digest of its code: that needs release 0.3.0 or "
-                "later, and an entrypoint in a Python file"
+                "learner.sameCode is set, and this learner sends no digest of its code: that needs an entrypoint in "
+                "a Python file"
             )
 
         required = self._required_digest(f"{request.group}-{request.ordinal}")
@@ -192,9 +142,17 @@ class CodeCheck:
     def _coordinator_digest(self, sha256: str) -> str:
         """Return the digest of the coordinator's code with which a learner's `sha256` is compared, or an empty text if
         it is unknown. An edit of the coordinator's files counts as soon as a learner joins with it."""
-        if self.folders and sha256 not in (self.expected, self._edited_code.sha256):
-            self._edited_code = CoordinatorCode.read(self.spec().learner.entrypoint, self.folders)
-        return sha256 if sha256 == self._edited_code.sha256 else self.expected
+        if self.folders and sha256 not in (self.expected, self._edited):
+            self._edited = self._read_digest()
+        return sha256 if sha256 == self._edited else self.expected
+
+    def _read_digest(self) -> str:
+        """Return the digest of the code in the first of `folders` that has it; empty if it cannot be read."""
+        try:
+            with code_in(self.spec().learner.entrypoint, self.folders) as code:
+                return code.sha256
+        except (OSError, zipfile.BadZipFile):
+            return ""
 
     def _is_external(self, name: str) -> bool:
         return any(group.external and group.name == name for group in self.spec().learner_groups)

@@ -11,21 +11,10 @@ from metisfl.exits import POLICY_REFUSAL
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.time_limits import LONG_WORK_SECONDS
-from metisfl.wire.capabilities import (
-    ATTACHMENTS,
-    COLUMN_SUMS,
-    MODEL_CELLS,
-    MODEL_REPORTS,
-    PARTIAL_MODELS,
-    POOLED_CURVES,
-    ROWS_OF_PERSONS,
-    STABLE_SPLIT,
-    UNMASKED_CELLS,
-    Need,
-    refusal,
-)
+from metisfl.wire.capabilities import Need, refusal
 from metisfl.wire.input_names import NO_NAMES, InputNames
 from metisfl.wire.layout import Layout
+from metisfl.wire.releases import release_refusal
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
 from metisfl.wire.wrapped_names import counterparts, renamed
@@ -66,19 +55,12 @@ _TASK_ACTIVITIES = frozenset(
 )
 _WRAPPERS_REMEDY = (
     "with frozen tensors or a swarm, the names must be equal: use torch.compile and DataParallel as the other learners "
-    "do, with the same release, and start this learner again"
+    "do, and start this learner again"
 )
 _OTHER_LAYOUT = "this learner's model has another layout than the federation's: "
 """Learners recognise these words."""
 _TORCH_FRAMEWORKS = ("torch", "lightning", "transformers", "script")
-_ROLES_REMEDY = (
-    "if you have changed `send` or which parameters are frozen, undo that or start a new run; if this learner has "
-    "release 0.3, which takes parameters in a checkpoint wrapper or with renamed keys for buffers, upgrade it"
-)
-_BUFFERS_REMEDY = (
-    "earlier releases of FlowerLearner declare buffers as trainable: upgrade all learners, or start a new federation "
-    "with `self.not_trainable = []` at the end of your class's constructor"
-)
+_ROLES_REMEDY = "if you have changed `send` or which parameters are frozen, undo that or start a new run"
 
 
 @dataclass(eq=False)
@@ -111,7 +93,7 @@ class Connections:
     stop: Callable[[str], pb.Task]
     """Creates a learner's STOP task."""
     needs: Sequence[Need] = ()
-    """Capabilities that learners must have."""
+    """Capabilities that the class of a learner that trains must have."""
     activities: Activities = field(default_factory=Activities)
     progress: Progress = field(default_factory=Progress)
     no_aggregators: str | None = None
@@ -123,9 +105,6 @@ class Connections:
     _streams: dict[str, TaskStream] = field(default_factory=dict)
     _evaluators: set[str] = field(default_factory=set)
     """The evaluators that have a stream."""
-    _is_layout_offered: bool = False
-    _is_model_chosen: bool = False
-    """Whether a learner's model is becoming version 0, so that it is too late to agree on a layout."""
 
     # ---- joining
 
@@ -137,13 +116,19 @@ class Connections:
         self._refuse_if_unsuitable(request)
         learner = self._lease_for(request)
         adopt_key(request, self.committed)
-        _note_capabilities(learner, request)
+        learner.attachments = pb.CAPABILITY_ATTACHMENTS in request.capabilities
+        # An aggregator does not know what the policies of its learners allow.
+        learner.model_cells = pb.CAPABILITY_MODEL_CELLS in request.capabilities and request.framework != AGGREGATOR
+        learner.unmasked_cells = pb.CAPABILITY_UNMASKED_CELLS in request.capabilities
         self.progress.joined(learner.id, self.clock())
         self.log.info("joined", extra={"learner": learner.id, "framework": learner.framework})
         return learner
 
     def _refuse_if_unsuitable(self, request: pb.JoinRequest) -> None:
-        """Raise JoinRefusedError if a learner lacks a capability or the key, or is an aggregator and must not be."""
+        """Raise JoinRefusedError if a learner is too old, lacks a capability or the key, or may not aggregate."""
+        if message := release_refusal(request.software_version, "this learner"):
+            self.registry.refuse(request.group, request.ordinal, message)
+
         unsupported_feature = self.committed.transport.unsupported_by(request)
         if unsupported_feature is not None:
             self.registry.refuse(
@@ -156,13 +141,8 @@ class Connections:
         if request.framework == AGGREGATOR and self.no_aggregators is not None:
             self.registry.refuse(request.group, request.ordinal, self.no_aggregators)
 
-        evaluates_only = request.group in self.registry.evaluators
-        needs = [
-            need
-            for need in (*self.needs, *_needs_of(self.committed.unsent))
-            if not (need.capability.of_class and evaluates_only)
-        ]
-        message = refusal(needs, request.capabilities, "learner") or key_refusal(request, self.committed, self.registry)
+        needs = () if request.group in self.registry.evaluators else self.needs
+        message = refusal(needs, request.capabilities) or key_refusal(request, self.committed, self.registry)
         if message:
             self.registry.refuse(request.group, request.ordinal, message)
 
@@ -196,8 +176,6 @@ class Connections:
             self._mark_lost(learner, message)
             raise StreamRefusedError(message)
 
-        if self.committed.layout is None and not self._is_model_chosen:
-            self._agree_on_layout(learner)
         self._accept_model(learner)
 
         learner.train_examples = ready.train_examples
@@ -242,29 +220,6 @@ class Connections:
             learner.layout = self.committed.layout
             learner.unsent = self.committed.unsent
 
-    def _agree_on_layout(self, arriving: Learner) -> None:
-        """Make learners agree on the layout of release 0.3, if some of them can only use that one.
-
-        A newer learner that offers the earlier layout is refused, and then joins again with it. Raises
-        StreamRefusedError if `arriving` is such a learner.
-        """
-        self._is_layout_offered |= arriving.offers_earlier_layout
-        if not self._is_layout_offered:  # Comparing thousands of learners with each other would take long.
-            return
-
-        others = [learner for learner in self.registry.present() if learner.ready and learner is not arriving]
-        for other in others:
-            if arriving.offers_earlier_layout == other.offers_earlier_layout:
-                continue
-            newer = arriving if arriving.offers_earlier_layout else other
-            older = other if arriving.offers_earlier_layout else arriving
-            if _is_same_model(newer, older):
-                error = StreamRefusedError(f"{_OTHER_LAYOUT}another learner declares that of release 0.3")
-                self._end_stream(newer, error)
-                self._end_lease(newer, "", "Lost")
-                if newer is arriving:
-                    raise error
-
     # ---- connected learners
 
     def heartbeat(self, learner: Learner, beat: pb.Heartbeat, age: float = 0.0) -> None:
@@ -281,9 +236,8 @@ class Connections:
         learner.progress = min(1.0, max(0.0, beat.progress))
 
         was_unresponsive = learner.unresponsive
-        learner.unresponsive = self._is_unresponsive(learner, beat)
+        learner.unresponsive = beat.activity == pb.ACTIVITY_UNRESPONSIVE
         if learner.unresponsive:
-            learner.activity = LearnerActivity.UNRESPONSIVE
             learner.progress = 0.0
         self._note_progress(learner, learner.activity, beat, age)
 
@@ -312,17 +266,6 @@ class Connections:
     def _note_activity(self, learner: Learner, age: float = 0.0) -> None:
         if not self.hides_activity:  # the times of evaluators, too, would show how long rounds take
             self.activities.note(learner.id, learner.activity, self.clock() - age)
-
-    def _is_unresponsive(self, learner: Learner, beat: pb.Heartbeat) -> bool:
-        """Return whether the learner's code is stuck in an earlier task. Learners of release 0.1.0 do not report this.
-        For them, it is assumed if a task does not start after its download is complete."""
-        if beat.activity != pb.ACTIVITY_DOWNLOADING or beat.progress < 1:
-            learner.downloaded_at = None
-            return beat.activity == pb.ACTIVITY_UNRESPONSIVE
-        now = self.clock()
-        if learner.downloaded_at is None:
-            learner.downloaded_at = now
-        return now - learner.downloaded_at > self.registry.lease_seconds
 
     def connected(self, *, evaluators: bool) -> int:
         """Number of evaluators, or of learners that train, that have a stream."""
@@ -418,7 +361,6 @@ class Connections:
 
     def take_input_names(self, learner: str) -> None:
         """Make the input names of this learner the federation's, because version 0 is made from its model."""
-        self._is_model_chosen = True
         if learner in self.registry.learners:
             self.committed.input_names = self.registry.learners[learner].input_names
 
@@ -499,19 +441,9 @@ class Connections:
         if not differences:
             return None
 
-        # Add a remedy if the differences look like those that an earlier release or another `send` causes.
-        if learner.framework == "flower" and _only_flags_differ(expected, layout):
-            differences = [differences[0], _BUFFERS_REMEDY]
-        elif learner.framework in _TORCH_FRAMEWORKS and _shapes(layout, own_unsent) == _shapes(expected, unsent):
+        if learner.framework in _TORCH_FRAMEWORKS and _shapes(layout, own_unsent) == _shapes(expected, unsent):
             differences = [*differences, _ROLES_REMEDY]
         return _OTHER_LAYOUT + "; ".join(differences)
-
-    def ties_are_known(self, asked: str) -> bool:
-        """Return whether the initial model of the learner `asked` may contain tied tensors only once.
-
-        All learners must support that. They do if the model has frozen tensors, which need the same capability.
-        """
-        return self.registry.learners[asked].unsent.frozen is not None or self.registry.all_support_partial_models
 
     def _mark_lost(self, learner: Learner, why: str, *, keeps_working: bool = False) -> None:
         self.log.warning("lost: %s", why, extra={"learner": learner.id})
@@ -535,38 +467,6 @@ class Connections:
         return self._streams.pop(learner.id, None)
 
 
-def _note_capabilities(learner: Learner, request: pb.JoinRequest) -> None:
-    """Record in `learner` which optional features its release supports."""
-    learner.partial_models = PARTIAL_MODELS.number in request.capabilities
-    learner.attachments = ATTACHMENTS.number in request.capabilities
-    learner.column_sums = COLUMN_SUMS.number in request.capabilities
-    learner.rows_of_persons = ROWS_OF_PERSONS.number in request.capabilities
-    # An aggregator does not announce the releases of its learners.
-    learner.pooled_curves = POOLED_CURVES.number in request.capabilities and request.framework != AGGREGATOR
-    learner.model_reports = MODEL_REPORTS.number in request.capabilities and request.framework != AGGREGATOR
-    learner.model_cells = MODEL_CELLS.number in request.capabilities and request.framework != AGGREGATOR
-    learner.unmasked_cells = UNMASKED_CELLS.number in request.capabilities
-    learner.stable_split = STABLE_SPLIT.number in request.capabilities
-
-
-def _only_flags_differ(one: Layout, other: Layout) -> bool:
-    """Whether the layouts have the same tensors, but not the same trainable ones."""
-    # Marking every tensor as trainable leaves the flags out of the comparison.
-    first = [replace(tensor, trainable=True) for tensor in one.tensors]
-    second = [replace(tensor, trainable=True) for tensor in other.tensors]
-    return one != other and first == second
-
-
-def _is_same_model(one: Learner, other: Learner) -> bool:
-    """Return whether two learners have different layouts for tensors of the same names, dtypes and shapes.
-
-    They then only disagree on which tensors are trainable or frozen.
-    """
-    assert one.layout is not None
-    assert other.layout is not None
-    return one.layout != other.layout and _shapes(one.layout, one.unsent) == _shapes(other.layout, other.unsent)
-
-
 def _shapes(layout: Layout, unsent: UnsentTensors) -> dict[str, tuple[str, tuple[int, ...]]]:
     """Return the dtype and shape of each sent or frozen tensor by name, leaving out the duplicates of tied tensors."""
     tensors = list(layout.tensors)
@@ -588,11 +488,3 @@ def _ready_event(
 def _lost_event(learner: Learner) -> m.Event:
     """Return the event that says that a learner or an evaluator is lost."""
     return m.EvaluatorLost(learner.id) if learner.evaluator else m.LearnerLost(learner.id)
-
-
-def _needs_of(unsent: UnsentTensors) -> Sequence[Need]:
-    """Capabilities that learners need for a model with these unsent tensors."""
-    if not unsent:
-        return ()
-    reason = "not all tensors of this federation's model travel"
-    return (Need(PARTIAL_MODELS, reason, "create another federation in which all of them do"),)

@@ -49,7 +49,7 @@ class Dispatcher:
             self.privacy.evaluates(task.base_version, task.learner)
         self.requests.fill(message, task.kind)
         if task.kind is Kind.INITIALISE:
-            message.without_ties = self.connections.ties_are_known(task.learner)
+            message.without_ties = True
         else:
             self.committed.tell(message)
         if self.instructions.add_to(message, task.learner):

@@ -13,15 +13,11 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
 from metisfl.spec.protocol import ProtocolType
 from metisfl.spec.termination import MetricSource
-from metisfl.spec.training import TrainingSpec
-from metisfl.spec.transport import CodecName
-from metisfl.wire.layout import Layout
 from metisfl.wire.limits import MAX_WARNINGS_PER_LEARNER, WARNING_REASON
 from metisfl.wire.rpc import AGGREGATOR
-from metisfl_controller.aggregation.registry import rule_classes
 from metisfl_controller.conductor.monitoring.final_version.account import Account, Population, account_of
 from metisfl_controller.conductor.monitoring.final_version.review import FinalReview
-from metisfl_controller.conductor.monitoring.setting_warnings import UnreadParameters, replaces_written_value
+from metisfl_controller.conductor.monitoring.setting_warnings import UnreadParameters
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.policies.termination.target import Target
@@ -99,7 +95,7 @@ class Monitor:
         """Add a warning about the round that is being aggregated. Rules call this on the engine's thread."""
         self._loop.call_soon_threadsafe(self.warn, m.Warn(reason, message, round=self._open_round))
 
-    def reported(self, learner: str, warnings: Sequence[pb.LearnerWarning], training: TrainingSpec) -> None:
+    def reported(self, learner: str, warnings: Sequence[pb.LearnerWarning]) -> None:
         """Add or withdraw the warnings that a learner has sent. Malformed ones are ignored."""
         for warning in warnings[:MAX_WARNINGS_PER_LEARNER]:
             if not (re.fullmatch(WARNING_REASON, warning.reason) and re.fullmatch(_MEMBER_PATTERN, warning.member)):
@@ -120,9 +116,6 @@ class Monitor:
             elif warning.reason == WarningReason.PARAMETER_NOT_READ:
                 pending_warning = m.Warn(WarningReason.PARAMETER_NOT_READ, message, subject, round_number)
                 self._unread_parameters.report(learner, warning.settings, pending_warning)
-            elif warning.reason == WarningReason.APP_SETTINGS_USED:
-                if replaces_written_value(training, warning.settings):
-                    self._warnings.add(warning.reason, message, learner=subject, round=round_number)
             else:
                 self._warnings.add(warning.reason, message, learner=subject, round=round_number)
 
@@ -198,18 +191,6 @@ class Monitor:
             message = f"it was busy or not connected, and skipped versions up to {missed.last}; metrics, the best "
             message += "version and termination do not use its examples for those"
             self._warnings.add(WarningReason.VERSIONS_SKIPPED, message, learner=missed.evaluator, round=missed.last)
-
-    def after_initial_model(self, spec: FederationSpec, layout: Layout) -> None:
-        """Warn of tied tensors that are sent twice, if they would count twice in a norm or for the codec TopK."""
-        uses_norms = spec.aggregation.clip_norm or getattr(rule_classes()[spec.aggregation.rule], "compares", False)
-        tied_names = {name for learner in self._registry.present() for name in learner.unsent.ties}
-        names_sent_twice = [tensor.name for tensor in layout.tensors if tensor.name in tied_names]
-        if names_sent_twice and (uses_norms or spec.transport.codec is CodecName.TOPK):
-            self._warnings.add(
-                WarningReason.TIED_TENSORS_SENT_TWICE,
-                f"tied tensors such as '{names_sent_twice[0]}' are sent twice, and count twice in norms and for TopK; "
-                "to avoid that, all learners and evaluators must be connected at the start, with a release after 0.1.0",
-            )
 
     def after_round(self, commit: m.CommitRound) -> None:
         """Update the warnings after a round: about the final version, lost learners, and parameters that nobody

@@ -1,7 +1,7 @@
-"""Decides which of the learners' warnings about settings the federation shows.
+"""Decides which of the learners' warnings about parameters the federation shows.
 
-A learner knows neither what other learners read, nor which values were written in the Federation. A site that does not
-share the text of its warnings names no settings, so its warning may concern any of them.
+A learner does not know what other learners read. A site that does not share the text of its warnings names no
+parameters, so its warning may concern any of them.
 """
 
 from __future__ import annotations
@@ -10,24 +10,9 @@ from collections.abc import Collection, Container
 from dataclasses import dataclass, replace
 
 from metisfl.api.warnings import WarningReason
-from metisfl.spec.training import TrainingSpec
 from metisfl_controller.rounds.messages import Warn
 from metisfl_controller.state.registry import Registry
 from metisfl_controller.state.warnings import WarningList
-
-_APP_DEFAULTS = {"epochs": 1, "batch_size": 32, "learning_rate": 0.05, "proximal_mu": 0}
-"""The values of `spec.training` that a Flower app's own settings replace."""
-
-
-def replaces_written_value(training: TrainingSpec, replaced: Collection[str]) -> bool:
-    """Return whether a Flower app has replaced a default value that the user has written explicitly in the Federation.
-
-    `replaced` names the settings that the app has replaced. If it is empty, all settings are checked. In a cluster,
-    only an explicit `epochs` is recognised: Kubernetes fills in the others, and the operator leaves them out.
-    """
-    written = training.model_dump(include=set(_APP_DEFAULTS), exclude_unset=True, exclude_none=True)
-    names = written.keys() & replaced if replaced else written.keys()
-    return any(float(written[name]) == _APP_DEFAULTS[name] for name in names)
 
 
 @dataclass(frozen=True)

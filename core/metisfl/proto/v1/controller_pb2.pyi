@@ -111,8 +111,8 @@ class _CapabilityEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Capability
     """Task.instruction."""
 
 class Capability(_Capability, metaclass=_CapabilityEnumTypeWrapper):
-    """Optional features, which `metisfl/wire/capabilities.py` describes. A peer that does not list a feature does not
-    support it.
+    """Features of the protocol. `metisfl/wire/capabilities.py` says in which of them peers can differ. A client in another
+    language must implement those that its federation uses.
     """
 
 CAPABILITY_UNSPECIFIED: Capability.ValueType  # 0
@@ -449,6 +449,7 @@ class JoinRequest(_message.Message):
     framework: _builtins.str
     """"torch", "numpy", …; for display."""
     software_version: _builtins.str
+    """The learner's release (metisfl.wire.releases). Empty for a client that is not part of this project."""
     key_fingerprint: _builtins.str
     """Identifies the learner's model key; empty if it has none."""
     code_sha256: _builtins.str
@@ -458,7 +459,7 @@ class JoinRequest(_message.Message):
     only_to_leave: _builtins.bool
     """The learner takes no part, and only joins to say why in Leave."""
     reads_source_partitions: _builtins.bool
-    """The learner applies JoinResponse.source_partitions. Learners of earlier releases leave it out."""
+    """Always set, because a controller of release 0.10.0 reads it."""
     @_builtins.property
     def codecs(self) -> _containers.RepeatedScalarFieldContainer[_model_pb2.Codec.ValueType]: ...
     @_builtins.property
@@ -575,6 +576,7 @@ class JoinResponse(_message.Message):
     CAPABILITIES_FIELD_NUMBER: _builtins.int
     SECURE_AGGREGATION_FIELD_NUMBER: _builtins.int
     EARLIER_UIDS_FIELD_NUMBER: _builtins.int
+    SOFTWARE_VERSION_FIELD_NUMBER: _builtins.int
     ALL_TRAINABLE_FIELD_NUMBER: _builtins.int
     PLAIN_MEAN_FIELD_NUMBER: _builtins.int
     WRAPPED_NAME_FIELD_NUMBER: _builtins.int
@@ -610,19 +612,21 @@ class JoinResponse(_message.Message):
     """Downloads and training results have a second section, "control", with SCAFFOLD's control variates."""
     evaluator: _builtins.bool
     """This learner only evaluates, and needs no training data."""
+    software_version: _builtins.str
+    """The controller's release (metisfl.wire.releases). Release 0.10.0 leaves it out."""
     all_trainable: _builtins.bool
-    """Flower's buffers are to be declared as trainable, as earlier releases do: the federation's model has only trainable
-    tensors, or there is no model yet and plain_mean is set. Controllers of those releases leave it out.
+    """Flower's buffers are to be declared as trainable: the federation's model has only trainable tensors, or there is no
+    model yet and plain_mean is set. Always present, like wrapped_name and sends_model.
     """
     plain_mean: _builtins.bool
     """Every version is a mean of the learners' models, so it makes no difference which tensors are trainable."""
     wrapped_name: _builtins.str
     """If the federation's model has the prefixes of PyTorch's wrappers (metisfl.wire.wrapped_names): the name of one such
-    tensor, and otherwise empty. Controllers of earlier releases leave it out; learners then keep their prefixes.
+    tensor, and otherwise empty.
     """
     frozen_scales: _builtins.bool
     """The scales of quantised weights are frozen like these: the federation's model has such frozen tensors, or there is
-    no model yet. Earlier releases treat them as buffers.
+    no model yet.
     """
     group_settings: _builtins.str
     """For aggregators: the fields of the spec that their groups inherit, as a JSON object from paths such as
@@ -637,11 +641,9 @@ class JoinResponse(_message.Message):
     preparation: _builtins.str
     """Instead of statistics: how the given model's inputs are prepared, as JSON (metisfl.tables.preparation)."""
     stable_split: _builtins.bool
-    """Rows of the table are held out by their content. Otherwise by their position, as in release 0.2."""
+    """Rows of the table are held out by their content. Otherwise by their position, in a run that began so."""
     sends_model: _builtins.bool
-    """Whether the learner may download the final model. Controllers of release 0.5.0 only answer JoinRequest.wants_model.
-    Those that cannot send the model leave it out.
-    """
+    """Whether the learner may download the final model."""
     seed: _builtins.int
     """spec.training.seed, for the learner's constructor. Training.seed already depends on it."""
     has_contributed: _builtins.bool
@@ -709,6 +711,7 @@ class JoinResponse(_message.Message):
         capabilities: _abc.Iterable[Global___Capability.ValueType] | None = ...,
         secure_aggregation: Global___SecureAggregation | None = ...,
         earlier_uids: _abc.Iterable[_builtins.str] | None = ...,
+        software_version: _builtins.str = ...,
         all_trainable: _builtins.bool | None = ...,
         plain_mean: _builtins.bool = ...,
         wrapped_name: _builtins.str | None = ...,
@@ -730,7 +733,7 @@ class JoinResponse(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable", "_seed", b"_seed", "_sends_model", b"_sends_model", "_wrapped_name", b"_wrapped_name", "all_trainable", b"all_trainable", "differential_privacy", b"differential_privacy", "encryption", b"encryption", "lease", b"lease", "partition", b"partition", "secure_aggregation", b"secure_aggregation", "seed", b"seed", "sends_model", b"sends_model", "wrapped_name", b"wrapped_name"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable", "_seed", b"_seed", "_sends_model", b"_sends_model", "_wrapped_name", b"_wrapped_name", "all_trainable", b"all_trainable", "analyses", b"analyses", "capabilities", b"capabilities", "codec", b"codec", "compression", b"compression", "compression_level", b"compression_level", "control", b"control", "differential_privacy", b"differential_privacy", "earlier_uids", b"earlier_uids", "encryption", b"encryption", "evaluator", b"evaluator", "federation", b"federation", "federation_uid", b"federation_uid", "frozen_scales", b"frozen_scales", "group_settings", b"group_settings", "has_contributed", b"has_contributed", "learner_id", b"learner_id", "lease", b"lease", "parameters", b"parameters", "partition", b"partition", "plain_mean", b"plain_mean", "possibly_shared", b"possibly_shared", "preparation", b"preparation", "secure_aggregation", b"secure_aggregation", "seed", b"seed", "sends_model", b"sends_model", "source_partitions", b"source_partitions", "stable_split", b"stable_split", "statistics", b"statistics", "table", b"table", "topk_fraction", b"topk_fraction", "trained_on", b"trained_on", "updates", b"updates", "wrapped_name", b"wrapped_name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable", "_seed", b"_seed", "_sends_model", b"_sends_model", "_wrapped_name", b"_wrapped_name", "all_trainable", b"all_trainable", "analyses", b"analyses", "capabilities", b"capabilities", "codec", b"codec", "compression", b"compression", "compression_level", b"compression_level", "control", b"control", "differential_privacy", b"differential_privacy", "earlier_uids", b"earlier_uids", "encryption", b"encryption", "evaluator", b"evaluator", "federation", b"federation", "federation_uid", b"federation_uid", "frozen_scales", b"frozen_scales", "group_settings", b"group_settings", "has_contributed", b"has_contributed", "learner_id", b"learner_id", "lease", b"lease", "parameters", b"parameters", "partition", b"partition", "plain_mean", b"plain_mean", "possibly_shared", b"possibly_shared", "preparation", b"preparation", "secure_aggregation", b"secure_aggregation", "seed", b"seed", "sends_model", b"sends_model", "software_version", b"software_version", "source_partitions", b"source_partitions", "stable_split", b"stable_split", "statistics", b"statistics", "table", b"table", "topk_fraction", b"topk_fraction", "trained_on", b"trained_on", "updates", b"updates", "wrapped_name", b"wrapped_name"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__all_trainable: _TypeAlias = _typing.Literal["all_trainable"]  # noqa: Y015
     _WhichOneofArgType__all_trainable: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable"]  # noqa: Y015
@@ -956,7 +959,7 @@ class SecureAggregation(_message.Message):
     local_momentum: _builtins.float
     """FedNova: updates are divided by their accumulated local steps, with this momentum."""
     min_contributors: _builtins.int
-    """The least Roster.min_contributors. 0 from controllers that do not announce it."""
+    """The least Roster.min_contributors."""
     masks_metrics: _builtins.bool
     """Learners that train send no metrics of their own, but contribute to totals (metisfl.wire.masked_metrics)."""
     def __init__(
@@ -1063,7 +1066,7 @@ class LearnerMessage(_message.Message):
 
     @_builtins.property
     def warnings(self) -> _containers.RepeatedCompositeFieldContainer[Global___LearnerWarning]:
-        """Any message can carry warnings. They are not a kind of message, because older controllers refuse unknown kinds."""
+        """Any message can carry warnings."""
 
     @_builtins.property
     def delayed(self) -> _containers.RepeatedCompositeFieldContainer[Global___DelayedHeartbeat]:
@@ -1120,7 +1123,7 @@ class LearnerWarning(_message.Message):
     """From aggregators: the warning about this member is no longer true."""
     @_builtins.property
     def settings(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """For ParameterNotRead and AppSettingsUsed: the parameters, or the fields of Training, that the message names. Empty
+        """For ParameterNotRead: the parameters that the message names. Empty
         if the message is.
         """
 
@@ -1416,7 +1419,6 @@ class Ready(_message.Message):
     RUNNING_TASK_FIELD_NUMBER: _builtins.int
     UNSENT_FIELD_NUMBER: _builtins.int
     INPUT_NAMES_FIELD_NUMBER: _builtins.int
-    OFFERS_EARLIER_LAYOUT_FIELD_NUMBER: _builtins.int
     USABLE_ROWS_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
     ROWS_WITHOUT_TARGET_FIELD_NUMBER: _builtins.int
@@ -1428,10 +1430,6 @@ class Ready(_message.Message):
     test_examples: _builtins.int
     running_task: _builtins.str
     """The task in progress, if it continued while the stream was interrupted."""
-    offers_earlier_layout: _builtins.bool
-    """Release 0.3 declares another layout for this model, but trains it correctly. If `layout` is refused, the learner
-    joins again with that one.
-    """
     usable_rows: _builtins.int
     """The examples that the learner would have if it used all of its data, in all partitions and on both sides of the
     split. 0 if that is not known, with differential privacy, and under a site's policy.
@@ -1452,9 +1450,7 @@ class Ready(_message.Message):
 
     @_builtins.property
     def unsent(self) -> _model_pb2.UnsentTensors:
-        """The model's tensors that are not in `layout`. `layout` may also contain the ties, because controllers without
-        CAPABILITY_PARTIAL_MODELS need them.
-        """
+        """The model's tensors that are not in `layout`. `layout` may also contain the ties, which a stored model can have."""
 
     @_builtins.property
     def input_names(self) -> _containers.RepeatedCompositeFieldContainer[_model_pb2.NameList]:
@@ -1479,7 +1475,6 @@ class Ready(_message.Message):
         running_task: _builtins.str = ...,
         unsent: _model_pb2.UnsentTensors | None = ...,
         input_names: _abc.Iterable[_model_pb2.NameList] | None = ...,
-        offers_earlier_layout: _builtins.bool = ...,
         usable_rows: _builtins.int = ...,
         partitions: _builtins.int = ...,
         rows_without_target: _builtins.int = ...,
@@ -1489,7 +1484,7 @@ class Ready(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["layout", b"layout", "unsent", b"unsent"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["fingerprints", b"fingerprints", "held_tasks", b"held_tasks", "input_names", b"input_names", "layout", b"layout", "lease_id", b"lease_id", "offers_earlier_layout", b"offers_earlier_layout", "opened", b"opened", "partitions", b"partitions", "rows_without_target", b"rows_without_target", "running_task", b"running_task", "takes_gradient_steps", b"takes_gradient_steps", "test_examples", b"test_examples", "train_examples", b"train_examples", "unsent", b"unsent", "usable_rows", b"usable_rows"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["fingerprints", b"fingerprints", "held_tasks", b"held_tasks", "input_names", b"input_names", "layout", b"layout", "lease_id", b"lease_id", "opened", b"opened", "partitions", b"partitions", "rows_without_target", b"rows_without_target", "running_task", b"running_task", "takes_gradient_steps", b"takes_gradient_steps", "test_examples", b"test_examples", "train_examples", b"train_examples", "unsent", b"unsent", "usable_rows", b"usable_rows"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2397,9 +2392,7 @@ class TrainingReport(_message.Message):
 
     @_builtins.property
     def metrics_for_means(self) -> _containers.RepeatedCompositeFieldContainer[_model_pb2.Metric]:
-        """Instead of `metrics`, if they must not be stored or shown for this learner. This is not a flag, because older
-        controllers would ignore that and store them.
-        """
+        """Instead of `metrics`, if they must not be stored or shown for this learner."""
 
     @_builtins.property
     def evaluation(self) -> Global___Evaluation:
@@ -2574,7 +2567,7 @@ class SumTask(_message.Message):
     @_builtins.property
     def following(self) -> Global___FollowingSum:
         """With `masking`: a step of the key exchange for the following sum, which then takes two round trips instead of four.
-        A learner may ignore it, as those of release 0.3.0 do.
+        A learner may ignore it.
         """
 
     @_builtins.property

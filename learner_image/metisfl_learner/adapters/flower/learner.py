@@ -125,7 +125,6 @@ class FlowerLearner(Learner):
                 "initialModel",
             )
         if context.all_trainable:
-            # Earlier releases marked every array as trainable. Doing the same lets their learners take part.
             self.not_trainable = []
 
         self.test_examples = 1 if self.__evaluate_fn else self._evaluate_on_client(self._weights).examples

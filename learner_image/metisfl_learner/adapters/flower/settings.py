@@ -43,16 +43,12 @@ class Setting:
 
 
 def with_explicit_settings(task: TrainingTask) -> TrainingTask:
-    """Return the task with all that the Federation has set in `explicit_settings`.
-
-    An earlier controller sends no `max_rounds` and lists nothing, so all defaults are uncertain.
-    """
+    """Return the task with all that the Federation has set in `explicit_settings`."""
     explicit = {name for name, default in _DEFAULTS.items() if not is_same(getattr(task, name), default)}
     if task.steps:
         explicit.add("epochs")
     explicit.update(task.explicit_settings)
-    uncertain = task.uncertain_settings if task.max_rounds else tuple(_DEFAULTS)
-    return replace(task, explicit_settings=tuple(sorted(explicit)), uncertain_settings=uncertain)
+    return replace(task, explicit_settings=tuple(sorted(explicit)))
 
 
 class Settings:
@@ -146,13 +142,11 @@ class Settings:
 
     def warn_of_unread_fields(self, task: TrainingTask) -> None:
         """Warn of the fields that the Federation sets, even to their defaults, and whose values the client lacks."""
-        replaced = []
         for field in _DEFAULTS:
             read = [setting for name, setting in self.read.items() if field_named(name) == field]
             if any(each.source == "federation" or each.has_value(getattr(task, field)) for each in read):
                 continue
             if field not in task.explicit_settings:
-                replaced += [field] if read else []
                 continue
             if parameters := [setting.parameter for setting in read if setting.parameter]:
                 cause = f"the parameter {parameters[0]} overrides it"
@@ -165,15 +159,6 @@ class Settings:
                 warn_if_given(self._context, task, "steps", cause)
             else:
                 warn_of_ignored(self._context, field, f"training.{to_camel(field)} has no effect, because {cause}")
-
-        # An earlier controller sends no `max_rounds` and no `explicit_settings`. It shows this warning only if the
-        # Federation sets one of the fields.
-        if replaced and not task.max_rounds:
-            message = (
-                f"the app's values replace defaults of spec.training: {', '.join(map(to_camel, replaced))}; to choose "
-                "values in the Federation, set learner.parameters with the names that the app uses"
-            )
-            self._context.warnings.add("AppSettingsUsed", message, settings=tuple(replaced))
 
     def _mark_as_asked(self, names: Iterable[str]) -> None:
         if isinstance(self._context.parameters, Parameters):

@@ -30,7 +30,6 @@ from metisfl_learner.adapters.jax.weights import (
 from metisfl_learner.adapters.kept_arrays import KeptOptimizer
 from metisfl_learner.checks.ignored_settings import warn_if_given
 from metisfl_learner.checks.training_checks import check_steps, warn_of_unused_optimizer
-from metisfl_learner.compat.members import declare
 from metisfl_learner.learner import (
     Array,
     Capability,
@@ -41,6 +40,7 @@ from metisfl_learner.learner import (
     TrainingTask,
     Weights,
 )
+from metisfl_learner.members import declare
 from metisfl_learner.pooling import pooled_names
 from metisfl_learner.state.seeds import seed_generators
 

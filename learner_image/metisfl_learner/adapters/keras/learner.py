@@ -24,7 +24,6 @@ from metisfl_learner.adapters.keras.token_loss import mean_over_tokens
 from metisfl_learner.adapters.keras.weights import load_weights, named_variables, weights_of
 from metisfl_learner.checks.ignored_settings import warn_if_given
 from metisfl_learner.checks.training_checks import check_steps
-from metisfl_learner.compat.members import declare
 from metisfl_learner.learner import (
     Capability,
     Evaluation,
@@ -34,6 +33,7 @@ from metisfl_learner.learner import (
     TrainingTask,
     Weights,
 )
+from metisfl_learner.members import declare
 from metisfl_learner.pooling import PooledMetrics
 from metisfl_learner.state.seeds import seed_generators
 

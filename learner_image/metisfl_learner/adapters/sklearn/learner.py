@@ -22,7 +22,6 @@ from metisfl_learner.adapters.exports import require_same_outputs
 from metisfl_learner.adapters.sklearn import estimators, names, private_steps, scalers, warm_start
 from metisfl_learner.adapters.sklearn.first_statistics import MIN_ROWS
 from metisfl_learner.checks.ignored_settings import warn_if_given
-from metisfl_learner.compat.members import declare
 from metisfl_learner.learner import (
     Array,
     Capability,
@@ -33,6 +32,7 @@ from metisfl_learner.learner import (
     TrainingTask,
     Weights,
 )
+from metisfl_learner.members import declare
 from metisfl_learner.pooling import PooledMetrics, pooled_names
 from metisfl_learner.state.seeds import seed_generators
 

@@ -65,17 +65,6 @@ class Correction:
             for parameter, correction in self._corrections:
                 parameter.sub_(correction, alpha=learning_rate * factors.get(id(parameter), 1.0))
 
-    def add_to_gradients(self, scale: float = 1.0) -> None:
-        """Add the correction to the gradients instead of the weights. Call this after each backward pass, and only with
-        plain SGD. With momentum or Adam, it makes training diverge, so use `add_to_weights` instead."""
-        for parameter, correction in self._corrections:
-            # Correct a parameter even if it has no gradient here, because its mean gradient over all learners is not
-            # zero.
-            if parameter.grad is None:
-                parameter.grad = scale * correction
-            else:
-                parameter.grad.add_(correction, alpha=scale)
-
 
 @dataclass
 class TorchStepTerms:

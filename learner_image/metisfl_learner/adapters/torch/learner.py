@@ -58,7 +58,6 @@ from metisfl_learner.checks.example_sets.forms import (
 )
 from metisfl_learner.checks.ignored_settings import warn_if_given
 from metisfl_learner.checks.training_checks import check_steps, warn_of_unused_optimizer
-from metisfl_learner.compat.members import documented
 from metisfl_learner.learner import (
     Capability,
     Evaluation,
@@ -384,7 +383,7 @@ class TorchLearner(ModuleLearner):
 
     def _loss_weight(self, batch: Any, default: int) -> int:
         """Return the weight of a batch's loss. `default` is for batches of a custom type, whose size is not known."""
-        if terms := documented(self).loss_terms(batch):
+        if terms := self.loss_terms(batch):
             return terms
         is_size_known = batch_size(batch) > 0
         return 0 if is_size_known else default
@@ -647,7 +646,7 @@ class TorchLearner(ModuleLearner):
         """Move a batch to the model's device, call the model, and return its outputs and the targets."""
         batch = moved(batch, self._device)
         with describing(batch):
-            return documented(self).outputs_and_targets(without_float16(batch) if self._converted_to_float32 else batch)
+            return self.outputs_and_targets(without_float16(batch) if self._converted_to_float32 else batch)
 
     def _autocast(self) -> AbstractContextManager[Any]:
         return nullcontext() if self._precision is None else torch.autocast(self._device.type, dtype=self._precision)

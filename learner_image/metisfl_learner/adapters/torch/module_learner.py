@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -28,7 +27,6 @@ from metisfl_learner.adapters.torch.export import export_module
 from metisfl_learner.adapters.torch.generators import seeded_on
 from metisfl_learner.adapters.torch.gradients import Correction, ProximalTerm, TorchStepTerms
 from metisfl_learner.adapters.torch.names import module_names
-from metisfl_learner.adapters.torch.prediction import predictor_of_earlier_project
 from metisfl_learner.adapters.torch.tensors import quantized
 from metisfl_learner.adapters.torch.tensors import weights as state
 from metisfl_learner.adapters.torch.tensors.checksums import changed, checksums
@@ -39,7 +37,6 @@ from metisfl_learner.adapters.torch.tensors.sending import (
     Send,
     constant_tensors,
     roles,
-    trains_in_earlier_release,
     warn_of_missing_parameters,
     warn_of_other_values,
 )
@@ -47,9 +44,8 @@ from metisfl_learner.adapters.torch.tensors.structure import Structure
 from metisfl_learner.adapters.torch.tensors.wrappers import SentNames, own_patterns, plain_names
 from metisfl_learner.checks.ignored_settings import warn_if_given
 from metisfl_learner.checks.training_checks import warn_of_earlier_layout
-from metisfl_learner.compat.members import declare
 from metisfl_learner.learner import Array, Capability, Evaluation, Learner, LearnerContext, TrainingTask, Weights
-from metisfl_learner.prediction import Predictor, TrainedModel
+from metisfl_learner.members import declare
 from metisfl_learner.state.seeds import seed_generators, seed_torch
 
 _WITH_WEIGHTS = ("initial_weights", "train", "evaluate", "frozen_weights", "load_frozen_weights", "export_model")
@@ -86,7 +82,6 @@ class ModuleLearner(Learner):
         earlier_roles = roles(model, send, frozen_scales=context.frozen_scales, earlier_layout=True)
         self._roles = earlier_roles if context.earlier_layout else current_roles
         context.layouts.differ = current_roles != earlier_roles
-        context.layouts.can_mix = context.layouts.differ and trains_in_earlier_release(model)
         if context.earlier_layout:
             warn_of_earlier_layout(context)
         warn_of_missing_parameters(model, context.warn)
@@ -172,10 +167,6 @@ class ModuleLearner(Learner):
     def evaluate_before_training(self, weights: Weights, task: TrainingTask) -> Evaluation:
         self._training_batch_size = self._train.size(task)
         return self.evaluate(weights)
-
-    @classmethod
-    def create_predictor(cls, trained: TrainedModel) -> Predictor:
-        return predictor_of_earlier_project(sys.modules[cls.__module__], trained) or super().create_predictor(trained)
 
     def export_model(self, weights: Weights, folder: Path, *, merge: bool = False) -> None:
         missing = [name for name in map(self._tensor_names.of, self._roles.personal) if name not in weights]
@@ -290,7 +281,7 @@ class ModuleLearner(Learner):
         wrapped_name = self.context.wrapped_name
         defining_modules = (getattr(getattr(type(self), method), "__module__", "") for method in _WITH_WEIGHTS)
         has_own_code = not all(module.startswith("metisfl_learner.adapters.") for module in defining_modules)
-        keeps_prefixes = has_own_code or wrapped_name is None or wrapped_name in plain
+        keeps_prefixes = has_own_code or wrapped_name in plain
         return SentNames({} if keeps_prefixes else plain)
 
     def _personal_tensors(self) -> PersonalTensors | None:

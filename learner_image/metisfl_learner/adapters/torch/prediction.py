@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from types import ModuleType
 from typing import Any
 
 import torch
@@ -160,21 +158,3 @@ def for_each_class(probabilities: Tensor) -> Tensor:
     if probabilities.shape[1] == 1:
         return torch.cat([1 - probabilities, probabilities], dim=1)
     return probabilities / probabilities.sum(dim=1, keepdim=True)
-
-
-def predictor_of_earlier_project(module: ModuleType, trained: TrainedModel) -> Predictor | None:
-    """Return the predictor of a project that `metisfl new --data` of release 0.5.0 or 0.6.0 has written, or None.
-
-    These have no `create_predictor`. Their predict.py calls the same functions of the learner's `module`.
-    """
-    build_model = getattr(module, "build_model", None)
-    if not inspect.isfunction(build_model):
-        return None
-    arguments = list(inspect.signature(build_model).parameters)
-    if arguments == ["table"] and trained.features:
-        return torch_predictor(build_model(trained), trained)
-    if arguments == ["classes"] and trained.classes and hasattr(module, "load_image"):
-        from metisfl_learner.images import image_reader
-
-        return torch_predictor(build_model(len(trained.classes)), trained, read=image_reader(module.load_image))
-    return None

@@ -32,7 +32,6 @@ from metisfl_learner.adapters.torch.tensors.sending import (
     Send,
     constant_tensors,
     roles,
-    trains_in_earlier_release,
     warn_of_missing_parameters,
     warn_of_other_values,
 )
@@ -68,7 +67,6 @@ class ScriptModule:
                 "use no evaluators"
             )
         self.has_earlier_layout = current_roles != earlier_roles
-        self.can_mix_layouts = self.has_earlier_layout and trains_in_earlier_release(module)
 
         # Describe the tensors by their names in the federation.
         self.sent: Sequence[str] = [names.of(name) for name in chosen.sent]

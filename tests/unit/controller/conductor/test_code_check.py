@@ -115,69 +115,6 @@ def test_the_coordinators_code_in_a_cluster_is_that_of_the_submitted_project(tmp
     assert f"{code_of('learner:Mine', [tmp_path]).sha256[:10]} at the coordinator" in study.difference
 
 
-DIVIDES = "table = context.table(context.parameters['data'], divide=True)"
-
-
-@pytest.mark.parametrize(
-    ("code", "fields", "is_whole"),
-    [
-        (DIVIDES, {}, True),
-        (DIVIDES, {"reads_source_partitions": True}, False),
-        (DIVIDES, {"code_sha256": OLD}, False),
-        (DIVIDES, {"framework": "aggregator"}, False),
-        (f"{DIVIDES}; site = context.partition.index", {}, False),
-        ("table = context.table(context.parameters['data'])", {}, False),
-    ],
-)
-def test_a_site_of_an_earlier_release_uses_its_whole_table_if_nothing_else_depends_on_its_partition(
-    tmp_path, code, fields, is_whole
-):
-    (tmp_path / "learner.py").write_text(code)
-    request = pb.JoinRequest(**{"group": "a", "code_sha256": code_of("learner:Mine", [tmp_path]).sha256} | fields)
-    assert Study("", [tmp_path]).check.needs_whole_partition(request) == is_whole
-
-
-@pytest.mark.parametrize(
-    ("code", "fields", "partitions", "is_told"),
-    [
-        (DIVIDES, {}, 3, True),
-        (None, {}, 3, True),
-        (DIVIDES, {}, 1, False),
-        (DIVIDES, {"reads_source_partitions": True}, 3, False),
-        (DIVIDES, {"only_to_leave": True}, 3, False),
-        (DIVIDES.replace("True", "False"), {}, 3, False),
-    ],
-)
-def test_the_coordinator_is_told_until_a_site_of_an_earlier_release_uses_all_rows(
-    tmp_path, code, fields, partitions, is_told
-):
-    if code:
-        (tmp_path / "learner.py").write_text(code)
-    study = Study("", [tmp_path], table={"columns": [{"name": "age"}]})
-    study.check.check_partition("a-0", pb.JoinRequest(group="a", **fields), partitions)
-    told = [warning.learner for warning in study.committed.warnings if "one in 3 of" in warning.message]
-    assert told == (["a-0"] if is_told else [])
-    study.check.check_partition("a-0", pb.JoinRequest(group="a", reads_source_partitions=True), partitions)
-    assert list(study.committed.warnings) == []
-
-
-def test_that_warning_stays_if_a_round_was_trained_on_a_part_of_the_rows():
-    study = Study("", table={"columns": [{"name": "age"}]})
-    study.check.check_partition("a-0", pb.JoinRequest(group="a"), 3)
-    study.committed.latest.version += 1
-    study.check.check_partition("a-0", pb.JoinRequest(group="a"), 3)
-    study.check.check_partition("a-0", pb.JoinRequest(group="a"), 1)
-    assert study.committed.warnings.get("PartitionsChanged", "a-0").message.startswith("in round 2, ")
-
-
-def test_an_analysis_without_code_has_no_warning_about_the_releases_of_its_sites():
-    analysis = {"table": {"columns": [{"name": "age"}]}, "analyses": [{"name": "ages", "type": "Table"}]}
-    study = Study("", learner={}, **analysis)
-    study.join("ab", OLD)
-    study.join("bc", NEW)
-    assert list(study.committed.warnings) == []
-
-
 def test_each_round_has_the_code_with_which_a_site_last_joined_before_it():
     study = Study(OLD)
     study.join("a", OLD)

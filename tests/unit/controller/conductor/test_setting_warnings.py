@@ -43,7 +43,7 @@ class Run:
             self.committed.contributions.add(learner.id)
         message = WarningSender(site.warnings, share_text=share_text).attach(pb.LearnerMessage())
         assert share_text or b"alpha" not in message.SerializeToString()
-        self.monitor.reported(learner.id, message.warnings, self.spec.training)
+        self.monitor.reported(learner.id, message.warnings)
 
     def warned_after_round(self):
         self.monitor.after_round(Mock(contributors=(), lost=()))
@@ -67,19 +67,3 @@ async def test_the_warning_waits_for_evaluators_but_not_for_learners_that_were_n
     assert run.warned_after_round() == ["a-0"]
     run.work("b", reads=True)
     assert run.warned_after_round() == []
-
-
-@pytest.mark.parametrize(
-    ("written", "replaced", "warned"),
-    [
-        ({}, ["epochs", "learning_rate"], []),
-        ({"batchSize": 32}, ["epochs"], []),
-        ({"epochs": 3}, [], []),
-        ({"epochs": 1}, ["epochs"], ["a-0"]),
-        ({"learningRate": "0.050"}, [], ["a-0"]),
-    ],
-)
-async def test_the_settings_of_an_app_are_named_only_if_they_replace_a_written_value(written, replaced, warned):
-    run = Run(**written)
-    run.monitor.reported("a-0", [pb.LearnerWarning(reason="AppSettingsUsed", settings=replaced)], run.spec.training)
-    assert run.warned_after_round() == warned

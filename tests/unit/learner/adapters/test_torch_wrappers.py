@@ -44,9 +44,8 @@ def test_a_wrapper_changes_neither_names_nor_values(make_context, tmp_path, wrap
     network().load_state_dict(torch.load(file))
 
 
-@pytest.mark.parametrize("wrapped_name", ["module.0.weight", None])
-def test_the_prefix_stays_for_a_stored_model_and_an_earlier_controller(make_context, wrapped_name):
-    context, model = replace(make_context(), wrapped_name=wrapped_name), nn.DataParallel(network())
+def test_the_prefix_stays_for_a_stored_model(make_context):
+    context, model = replace(make_context(), wrapped_name="module.0.weight"), nn.DataParallel(network())
     learner = TorchLearner(context, model, DATA, DATA, send=["module.*"])
     assert list(learner.initial_weights()) == list(model.state_dict())
 

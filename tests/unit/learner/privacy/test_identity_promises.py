@@ -11,10 +11,9 @@ import pytest
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation.errors import SecureAggregationError
-from metisfl.sites.policy import MaskingPolicy, PolicySpec
+from metisfl.sites.policy import MaskingPolicy
 from metisfl.wire.layout import Layout
 from metisfl_learner.exits import FatalError
-from metisfl_learner.privacy.rules import PolicyError, PolicyRules
 from metisfl_learner.privacy.safeguards import Safeguards
 from tests.support.masking_sessions import identities
 from tests.unit.learner.privacy.identity_stories import (
@@ -87,13 +86,6 @@ async def test_sites_may_have_their_own_names_but_must_train_the_same_tensors(na
     for site, layout in zip(controller.sites, [usual, other, other, other], strict=True):
         with_layout(site, layout)
     assert bool((await controller.collect()).answering(range(4))) == opens
-
-
-async def test_a_controller_cannot_turn_the_check_off_by_posing_as_an_earlier_one():
-    earlier = Story(joined={"capabilities": [pb.CAPABILITY_IDENTITY_KEYS]})
-    controller = await Controller([earlier] * 3 + [replace(earlier, frozen=b"other")]).collect()
-    assert controller.answering(range(4)) == set()
-    assert controller.warnings == {"AttestationsNotPassed"}
 
 
 def test_a_controller_cannot_pass_a_site_off_as_an_earlier_one():
@@ -171,26 +163,13 @@ def test_a_site_with_an_identity_key_sends_nothing_without_masks():
         Safeguards(identities(3)[0]).accept(Story(joined={"secure_aggregation": None}).terms, LOG)
 
 
-async def test_earlier_sites_take_part_with_a_warning_and_need_no_attestation():
-    controller = await Controller([SUM] * 4, with_earlier(4, 2, 3)).collect()
-    controller.sites[3].masker.begin("a task after a restart")
-    assert controller.total(range(4), controller.confirmations(lambda _: range(4))) == 1111
-    assert controller.warnings == {"PeersNotAttesting"}
-
-
-async def test_an_earlier_site_does_not_turn_the_check_off_for_the_others():
-    controller = await Controller([SUM] * 3 + [OTHER_SUMS["question"]], with_earlier(4, 0)).collect()
-    assert controller.answering(range(4)) == {0}
-
-
-def test_a_policy_refuses_earlier_sites_and_controllers():
-    controller = Controller([SUM] * 4, with_earlier(4, 3), STRICT)
+def test_no_site_shares_its_secrets_with_one_that_does_not_attest():
+    controller = Controller([SUM] * 4, with_earlier(4, 3))
     assert controller.share() == {}
-    assert "1 of 4 learners does not attest" in controller.refusals[0]
+    assert "position 3 is too old to attest" in controller.refusals[0]
     assert controller.ask(lambda _: {"shares": {}}) == {}
-    rules = PolicyRules(PolicySpec(secure_aggregation=STRICT))
-    rules.check_terms(Story().terms)
-    with pytest.raises(PolicyError, match="requireAttestations"):
-        rules.check_terms(Story(joined={"capabilities": [pb.CAPABILITY_IDENTITY_KEYS]}).terms)
+
+
+def test_a_policy_that_requires_attestations_needs_an_identity_key():
     with pytest.raises(FatalError, match="has no identity key"):
         Safeguards().protection(Story().terms, 1, LOG, Mock(), STRICT)

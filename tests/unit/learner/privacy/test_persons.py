@@ -17,7 +17,7 @@ from metisfl.sites.budget_file import FILE, BudgetFile
 from metisfl.sites.policy import PolicySpec
 from metisfl.sites.record import Link, Record, limits_of
 from metisfl.spec import parse_federation
-from metisfl.wire.capabilities import KNOWN, announced, refusal
+from metisfl.wire.capabilities import announced, refusal
 from metisfl_learner import Capability, TrainingResult
 from metisfl_learner.adapters.sklearn import SklearnLearner
 from metisfl_learner.context.persons import ROWS_PER_STEP, Persons
@@ -266,12 +266,10 @@ def test_a_federation_continues_only_with_the_same_persons():
             check_adopted(stored, other)
 
 
-def test_learners_of_earlier_releases_and_classes_without_noise_are_refused_by_name():
+def test_classes_without_noise_are_refused_by_name():
     needs = required_capabilities(federation().spec)
-    earlier = announced(list(Capability), [each for each in KNOWN if each.name != "Persons"])
-    assert "(capability Persons)" in refusal(needs, earlier, "learner")
-    assert "(capability PrivateTraining)" in refusal(needs, announced(), "learner")
-    assert refusal(needs, announced(list(Capability)), "learner") is None
+    assert "(capability PrivateTraining)" in refusal(needs, announced())
+    assert refusal(needs, announced(list(Capability))) is None
 
 
 def test_an_aggregator_passes_on_the_numbers_of_its_learners(tmp_path):

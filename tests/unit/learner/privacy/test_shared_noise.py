@@ -282,7 +282,7 @@ async def test_a_site_that_was_told_other_terms_or_has_an_earlier_release_is_in_
     stories = [replace(SHARING, joined={}), *[SHARING] * 3]
     assert not (await controller([None, share(), share(), share()], stories).collect()).answering(range(4))
     found = controller([None, share(), share(), share()], stories, with_earlier(4, 0))
-    assert set(found.share()) == {0}
+    assert not found.share()
 
 
 @pytest.mark.parametrize(

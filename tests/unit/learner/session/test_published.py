@@ -95,13 +95,6 @@ async def test_attempts_without_progress_end(tmp_path: Path) -> None:
         await output.receive(Client(0), "lease", stop())
 
 
-async def test_a_controller_of_an_earlier_release_is_named_as_the_cause(tmp_path: Path) -> None:
-    output = output_in(tmp_path)
-    output.joined(pb.JoinResponse())
-    await output.receive(Client(3), "lease", pb.Task(kind=pb.TASK_KIND_STOP))
-    assert output.result.startswith("no model was stored: the controller's release cannot send it")
-
-
 def test_an_unusable_folder_is_refused_at_the_start(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(FatalError, match="see --output"):

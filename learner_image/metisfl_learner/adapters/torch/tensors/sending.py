@@ -13,7 +13,7 @@ from metisfl_learner.adapters.torch.tensors.parameter_names import parameters_in
 from metisfl_learner.adapters.torch.tensors.quantized import scale_names, weight_of
 from metisfl_learner.adapters.torch.tensors.shards import is_sharded
 from metisfl_learner.adapters.torch.tensors.structure import Structure
-from metisfl_learner.adapters.torch.tensors.weights import accepts_own_names, not_trainable, tied_names
+from metisfl_learner.adapters.torch.tensors.weights import not_trainable, tied_names
 from metisfl_learner.adapters.torch.tensors.wrappers import fits_pattern
 from metisfl_learner.checks.training_checks import has_large_integers
 
@@ -83,13 +83,6 @@ def roles(module: nn.Module, send: Send, *, frozen_scales: bool = True, earlier_
         ties={name: first for name, first in ties.items() if name not in personal},
         not_trainable=tuple(name for name in not_trainable(module, parameters) if ties.get(name, name) in chosen),
     )
-
-
-def trains_in_earlier_release(module: nn.Module) -> bool:
-    """Return whether release 0.3 trains this module correctly. It refused sharded tensors, sent large integers to be
-    averaged, and did not load renamed tensors."""
-    state = module.state_dict().values()
-    return not any(is_sharded(value) or _is_rounded_by_mean(value) for value in state) and accepts_own_names(module)
 
 
 def constant_tensors(structure: Structure, found: TensorRoles) -> dict[str, Tensor]:

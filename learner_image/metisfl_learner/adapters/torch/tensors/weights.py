@@ -121,15 +121,6 @@ def _copy_into_state(module: nn.Module, given: Mapping[str, Tensor]) -> None:
         )
 
 
-def accepts_own_names(module: nn.Module) -> bool:
-    """Return whether `load_state_dict()` knows all names of `state_dict()`. To find out, the module loads its own
-    state."""
-    state = module.state_dict()
-    loaded_separately = {*scale_names(module, state), *_expanded_buffers(module, state)}
-    tensors = {name: value for name, value in state.items() if name not in loaded_separately}
-    return not getattr(module.load_state_dict(tensors, strict=False), "unexpected_keys", ())
-
-
 def tensor_of(array: Any) -> Tensor:
     """Return a tensor in the array's memory, for code that only reads it."""
     return _tensor(_writable(np.asarray(array)))

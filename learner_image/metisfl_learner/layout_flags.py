@@ -1,4 +1,4 @@
-"""The flags that let a learner declare its tensors as a federation of an earlier release expects them."""
+"""The flags that let a learner declare its tensors as the stored model of its federation has them."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ class LayoutFlags:
     """The session sets this flag after a refusal, because the controller does not report its layout."""
 
     all_trainable: bool = field(default=False, compare=False)
-    wrapped_name: str | None = field(default="", compare=False)
+    wrapped_name: str = field(default="", compare=False)
     frozen_scales: bool = field(default=True, compare=False)
     plain_mean: bool = field(default=False, compare=False)
 
     @classmethod
     def of(cls, response: pb.JoinResponse) -> LayoutFlags:
-        """Return the flags that a controller has sent. Controllers of earlier releases leave some of them out."""
+        """Return the flags that a controller has sent."""
         return cls(
-            all_trainable=response.all_trainable or not response.HasField("all_trainable"),
-            wrapped_name=response.wrapped_name if response.HasField("wrapped_name") else None,
+            all_trainable=response.all_trainable,
+            wrapped_name=response.wrapped_name,
             frozen_scales=response.frozen_scales,
             plain_mean=response.plain_mean,
         )

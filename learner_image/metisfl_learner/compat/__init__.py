@@ -1,1 +1,0 @@
-"""Keeps learners that were written for earlier releases working."""
