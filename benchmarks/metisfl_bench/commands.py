@@ -32,12 +32,6 @@ benchmarks = click.Group()
 Command = Callable[..., Any]
 
 
-def _without_lean_client(_: click.Context, __: click.Parameter, value: str | None) -> None:
-    """Say that --client lean is gone. It was the default of the first release, whose learners did not use grpcio."""
-    if value == "lean":
-        _ERRORS.print("--client lean no longer exists: learners use grpcio, so compare with results of --client grpcio")
-
-
 def _common(command: Command) -> Command:
     """Add the options of every benchmark that moves or adds models."""
     for option in reversed(
@@ -157,8 +151,6 @@ def lines_command(
 )
 @click.option("--connection", type=click.Choice(["shared", "own"]), default="shared", show_default=True,
               help="One connection for all learners of the load process, or one for each learner.")  # fmt: skip
-@click.option("--client", type=click.Choice(["lean", "grpcio"]), hidden=True, expose_value=False,
-              callback=_without_lean_client)  # fmt: skip
 @click.option(
     "--process-per-learner", is_flag=True, help="Start a load process for each learner instead of one for all."
 )

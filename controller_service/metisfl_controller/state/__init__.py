@@ -25,7 +25,7 @@ start, it removes unfinished files, and continues from the last committed versio
 
 `history.sqlite` has a format number, which archives share. For each format of the state directory and of
 bundles, `core/metisfl/formats.py` has a function that converts the previous format. It also explains how to add one.
-`tests/integration/released` opens what earlier releases stored, and checks that the first release reads today's state.
+`tests/integration/released` opens what earlier releases stored.
 
 SQLite runs with `synchronous=EXTRA`, which also syncs the removal of the journal. With `FULL`, a disk that becomes
 read-only could undo the last commit. One transaction names a version's file and that of the rule's state, so after a

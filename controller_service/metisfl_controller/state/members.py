@@ -26,7 +26,7 @@ class Member(NamedTuple):
 
 
 _DECLINED = 2
-"""The value in the column has_left for a site that has declined. Earlier releases read it as a departure."""
+"""The value in the column has_left for a site that has declined."""
 
 
 class Members:

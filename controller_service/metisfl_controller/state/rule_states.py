@@ -30,8 +30,7 @@ class StoredState:
 
 _MAKER = "metisfl.maker"
 _PARTIAL_MAKER = "metisfl.partialMaker"
-"""Replaces `_MAKER` in a file with arrays about single learners, because earlier releases export all of a file that has
-`_MAKER`."""
+"""Replaces `_MAKER` in a file with arrays about single learners, which must not be exported whole."""
 
 _LEARNER_STATE = "metisfl.learnerState"
 _OWNER = "metisfl.owner"

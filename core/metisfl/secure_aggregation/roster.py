@@ -16,8 +16,7 @@ MIN_CONTRIBUTORS = 3
 
 _ATTESTS = 0x80
 """The bit in the last byte of the encryption key that marks a learner that attests. X25519 never sets this bit, and
-ignores it (RFC 7748, section 5). Unlike a new field, earlier controllers pass it on, and it is part of the signature
-that earlier learners verify."""
+ignores it (RFC 7748, section 5). It is part of what the learner signs."""
 
 
 @dataclass(frozen=True)

@@ -18,10 +18,7 @@ from metisfl.spec.topology import SWARM
 from metisfl.user_code.script_command import ENTRYPOINT as SCRIPT
 
 ENTRYPOINT = "metisfl_learner.adapters.statistics:StatisticsLearner"
-"""The entrypoint of learners in a federation with analyses.
-
-Release 0.2 has this class too, so its learners can start and call Join, which tells them what they lack.
-"""
+"""The entrypoint of learners in a federation with analyses."""
 
 Analyses = Annotated[
     list[AnalysisSpec],

@@ -25,11 +25,10 @@ _PREPARATION = "metisfl.preparation"
 _MOCK = "metisfl.dev/mock"
 _ORIGIN = "metisfl.origin"
 _BESIDE_NAMED = ""
-"""The origin of a global model whose version has named models. Release 0.9.0 reads it as no origin, and keeps it in
-published files. It would drop a new key, and so compute other checksums after a rollback."""
+"""The origin of a global model whose version has named models."""
 
 _NAMED_MODEL = "metisfl.named_model"
-"""The name of a named model. `published_metadata` must drop it as 0.9.0 does, or checksums would change."""
+"""The name of a named model. `published_metadata` must drop it, or the checksums of stored versions would change."""
 
 _ORDER = "metisfl.order"
 """The metadata key with the names of the tensors in the model's order.

@@ -1,7 +1,7 @@
 """Names of tensors that differ only by the wrappers of PyTorch: torch.compile and DataParallel.
 
-Learners leave these parts out of their names. Earlier releases did not, so their learners and the models that they
-stored have names such as "_orig_mod.fc.weight". The buffers of both are interchangeable.
+Learners leave these parts out of their names. Earlier releases did not, so the models that they stored
+have names such as "_orig_mod.fc.weight". The buffers of both are interchangeable.
 """
 
 from __future__ import annotations

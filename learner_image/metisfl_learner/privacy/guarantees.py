@@ -104,7 +104,4 @@ class Guarantees:
     def write(self, file: Path) -> None:
         """Record these guarantees in `file`. Raises OSError."""
         file.parent.mkdir(parents=True, exist_ok=True)
-        # Earlier releases refuse a file with these keys, so they are written only if there is something to enforce.
-        newer_keys = ("persons", "private_metrics", "masked_metrics", "colluders")
-        stored = {name: value for name, value in asdict(self).items() if value or name not in newer_keys}
-        files.write_text(file, json.dumps(stored) + "\n")
+        files.write_text(file, json.dumps(asdict(self)) + "\n")

@@ -191,7 +191,6 @@ def test_a_histogram_that_the_policy_drops_is_not_paid_for(tmp_path):
 @pytest.mark.parametrize("weaker", [study(evaluations=0), terms(evaluator=True)])
 def test_metrics_that_had_noise_do_not_become_exact(tmp_path, weaker):
     started(tmp_path, study(evaluations=0))
-    assert "private_metrics" not in (tmp_path / "privacy.json").read_text(), "earlier releases could not read it"
     started(tmp_path)
     with pytest.raises(FatalError, match="metrics had noise before"):
         started(tmp_path, weaker)
