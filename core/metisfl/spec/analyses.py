@@ -282,19 +282,6 @@ class AnalysisSpec(SpecModel):
         names = {column.name for column in table.columns}
         return [model_terms.factors_of(term, names) for term in self.all_terms]
 
-    def further_option(self, table: TableSpec) -> str | None:
-        """Name one of the analysis's options that release 0.3.0 does not have; None if it uses none."""
-        for factors in self.factors(table):
-            # A term differs from the name of its only column if it is written with backticks or spaces.
-            if not model_terms.is_plain(factors) or factors[0].column not in self.all_terms:
-                return "an interaction or a spline"
-        if self.errors is Errors.CLUSTERED or (self.errors and self.type is AnalysisType.COX):
-            return f"errors {self.errors}"
-        for name in ("sites", "heterogeneity", "weights", "baseline"):
-            if getattr(self, name) is not None:
-                return name
-        return None
-
     def variables(self, table: TableSpec) -> list[str]:
         """Return the names of the columns that the analysis's `terms` or `columns` use.
 
@@ -527,9 +514,6 @@ class TypeFacts:
     size_misfits: Callable[[AnalysisSpec, Mapping[str, ColumnSpec], list[ColumnSpec]], Iterable[str]] = lambda *_: ()
     """Yields the ways in which an analysis is too large for its answers to fit into one message. It gets the declared
     columns by name, and the analysis's `variables`."""
-
-    capability: str = "Analyses"
-    """The name of the capability without which a learner is refused."""
 
 
 TYPES: Mapping[AnalysisType, TypeFacts] = {
