@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.integration.released.store_0_5 import write_images, write_rows
+from tests.integration.released.projects import write_images, write_rows
 from tests.support import loopback_only
 from tests.support.kernels import compile_once
 from tests.support.waiting import HANG_SECONDS

@@ -14,7 +14,7 @@ from click.testing import CliRunner
 from metisfl.proto.v1.tensorboard_pb2 import Event
 from metisfl_cli.main import main
 from metisfl_controller.tracking import tensorboard, trackers
-from tests.integration.released.store_0_2_dev import STORED_0_2_DEV, STORED_ROUNDS
+from tests.integration.released.archives import STORED_0_2_DEV, STORED_ROUNDS
 from tests.support.controller_rest import get
 from tests.support.in_process import controller, federation, learn
 from tests.support.steppers import Stepper, stepper

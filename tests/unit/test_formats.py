@@ -21,8 +21,8 @@ from metisfl_controller.state.inspection import federation_of
 from metisfl_controller.state.records import StateError
 from metisfl_controller.state.store import Store
 from metisfl_driver.bundle import BundleError, BundleSpec, bundle_yaml, make_bundle, read_bundle
+from tests.integration.released.archives import STORED_0_1
 from tests.integration.released.release import unpacked
-from tests.integration.released.store_0_1 import STORED_0_1
 
 
 @pytest.fixture

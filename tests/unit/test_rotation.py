@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.released.rotating import each_of, sites_of
+from tests.integration.released.rotating import each_of
 from tests.support.rotation import NEVER, SHARES, share_of
 
 ROOT = Path(__file__).parents[2]
@@ -75,8 +75,3 @@ def test_the_first_and_the_last_release_always_run_and_none_is_left_out(versions
     cases = each_of(versions)
     assert "".join(case.values[0] for case in cases) == versions
     assert "".join(case.values[0] for case in cases if not case.marks) == always
-
-
-def test_the_sites_of_all_releases_meet_in_a_slow_test():
-    cases = [(*case.values, [mark.name for mark in case.marks]) for case in sites_of(["a", "b", "c"])]
-    assert cases == [(["a", "c"], []), (["a", "b", "c"], ["slow"])]

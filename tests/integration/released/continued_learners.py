@@ -1,11 +1,12 @@
-"""Learners of the runs that `store_0_5` stops half-way."""
+"""Learners of the runs that `recording` stops half-way."""
 
 import os
 import time
 from pathlib import Path
 
-import numpy as np
-from step_learner import StepLearner
+from step_learner import STEP, StepLearner
+
+from metisfl_learner import TrainingResult
 
 
 class AsynchronousLearner(StepLearner):
@@ -18,15 +19,12 @@ class AsynchronousLearner(StepLearner):
         return super().train(weights, task)
 
 
-class SplittingLearner(StepLearner):
-    """Holds out every fifth of 100 examples, beginning with the example that FIRST_HELD_OUT names."""
+class SweptLearner(StepLearner):
+    """Adds `stride` steps in each round. With STALLS_WITH_STRIDE, creates a file in STALLS_IN_ROUND and waits."""
 
-    train_examples = 80
-    test_examples = 20
-
-    def example_sets(self):
-        numbers = np.arange(100)
-        inputs = np.column_stack([numbers, numbers**2 % 37]).astype(np.float32)
-        labels = numbers % 3
-        held_out = numbers % 5 == int(os.environ.get("FIRST_HELD_OUT", 0))
-        return (inputs[~held_out], labels[~held_out]), (inputs[held_out], labels[held_out])
+    def train(self, weights, task):
+        stride = self.context.parameters["stride"]
+        if (stride, str(task.round)) == (os.environ.get("STALLS_WITH_STRIDE"), os.environ.get("STALLS_IN_ROUND")):
+            Path(__file__).with_name("stalled").touch()
+            time.sleep(600)
+        return TrainingResult({"w": weights["w"] + int(stride) * STEP}, examples=10)

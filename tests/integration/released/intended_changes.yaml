@@ -2,7 +2,6 @@
 #
 # `step` quotes the upgrade step from "Before you upgrade" in the newest section of CHANGELOG.md. A part is enough.
 # `lines` has the lines that test_behaviour.py or test_programs.py print for the change. `*` stands for any text.
-#
-# - step: "`model get` now writes the best version"
-#   lines:
-#     - "metisfl model get --json: .json.version was *"
+- step: Replace `Correction.add_to_gradients` with `Correction.add_to_weights`
+  lines:
+    - metisfl_learner.adapters.torch.Correction.add_to_gradients is missing

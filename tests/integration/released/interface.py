@@ -8,7 +8,7 @@ from __future__ import annotations
 import click
 import griffe
 
-_ADAPTERS = ("numpy", "torch", "lightning", "transformers", "keras", "jax", "sklearn", "flower")
+_ADAPTERS = ("numpy", "torch", "lightning", "transformers", "keras", "jax", "sklearn", "flower", "flower.rule")
 MODULES = (
     "metisfl",
     "metisfl.extensions",
@@ -16,7 +16,7 @@ MODULES = (
     *(f"metisfl_learner.{name}" for name in ("partitioning", "pooling", "script", "tables")),
     *(f"metisfl_learner.adapters.{name}" for name in _ADAPTERS),
 )
-"""Those of docs/reference/python-api.md since 0.3.0."""
+"""Those of docs/reference/python-api.md, and the one that a moved Flower app imports."""
 
 _RECEIVED = {
     "PrivateTraining": "metisfl_learner.private_training.PrivateTraining",

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
 import signal
 from collections.abc import Iterator
 from contextlib import chdir, contextmanager
@@ -111,6 +112,13 @@ class Machine:
 def write_document(file: Path, kind: str, spec: dict, name: str | None = None) -> None:
     head = {"apiVersion": "metisfl.dev/v1alpha1", "kind": kind} | ({"metadata": {"name": name}} if name else {})
     file.write_text(yaml.safe_dump(head | {"spec": spec}))
+
+
+def copy_code(folder: Path, *files: str) -> None:
+    """Copy `step_learner.py`, and further files that are beside it."""
+    folder.mkdir(parents=True, exist_ok=True)
+    for file in ("step_learner.py", *files):
+        shutil.copy(Path(__file__).with_name(file), folder)
 
 
 def at_home(folder: Path, environment: dict[str, str]) -> dict[str, str]:

@@ -1,4 +1,4 @@
-"""A learner with a frozen tensor, whose federation's model is known exactly. It also runs with release 0.2.0.dev."""
+"""A learner with a frozen tensor, whose federation's model is known exactly."""
 
 import os
 import time

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -15,20 +16,23 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from safetensors.numpy import load_file
 
 from metisfl.wire.releases import OLDEST_PEER
-from tests.integration.released.machine import Machine
+from tests.integration.released.machine import Machine, copy_code
 from tests.integration.released.release import ROOT, Release
 from tests.integration.released.step_learner import STEP
-from tests.integration.released.store_0_2 import CKKS, TABLE, copy_learners, write_tables
-from tests.integration.released.store_0_2_dev import MASKS
-from tests.integration.released.store_0_3 import write_trial
-from tests.integration.released.trial import JOIN, check_results, check_trees
+from tests.integration.released.trial import JOIN, MASKS, check_results, check_trees, write_trial
 from tests.integration.released.trial_in_process import run_trial
 from tests.support.waiting import all_succeed
 
 EXAMPLE = ROOT / "examples" / "breast-cancer" / "federation.yaml"
 ROUNDS = 3
+REFUSED = 5
 JOIN_SITE = ("join", "out/bundles/site.yaml")
 STEPS = {"learner": {"entrypoint": "step_learner:StepLearner"}}
+CKKS = {"privacy": {"secureAggregation": {"type": "Ckks"}}}
+TABLE = {
+    "learner": {"entrypoint": "table_learner:TableLearner"},
+    "table": {"columns": [{"name": "age"}, {"name": "row"}], "target": "row"},
+}
 THREE_LEARNERS = {
     "learnerGroups": [{"name": "local", "replicas": 2}, {"name": "site", "external": True, "maxLearners": 1}],
     "selection": {"minLearners": 3},
@@ -99,8 +103,12 @@ def test_both_releases_train_a_model(machines, spec: dict[str, Any]) -> None:
 
 def test_both_releases_add_up_masked_statistics_and_updates(machines, tmp_path: Path) -> None:
     learners = ["local-0", "local-1", "site-0"]
-    copy_learners(tmp_path)
-    write_tables(tmp_path, learners)
+    copy_code(tmp_path, "table_learner.py")
+    for number, learner in enumerate(learners):
+        ages = np.random.default_rng(number).integers(20, 60 + 10 * number, 60)
+        (tmp_path / f"{learner}.csv").write_text(
+            "age,row\n" + "".join(f"{age},{row}\n" for row, age in enumerate(ages))
+        )
     check_steps(run(*machines, TABLE | MASKS | THREE_LEARNERS), [1, 2, 1])
     ages, inputs = [], []
     for learner in learners:
@@ -112,7 +120,7 @@ def test_both_releases_add_up_masked_statistics_and_updates(machines, tmp_path: 
 
 @pytest.mark.parametrize("spec", [CKKS, {"topology": {"type": "Swarm"}}], ids=["Ckks", "Swarm"])
 def test_both_releases_share_a_model_key(spec: dict[str, Any], oldest: Release, tmp_path: Path) -> None:
-    copy_learners(tmp_path)
+    copy_code(tmp_path)
     key = str(tmp_path / "model.key")
     oldest.metisfl(tmp_path, "key", "new", "--output", key)
     site = Machine(tmp_path, oldest.environment)
@@ -136,7 +144,7 @@ async def test_both_releases_answer_each_type_of_analysis(machines, spec: dict[s
 def test_both_releases_check_each_other_s_identity_keys(machines, tmp_path: Path) -> None:
     coordinator, other = machines
     sites = [coordinator, other, Machine(tmp_path)]
-    copy_learners(tmp_path)
+    copy_code(tmp_path)
     keys = [Ed25519PrivateKey.generate() for _ in sites]
     public = (key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH) for key in keys)
     (tmp_path / "peers").write_bytes(b"\n".join(public))
@@ -154,3 +162,16 @@ def test_both_releases_check_each_other_s_identity_keys(machines, tmp_path: Path
     # A peer that misses a field takes the other for an older release, and only warns.
     warnings = json.loads((tmp_path / "out" / "summary.json").read_text())["warnings"]
     assert not {each["reason"] for each in warnings} & {"PeersNotAttesting", "AttestationsNotPassed"}
+
+
+@pytest.mark.parametrize("too_old", ["learner", "controller"])
+def test_an_older_peer_is_refused_before_the_first_round(too_old: str, release_of, tmp_path: Path) -> None:
+    today, older = Machine(tmp_path), Machine(tmp_path, release_of("0.9.0").environment)
+    coordinator, site = (today, older) if too_old == "learner" else (older, today)
+    copy_code(tmp_path)
+    write_federation(tmp_path, STEPS)
+    with coordinator.coordinating("federation.yaml", "out", "site"):
+        refused = site.run(*JOIN_SITE, "--state-dir=site")
+    assert refused.returncode == REFUSED, refused.stderr
+    assert re.search(rf"{too_old} has .* needs 0\.10\.0 or later", refused.stderr), refused.stderr
+    assert not {"model", "training", "evaluating"} & {entry["kind"] for entry in site.entries("site")}

@@ -15,23 +15,24 @@ from metisfl_cli.main import main
 from metisfl_driver.cluster.crd import crd
 from metisfl_site.offers.settings import Site
 from tests.integration.released import interface
+from tests.integration.released.archives import ARCHIVES
 from tests.integration.released.intended_changes import assert_intended
 from tests.integration.released.interface import breaks, part
-from tests.integration.released.release import ROOT
-from tests.integration.released.store_0_9 import ARCHIVES
+from tests.integration.released.release import LAST, ROOT
 from tests.support.controller_rest import plain_client
 from tests.support.waiting import HANG_SECONDS
 
 TOKEN = "t" * 43
 OPTIONAL_ADAPTERS = {
-    f"metisfl_learner.adapters.{name}" for name in ("flower", "jax", "keras", "lightning", "transformers")
+    f"metisfl_learner.adapters.{name}"
+    for name in ("flower", "flower.rule", "jax", "keras", "lightning", "transformers")
 }
 """Their frameworks may not be installed, so their source is read instead."""
 
 
 @pytest.fixture(scope="module")
 def released():
-    with tarfile.open(ARCHIVES["0.9.0"]) as archive:
+    with tarfile.open(ARCHIVES[LAST]) as archive:
         return json.load(archive.extractfile("./interface.json"))
 
 
@@ -56,7 +57,7 @@ def test_the_objects_that_users_receive_are_among_the_protected_names(released):
 
 
 def test_names_in_released_pages_examples_templates_and_pods_can_be_imported(released, python_names):
-    names = set(released["imported"]) - {"metisfl.cli.main:main"}
+    names = released["imported"]
     assert "metisfl_learner.examples.digits:load_digits" in names
     for name in names:
         module, member = name.split(":")

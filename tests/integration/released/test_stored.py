@@ -19,8 +19,8 @@ from metisfl_controller.state.export import export
 from metisfl_controller.state.inspection import federation_of
 from metisfl_controller.state.store import Store
 from metisfl_driver.bundle import Bundle, read_bundle
+from tests.integration.released.archives import STORED_0_1
 from tests.integration.released.release import unpacked
-from tests.integration.released.store_0_1 import STORED_0_1
 
 ARRAYS = {"slope": np.zeros(1, np.float32), "offset": np.zeros(1, np.float32)}
 

@@ -13,13 +13,11 @@ import numpy as np
 import pytest
 from safetensors.numpy import load_file
 
+from tests.integration.released.archives import ARCHIVES, MAX_TRAININGS, ROUNDS, STATES, STORED_ROUNDS
 from tests.integration.released.machine import SITE, Machine
 from tests.integration.released.release import assert_contains, unpacked
 from tests.integration.released.rotating import each_of
 from tests.integration.released.step_learner import STEP
-from tests.integration.released.store_0_2_dev import ROUNDS, STORED_ROUNDS
-from tests.integration.released.store_0_3 import MAX_TRAININGS, STATES
-from tests.integration.released.store_0_9 import ARCHIVES
 from tests.support.waiting import HANG_SECONDS, eventually
 
 BEGUN = 2 * STORED_ROUNDS + 1

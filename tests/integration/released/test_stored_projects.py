@@ -1,4 +1,4 @@
-"""The projects that `metisfl new` wrote for tables and images since 0.5.0 run, continue and predict unedited."""
+"""The projects that `metisfl new` wrote since 0.5.0 run, continue and predict unedited."""
 
 from __future__ import annotations
 
@@ -10,22 +10,26 @@ import pandas as pd
 import pytest
 
 import metisfl
+from tests.integration.released.archives import ARCHIVES
 from tests.integration.released.machine import Machine
-from tests.integration.released.release import unpacked
+from tests.integration.released.projects import PROJECT_ROUNDS, PROJECTS, predict, run_project
+from tests.integration.released.release import since, unpacked
 from tests.integration.released.rotating import each_of
-from tests.integration.released.store_0_5 import PROJECT_ROUNDS, PROJECTS, predict, run_project
-from tests.integration.released.store_0_7 import ARCHIVES
 
 pytestmark = pytest.mark.usefixtures("preloaded_torch")
 
-VERSIONS = ["0.5.0", "0.6.0", "0.7.0"]
+VERSIONS = ["0.5.0", "0.6.0", "0.7.0", "0.10.0"]
+FIRST_PROJECTS = ["classification", "regression", "images"]
+ALL_PROJECTS = [
+    (version, name) for version in VERSIONS for name in (PROJECTS if version == "0.10.0" else FIRST_PROJECTS)
+]
 NUMBER = re.compile(r"-?\d+\.?\d*")
 WRONG_SPLIT = {"ClassesDiffer", "ExamplesRepeated", "HeldOutExamplesTrained", "SplitChanged"}
 
 
-@pytest.fixture(params=VERSIONS)
-def machine(request, name, tmp_path):
-    return Machine(unpacked(ARCHIVES[request.param], tmp_path, f"projects/{name}"))
+@pytest.fixture
+def machine(version, name, tmp_path):
+    return Machine(unpacked(ARCHIVES[version], tmp_path, f"projects/{name}"))
 
 
 def summary_of(machine, run):
@@ -45,8 +49,8 @@ def reasons_of(summary):
     return {each["reason"] for each in summary["warnings"]}
 
 
-@pytest.mark.parametrize("name", ["regression", "classification", "images"])
-@pytest.mark.parametrize("machine", each_of(VERSIONS), indirect=True)
+@pytest.mark.parametrize("name", FIRST_PROJECTS)
+@pytest.mark.parametrize("version", each_of(VERSIONS))
 def test_a_new_run_divides_the_data_and_learns_as_before(machine):
     run_project(machine, PROJECT_ROUNDS, "--output", "again", "--set", "training.seed=1")
     before = summary_of(machine, "trained")
@@ -57,8 +61,8 @@ def test_a_new_run_divides_the_data_and_learns_as_before(machine):
     assert not reasons_of(now) & WRONG_SPLIT
 
 
-@pytest.mark.parametrize("name", ["classification", "regression", "images"])
-def test_a_stored_run_continues_with_the_same_examples(machine):
+@pytest.mark.parametrize(("version", "name"), ALL_PROJECTS)
+def test_a_stored_run_continues_with_the_same_examples(machine, version):
     before = summary_of(machine, "trained")
     run_project(machine, PROJECT_ROUNDS + 1, "--output", "trained", "--resume")
     now = summary_of(machine, "trained")
@@ -67,11 +71,13 @@ def test_a_stored_run_continues_with_the_same_examples(machine):
     assert earlier[:-1] == losses_of(before)[:-1]
     # The learners evaluate the last stored version again in float32, whose rounding depends on the processor.
     assert earlier[-1] == pytest.approx(losses_of(before)[-1], rel=1e-6)
-    assert last < earlier[-1]
+    # Since 0.10.0, the projects for tables reach their lowest loss within the stored rounds, and then vary around it.
+    assert last < earlier[-1] + (0.05 if version in since("0.10.0") else 0)
     assert not reasons_of(now) & {"PartitionsChanged", "SettingsChanged", *WRONG_SPLIT}
 
 
-@pytest.mark.parametrize("name", ["classification", "regression", "images"])
+@pytest.mark.parametrize("name", FIRST_PROJECTS)
+@pytest.mark.parametrize("version", each_of(VERSIONS))
 def test_a_stored_model_gives_the_same_predictions(machine):
     before = (machine.folder / "predictions.txt").read_text()
     now = predict(machine, "trained")
@@ -81,7 +87,9 @@ def test_a_stored_model_gives_the_same_predictions(machine):
 
 
 @pytest.mark.parametrize("name", ["images"])
+@pytest.mark.parametrize("version", ["0.7.0", "0.10.0"])
 def test_the_command_predicts_for_a_stored_run_as_its_script_did(machine, name, monkeypatch, capsys):
+    """Earlier projects have no `create_predictor`, so only their script predicts."""
     monkeypatch.chdir(machine.folder)
     metisfl.predict("trained/model.safetensors", PROJECTS[name][0], sys.stdout, project=".")
     before = (machine.folder / "predictions.txt").read_text()
@@ -92,11 +100,11 @@ def test_the_command_predicts_for_a_stored_run_as_its_script_did(machine, name, 
 
 
 @pytest.mark.parametrize("source", ["./trained", "archive.tar"])
-@pytest.mark.parametrize("project", PROJECTS)
-def test_the_code_that_a_run_of_0_7_0_has_kept_predicts_the_same(project, source, tmp_path):
-    folder = unpacked(ARCHIVES["0.7.0"], tmp_path, f"projects/{project}")
+@pytest.mark.parametrize(("version", "name"), [each for each in ALL_PROJECTS if each[0] in since("0.7.0")])
+def test_the_code_that_a_run_has_kept_predicts_the_same(machine, name, source):
+    folder = machine.folder
     (folder / "learner.py").unlink()
-    Machine(folder).metisfl("predict", source, PROJECTS[project][0], "-o", "today.csv")
+    machine.metisfl("predict", source, PROJECTS[name][0], "-o", "today.csv")
     now, before = (pd.read_csv(folder / file) for file in ("today.csv", "predictions.csv"))
     pd.testing.assert_frame_equal(now, before, rtol=1e-4, atol=1e-4)
 

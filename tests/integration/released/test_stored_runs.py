@@ -1,10 +1,4 @@
-"""Stored runs continue to the right model.
-
-Those of 0.2.0.dev have frozen tensors, masks and aggregators. Those of 0.2.0 have CKKS, a table, and a simulation.
-Those of 0.5.0 are asynchronous, or have fingerprints of their examples. Those of 0.6.0 are asynchronous with
-balanced steps, or have a site that has left. That of 0.7.0 has balanced steps too. That of 0.8.0 has masked metrics,
-and has kept a settings file.
-"""
+"""Stored runs continue to the right model. `archives` describes them."""
 
 from __future__ import annotations
 
@@ -16,17 +10,23 @@ import numpy as np
 import pytest
 from safetensors.numpy import load_file
 
+from tests.integration.released.archives import (
+    ARCHIVES,
+    ROUNDS,
+    RUN,
+    STORED_0_2,
+    STORED_0_2_DEV,
+    STORED_ROUNDS,
+    VERSIONS,
+)
 from tests.integration.released.machine import Machine
 from tests.integration.released.release import assert_contains, unpacked
+from tests.integration.released.rotating import each_of
 from tests.integration.released.step_learner import STEP
-from tests.integration.released.store_0_2 import STORED_0_2
-from tests.integration.released.store_0_2_dev import ROUNDS, STORED_0_2_DEV, STORED_ROUNDS
-from tests.integration.released.store_0_4 import RUN
-from tests.integration.released.store_0_5 import STORED_0_5, VERSIONS
-from tests.integration.released.store_0_6 import STORED_0_6
-from tests.integration.released.store_0_8 import SCALE
-from tests.integration.released.store_0_9 import ARCHIVES
 from tests.support.instructed import as_matrix, federated_averaging
+
+SCALE = 3
+"""The factor of the metric in the stored run with masked metrics."""
 
 RESUME = ("--output", "run", "--resume")
 RESTORE = ("--output", "restored", "--from", "archive.tar")
@@ -90,7 +90,7 @@ def test_a_simulation_continues_with_its_time_and_the_state_of_its_clients(tmp_p
 
 def test_an_asynchronous_run_continues_with_the_defaults_of_its_release(tmp_path):
     """In 0.5.0, each update made a version, with the weight 0.6 / sqrt(1 + staleness)."""
-    folder = unpacked(STORED_0_5, tmp_path, "asynchronous")
+    folder = unpacked(ARCHIVES["0.5.0"], tmp_path, "asynchronous")
     before = json.loads((folder / "run" / "last-status.json").read_text())
     assert 0 < before["committedRounds"] < VERSIONS
     Machine(folder).metisfl(*RUN, "--resume")
@@ -110,7 +110,7 @@ def test_an_asynchronous_run_continues_with_the_defaults_of_its_release(tmp_path
     assert "SettingsChanged" not in {each["reason"] for each in summary["warnings"]}
 
 
-@pytest.mark.parametrize("version", ["0.6.0", "0.7.0"])
+@pytest.mark.parametrize("version", each_of(["0.6.0", "0.7.0", "0.10.0"]))
 def test_an_asynchronous_run_with_balanced_steps_keeps_its_versions_and_their_weights(version, tmp_path):
     folder = unpacked(ARCHIVES[version], tmp_path, "asynchronous")
 
@@ -129,7 +129,7 @@ def test_an_asynchronous_run_with_balanced_steps_keeps_its_versions_and_their_we
 
 
 def test_a_run_continues_without_the_site_that_has_left_and_still_counts_its_part(tmp_path):
-    folder = unpacked(STORED_0_6, tmp_path, "departed")
+    folder = unpacked(ARCHIVES["0.6.0"], tmp_path, "departed")
     printed = Machine(folder).metisfl(*RUN, "--resume")
     steps = STORED_ROUNDS * np.mean([1, 2, 1]) + (ROUNDS - STORED_ROUNDS) * np.mean([1, 2])
     np.testing.assert_allclose(load_file(folder / "run" / "model.safetensors")["w"], steps * STEP, atol=1e-5)
@@ -138,7 +138,7 @@ def test_a_run_continues_without_the_site_that_has_left_and_still_counts_its_par
 
 @pytest.mark.parametrize(("first_held_out", "is_warned"), [("0", False), ("1", True)], ids=["same", "other"])
 def test_the_held_out_examples_are_compared_with_the_stored_fingerprints(first_held_out, is_warned, tmp_path):
-    machine = Machine(unpacked(STORED_0_5, tmp_path, "examples"))
+    machine = Machine(unpacked(ARCHIVES["0.5.0"], tmp_path, "examples"))
     assert any(machine.folder.glob("run/learners/*/*.examples"))
     machine.environment["FIRST_HELD_OUT"] = first_held_out
     machine.metisfl(*RUN, "--resume", "--set", f"termination.maxRounds={ROUNDS}")
@@ -185,8 +185,9 @@ def test_the_code_that_a_run_has_kept_reads_the_kept_settings(tmp_path):
 
 
 @pytest.mark.parametrize("options", [RESUME, RESTORE], ids=["folder", "archive"])
-def test_a_run_continues_with_its_named_models(options, tmp_path):
-    folder = unpacked(ARCHIVES["0.9.0"], tmp_path, "clusters")
+@pytest.mark.parametrize("version", ["0.9.0", "0.10.0"])
+def test_a_run_continues_with_its_named_models(version, options, tmp_path):
+    folder = unpacked(ARCHIVES[version], tmp_path, "clusters")
     Machine(folder).metisfl(
         "run", "federation.yaml", "--no-progress", f"--set=termination.maxRounds={ROUNDS}", *options
     )
@@ -203,3 +204,23 @@ def test_the_sites_compare_later_versions_with_the_winner_of_the_stored_votes(tm
     with closing(sqlite3.connect(folder / "run" / "history.sqlite")) as history:
         votes = history.execute("SELECT version, rival, better, worse FROM votes ORDER BY version").fetchall()
     assert votes == [(2, 1, 3, 0), (3, 2, 3, 0), (4, 3, 0, 3), (5, 3, 3, 0)]
+
+
+@pytest.mark.usefixtures("preloaded_torch")
+@pytest.mark.parametrize("options", [RESUME, RESTORE], ids=["folder", "archive"])
+def test_gradient_steps_continue_with_the_state_of_their_optimiser(options, tmp_path):
+    folder = unpacked(ARCHIVES["0.10.0"], tmp_path, "gradient-steps")
+
+    def versions(run):
+        with closing(sqlite3.connect(folder / run / "history.sqlite")) as history:
+            return history.execute("SELECT version, sha256, created_at FROM versions ORDER BY version").fetchall()
+
+    before = versions("run")
+    assert before[-1][0] == 7
+    Machine(folder).metisfl("run", "federation.yaml", "--no-progress", *options)
+
+    model = load_file(folder / options[1] / "model.safetensors")
+    np.testing.assert_allclose(model["weight"], load_file(folder / "uninterrupted.safetensors")["weight"], atol=1e-4)
+    assert versions(options[1])[: len(before)] == before
+    summary = json.loads((folder / options[1] / "summary.json").read_text())
+    assert not {"SettingIgnored", "SettingsChanged"} & {each["reason"] for each in summary["warnings"]}

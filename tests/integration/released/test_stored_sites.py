@@ -12,11 +12,21 @@ import pytest
 import yaml
 
 from metisfl.differential_privacy.accountant import divergences, epsilon_of
+from tests.integration.released.archives import STORED_0_2
 from tests.integration.released.machine import Machine
 from tests.integration.released.release import assert_contains, unpacked
-from tests.integration.released.store_0_2 import NOISE, POLICIES, PRIVATE, STORED_0_2
 from tests.support.encrypted import get
 from tests.support.in_process import controller, federation
+
+NOISE = "4"
+PRIVATE = {
+    "learner": {"entrypoint": "third_learners:PrivateLearner"},
+    "training": {"batchSize": 10},
+    "privacy": {"differentialPrivacy": {"epsilon": "2.6", "noiseMultiplier": NOISE}},
+    "security": {"tls": {"mode": "Disabled"}},
+}
+POLICIES = {"with-dataset": {"dataset": "tumours"}, "without-dataset": {}}
+"""By the names of the sites, which are also those of their groups."""
 
 BEGUN, ALLOWED = 3, 5
 POLICY = ("--policy", "policy.yaml")

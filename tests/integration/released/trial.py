@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import json
 import shutil
-from collections.abc import Sequence
 from pathlib import Path
 
 import numpy as np
 import pandas as pd
 import pytest
 
-from tests.integration.released.store_0_2_dev import MASKS
+from tests.integration.released.machine import write_document
 
+MASKS = {"privacy": {"secureAggregation": {"type": "Masks"}}}
 _TERMS = {"terms": ["arm", "age"]}
 ANALYSES = [
     {"name": "baseline", "type": "Table", "by": "arm", "columns": ["age"]},
@@ -49,9 +49,15 @@ POLICY = {
 JOIN = ("join", "run/bundles/c.yaml", "--state-dir", "c", "--policy", "policy.yaml", "--parameters", "data=c.csv")
 
 
-def write_sites(folder: Path, sites: Sequence[str] = SITES) -> None:
+def write_trial(folder: Path, **spec: object) -> None:
+    write_sites(folder)
+    write_document(folder / "federation.yaml", "Federation", TRIAL | spec, "trial")
+    write_document(folder / "policy.yaml", "SitePolicy", POLICY)
+
+
+def write_sites(folder: Path) -> None:
     shutil.copy(Path(__file__).with_name("spread.py"), folder)
-    for number, site in enumerate(sites):
+    for number, site in enumerate(SITES):
         random, rows = np.random.default_rng(number), 120 + 20 * number
         treated, age = random.integers(0, 2, rows), random.integers(30, 70 + 5 * number, rows)
         risk = (age - 50) / 20 - 0.6 * treated
@@ -66,11 +72,11 @@ def write_sites(folder: Path, sites: Sequence[str] = SITES) -> None:
         pd.DataFrame(table).to_csv(folder / f"{site}.csv", index=False)
 
 
-def check_results(results, folder: Path, sites: Sequence[str] = SITES) -> None:
+def check_results(results, folder: Path) -> None:
     """`results`: the content of results.json. Trees have no reference here; `check_trees` compares them."""
     import statsmodels.api as sm
 
-    rows = pd.concat([pd.read_csv(folder / f"{site}.csv").assign(site=site) for site in sites], ignore_index=True)
+    rows = pd.concat([pd.read_csv(folder / f"{site}.csv").assign(site=site) for site in SITES], ignore_index=True)
     x = np.column_stack([rows["arm"] == "treated", rows["age"]]).astype(float)
     assert list(results) == [each["name"] for each in ANALYSES]
     fits = {

@@ -8,13 +8,11 @@ import os
 import sys
 import time
 from datetime import UTC, datetime
-from importlib import import_module
-from importlib.util import find_spec
 from pathlib import Path
 
 from metisfl.tls import authority
+from metisfl_analyses import building
 
-building = import_module("metisfl.analyses.building" if find_spec("metisfl.analyses") else "metisfl_analyses.building")
 BEGIN, END = datetime(2020, 1, 1, tzinfo=UTC), datetime(2220, 1, 1, tzinfo=UTC)
 _builder = authority._builder
 _build_analysis = building.build_analysis
@@ -40,7 +38,8 @@ def _stalling_analysis(entry, *arguments, **options):
 
 authority._builder = lambda subject, key, _, __, issuer=None: _builder(subject, key, END - BEGIN, BEGIN, issuer)
 if "offer" in sys.orig_argv:
-    making = import_module("metisfl.offers.making" if find_spec("metisfl.offers") else "metisfl_cli.offer_making")
+    from metisfl_cli import offer_making as making
+
     _make_offers = making.make_offers
     making.make_offers = lambda source, code, sites, *_: _make_offers(source, code, sites, BEGIN, END)
 if "STALLS_IN_ANALYSIS" in os.environ:
