@@ -3,12 +3,10 @@
 import time
 
 from metisfl.federation.partitions import PartitionPlan
-from metisfl.federation.sources import Sources
 from metisfl.federation.terms import common_terms, join_response
 from metisfl.spec import FederationSpec
 from metisfl_operator.resources.mounts import sources_in_pods
 from metisfl_operator.resources.rollback import fields_annotation
-from metisfl_operator.settings import Settings
 
 
 def spec_with(claims: int, common_parameters: int, own_parameters: int) -> FederationSpec:
@@ -30,12 +28,12 @@ def spec_with(claims: int, common_parameters: int, own_parameters: int) -> Feder
 
 def main() -> None:
     # The first call in a process also builds the models of the spec.
-    fields_annotation(Sources.on_one_machine(spec_with(1, 0, 0)), Settings("controller", "learner"))
+    fields_annotation(spec_with(1, 0, 0))
     for name, spec in {"ordinary": spec_with(1, 10, 1), "largest": spec_with(32, 64, 64)}.items():
         plan = PartitionPlan.of(spec)
         began = time.process_time()
         sources = sources_in_pods(spec, plan).extended()
-        fields_annotation(sources, Settings("controller", "learner"))
+        fields_annotation(sources.spec)
         sources.text()
         passed = time.process_time()
         join_response(common_terms(spec), sources, "site-0", 0)

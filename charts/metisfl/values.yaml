@@ -53,8 +53,7 @@ commonAnnotations: {}
 
 # Number of the operator's pods. They elect a leader, and the others take over if it fails.
 replicas: 1
-# The Deployment's strategy. By default, a new pod starts before the old one stops, and only one of them acts. With
-# `rbac.create: false` it is `Recreate`, which starts no pod while an old one is on a lost node.
+# The Deployment's strategy. By default, a new pod starts before the old one stops, and only one of them acts.
 strategy: {}
 
 # Log format of the operator and of the pods that it creates: `json` or `text`.
@@ -94,12 +93,10 @@ networkPolicies:
   # addresses, except with `namespaces`, `rbac.create=false` or `helm template`.
   allowApiServer: true
   # If set, the operator may connect to controllers and to these destinations, as in a NetworkPolicy. It needs DNS and
-  # the API server, and `[{}]` allows all. If unset, a new installation has no such rules, and an upgrade keeps the
-  # installed ones if another policy may limit the operator.
+  # the API server, and `[{}]` allows all.
   operatorEgress: null
-  # Let learners reach their controller and DNS if another NetworkPolicy limits their egress. If unset, an upgrade keeps
-  # allowing that, and a new installation does not.
-  allowIsolatedLearners: null
+  # Let learners reach their controller and DNS if another NetworkPolicy limits their egress.
+  allowIsolatedLearners: false
   # Destinations that controllers may connect to in addition to DNS, as in a NetworkPolicy. If a Federation has an
   # `output`, its controller may also connect to port 443 of any destination.
   controllerEgress: []

@@ -184,7 +184,7 @@ def _work(title: str, empty: str, *matchers: str) -> Json:
         return f"max by (learner, activity) ({ONE.controller(name, *matchers)})"
 
     states = f"2 * {of_each('work_stalled')} or on (learner) {of_each('learner_absent')}"
-    # Large federations and earlier controllers only name the groups of absent sites.
+    # Large federations only name the groups of absent sites.
     groups = f"group by (group) ({ONE.controller('awaited_sites', *matchers)} > 0)"
     unjoined = _labelled(f"{groups} unless on (group) {ONE.controller('learner_absent')}", "learner", "$1", "group")
     so_far = f"{of_each('work_seconds')} or on (learner) {of_each('awaited_seconds')}"

@@ -38,12 +38,6 @@ rules:
   verbs:
   - get
   - patch
-- apiGroups:
-  - ''
-  resources:
-  - pods
-  verbs:
-  - list
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

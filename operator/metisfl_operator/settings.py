@@ -17,16 +17,9 @@ from metisfl.variables import OperatorVariable as Variable
 USER = 10001
 PULL_POLICIES = ("Always", "IfNotPresent", "Never")
 TEMPLATE_VERSION = 5
-"""The version of the pod templates for a federation that starts now. Releases up to 0.5.0 have version 1.
-
-In version 2, the controller is probed more often and can be reached before it is ready, learners request more memory,
-and the files of a plain ConfigMap are in the learners' working directory. A controller with external sites also mounts
-the learners' code. In version 3, learners get the key for the fingerprints of their data, and the controller mounts
-their code even without external sites, in order to keep it. In version 4, learners with their own image are told how
-long to wait for their controller. In version 5, the cluster autoscaler may evict a controller.
-"""
-KNOWS_SOURCES = 3
-"""The first version whose pods know which learners share data, and accept sites that were added with their own."""
+"""The version of the pod templates for a federation that starts now."""
+OLDEST_TEMPLATE_VERSION = 5
+"""The oldest version that this operator can build, which is that of release 0.10.0."""
 _OWN_NAMESPACE = Path("/var/run/secrets/kubernetes.io/serviceaccount/namespace")
 
 
@@ -42,9 +35,8 @@ class NetworkSettings:
     """Egress rules. DNS and the controller's gRPC port are always allowed. None: learners may connect to anything."""
     dns_ports: tuple[int, ...] = (53,)
     """Ports on which the cluster's DNS pods listen, because policies apply to the ports of pods."""
-    allow_isolated_learners: bool | None = None
-    """Whether learners get access to their controller and DNS if other policies limit their egress. None: only those
-    keep it that already have it."""
+    allow_isolated_learners: bool = False
+    """Whether learners get access to their controller and DNS if other policies limit their egress."""
 
     @classmethod
     def parse(cls, text: str) -> NetworkSettings | None:
@@ -53,7 +45,7 @@ class NetworkSettings:
             return None
         try:
             document = json.loads(text)
-            allow_isolated_learners = document.pop("allowIsolatedLearners", None)
+            allow_isolated_learners = document.pop("allowIsolatedLearners", False)
             parts = {key: tuple(value) for key, value in document.items()}
         except (ValueError, AttributeError, TypeError) as error:
             raise SettingsError(f"METISFL_NETWORK_POLICIES is not a JSON object of lists: {error}") from error
@@ -62,7 +54,7 @@ class NetworkSettings:
         if not dns_ports or not all(isinstance(port, int) and 0 < port < 65536 for port in dns_ports):
             raise SettingsError("METISFL_NETWORK_POLICIES: dnsPorts must be a list of ports")
 
-        if not isinstance(allow_isolated_learners, bool | None):
+        if not isinstance(allow_isolated_learners, bool):
             raise SettingsError("METISFL_NETWORK_POLICIES: allowIsolatedLearners must be true or false")
 
         known = {"httpFrom", "controllerEgress", "learnerEgress"}

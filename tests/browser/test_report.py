@@ -11,6 +11,7 @@ import pytest
 from metisfl.api import ActivityDocument, EvaluationDocument, FederationState, MetricValue, WarningDocument
 from metisfl_driver.local.results.record import RunRecord
 from metisfl_driver.local.results.report import write_report
+from metisfl_driver.local.results.upgrading import upgraded
 from tests.browser.conftest import Browser
 from tests.support.local_samples import START, judged, learner, overfitted, record
 
@@ -78,7 +79,7 @@ Shown = Callable[[RunRecord], None]
 @pytest.fixture
 def show(browser: Browser, tmp_path: Path) -> Shown:
     def show(made: RunRecord) -> None:
-        write_report(made, tmp_path / "report.html")
+        write_report(upgraded(made), tmp_path / "report.html")
         browser.complaints()
         browser.show(tmp_path / "report.html")
         assert browser.complaints() == []
@@ -152,7 +153,7 @@ def test_the_figures_are_those_of_the_best_version(browser: Browser, show: Shown
 
 def test_a_figure_says_if_a_site_has_not_evaluated_the_result(browser: Browser, show: Shown) -> None:
     run = overfitted()
-    evaluated = run.result.metrics[0].examples
+    evaluated = upgraded(run).result.metrics[0].examples
     learners = [
         learner(f"site-{index}").model_copy(update={"test_examples": examples, "contributions": count})
         for index, (examples, count) in enumerate([(evaluated, 2), (34, 1), (500, 0)])

@@ -6,6 +6,7 @@ import yaml
 from metisfl.api import RocCurve
 from metisfl.spec.table import TableSpec
 from metisfl_driver.local.results.report import write_report
+from metisfl_driver.local.results.upgrading import upgraded
 from tests.support.local_samples import YAML, overfitted, record
 from tests.support.table_statistics import NUMBER, statistics
 
@@ -76,9 +77,9 @@ def test_a_report_says_what_is_predicted_and_folds_long_lists(browser, tmp_path)
 def test_a_report_names_an_untrained_result_and_the_period_of_a_table_with_dates(browser, tmp_path):
     made = overfitted()
     table = "  table: {columns: [{name: day, type: Date, parts: [Weekday]}, {name: cars}], target: cars}\n"
-    result = made.result.result.model_copy(update={"untrained": True})
+    result = upgraded(made).document.result.model_copy(update={"untrained": True})
     changes = {"federation_yaml": YAML + table, "document": made.document.model_copy(update={"result": result})}
-    write_report(made.model_copy(update=changes), tmp_path / "report.html")
+    write_report(upgraded(made.model_copy(update=changes)), tmp_path / "report.html")
     browser.show(tmp_path / "report.html")
     assert "which is untrained" in browser.text("#about")
     assert "no round has improved on these initial weights" in browser.text("#about")

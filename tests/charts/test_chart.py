@@ -103,7 +103,6 @@ OWN_NODE = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution"
     [
         ({}, {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}}),
         ({"affinity": OWN_NODE}, {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}}),
-        ({"rbac": {"create": False}}, {"type": "Recreate"}),
         ({"strategy": {"type": "Recreate"}}, {"type": "Recreate"}),
     ],
 )
@@ -263,10 +262,6 @@ def environment(objects: list[dict[str, Any]]) -> dict[str, str]:
         ({}, "localhost/metisfl-ROLE:dev"),
         ({"registry": "example.test/a/"}, f"example.test/a/metisfl-ROLE:{__version__}"),
         ({"registry": "example.test", "tag": "1.0"}, "example.test/metisfl-ROLE:1.0"),
-        (
-            {"registry": "example.test", "learner": "localhost/metisfl-learner:dev"},
-            f"example.test/metisfl-ROLE:{__version__}",
-        ),
         ({"registry": "a", "operator": "operator:1", "controller": "controller:1", "learner": "learner:1"}, "ROLE:1"),
     ],
 )
@@ -369,7 +364,7 @@ def test_by_default_no_egress_is_allowed_or_limited(render: Render) -> None:
     assert one(objects, "NetworkPolicy")["spec"]["policyTypes"] == ["Ingress"]
     network = OperatorSettings.from_environment(environment(objects)).network
     assert network is not None
-    assert network.allow_isolated_learners is None
+    assert not network.allow_isolated_learners
 
 
 @pytest.mark.parametrize(("rules", "reaches_api_server"), [([{}], True), ([], False)])

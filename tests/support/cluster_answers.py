@@ -34,6 +34,7 @@ def federation(*conditions: tuple[str, str, str, str], **spec: Any) -> dict[str,
             "currentRound": 3,
             "learners": {"desired": 2, "ready": 1, "participating": 1, "summary": "1/2"},
             "metrics": [{"name": "accuracy", "value": "0.91"}],
+            "result": {"metrics": [{"name": "accuracy", "value": "0.91"}]},
             "endpoint": "digits-controller.lab.svc:50051",
             "conditions": [
                 {"type": kind, "status": holds, "reason": reason, "message": message}

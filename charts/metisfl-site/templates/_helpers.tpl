@@ -9,14 +9,14 @@
 {{- .Release.Name | trunc 40 | trimSuffix "-" -}}
 {{- end -}}
 
-{{/* `--reuse-values` brings back the full name that was the default up to 0.4.0, which must not hide the registry. */}}
 {{- define "site.image" -}}
-{{- $local := "localhost/metisfl-learner:dev" -}}
-{{- $name := .Values.image.name | default $local -}}
-{{- if and .Values.image.registry (eq $name $local) -}}
-{{- $name = printf "%s/metisfl-learner:%s" (trimSuffix "/" .Values.image.registry) .Chart.AppVersion -}}
+{{- if .Values.image.name -}}
+{{- .Values.image.name -}}
+{{- else if .Values.image.registry -}}
+{{- printf "%s/metisfl-learner:%s" (trimSuffix "/" .Values.image.registry) .Chart.AppVersion -}}
+{{- else -}}
+localhost/metisfl-learner:dev
 {{- end -}}
-{{- $name -}}
 {{- end -}}
 
 {{/* The metadata of the claim template, which cannot change once the StatefulSet exists. */}}

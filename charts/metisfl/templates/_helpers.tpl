@@ -203,22 +203,13 @@ A key that is there twice could hide the pods from their selector.
   resources: [leases]
   resourceNames: [{{ include "metisfl.name" . | quote }}]
   verbs: [get, patch]
-# To wait for an operator before 0.5.0, which elects no leader.
-- apiGroups: [""]
-  resources: [pods]
-  verbs: [list]
 {{- end -}}
 
-{{/*
-How the operator's pods are replaced. Recreate would wait for a pod on a lost node, and start no other. It remains
-where the operator may lack the permission to see whether one before 0.5.0 still runs.
-*/}}
+{{/* How the operator's pods are replaced. Recreate would wait for a pod on a lost node, and start no other. */}}
 {{- define "metisfl.strategy" -}}
 {{- $needsOwnNode := dig "podAntiAffinity" "requiredDuringSchedulingIgnoredDuringExecution" list (.Values.affinity | default dict) -}}
 {{- if .Values.strategy -}}
 {{ toYaml .Values.strategy }}
-{{- else if not .Values.rbac.create -}}
-type: Recreate
 {{- else -}}
 type: RollingUpdate
 rollingUpdate:

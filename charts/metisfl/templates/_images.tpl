@@ -1,13 +1,10 @@
-{{/*
-The image of a role. Arguments: the chart's context, and operator, controller or learner.
-`--reuse-values` brings back the full names that were the defaults up to 0.4.0, which must not hide the registry.
-*/}}
+{{/* The image of a role. Arguments: the chart's context, and operator, controller or learner. */}}
 {{- define "metisfl.image" -}}
 {{- $chart := index . 0 -}}
 {{- $role := index . 1 -}}
 {{- $images := $chart.Values.images -}}
 {{- $given := get $images $role -}}
-{{- if and $given (ne $given (printf "localhost/metisfl-%s:dev" $role)) -}}
+{{- if $given -}}
 {{- $given -}}
 {{- else if $images.registry -}}
 {{- printf "%s/metisfl-%s:%s" (trimSuffix "/" $images.registry) $role ($images.tag | default $chart.Chart.AppVersion) -}}

@@ -1,5 +1,5 @@
 {{- include "metisfl.checkImage" . }}
-{{- /* After `--reuse-values`, the values that the earlier chart did not have are missing. */}}
+{{- /* After `--reuse-values`, the values that the first installation did not have are missing. */}}
 {{- $federations := .Values.federations | default dict }}
 {{- $replicas := .Values.replicas | default 1 | int }}
 apiVersion: apps/v1
@@ -95,8 +95,8 @@ spec:
             {{- if .restrictLearnerEgress }}
             {{- $_ := set $rules "learnerEgress" .learnerEgress }}
             {{- end }}
-            {{- with include "metisfl.allowIsolatedLearners" $ }}
-            {{- $_ := set $rules "allowIsolatedLearners" (eq . "true") }}
+            {{- if .allowIsolatedLearners }}
+            {{- $_ := set $rules "allowIsolatedLearners" true }}
             {{- end }}
             - name: METISFL_NETWORK_POLICIES
               value: {{ toJson $rules | quote }}

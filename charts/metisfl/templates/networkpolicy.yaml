@@ -22,7 +22,6 @@ spec:
     {{- end }}
 {{- with include "metisfl.operatorEgress" . }}
 ---
-{{- /* This policy has the name of that of release 0.8.0, which `kubectl apply` leaves in place if this one is absent. */}}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -119,7 +119,7 @@ class ControllerClient(Generic[R]):
         self._send_json("PUT", "/v1/instances", dict(instances))
 
     def report_pods(self, report: PodsReport) -> None:
-        """Tell the controller which learners fail, and why pods do not run. Releases before 0.9.0 answer with 404."""
+        """Tell the controller which learners fail, and why pods do not run."""
         self._send_json("PUT", "/v1/pods", report.model_dump(by_alias=True))
 
     # ---- for aggregators, see `metisfl.api.requests`

@@ -171,8 +171,7 @@ class LearnerDocument(_Document):
     )
     state: str = Field(
         default="",
-        description=f"{', '.join(LearnerState)}; empty from earlier releases, and for a site that has not returned "
-        "since the controller's restart",
+        description=f"{', '.join(LearnerState)}; empty for a site that has not returned since the controller's restart",
     )
     code_sha256: str = Field(default="", description="Digest of the code that it last joined with, if it sent one")
     progress: float = Field(default=0.0, description="Progress of its current activity, from 0 to 1")
@@ -392,7 +391,7 @@ class PrivacyDocument(_Document):
 
     @property
     def scope(self) -> str:
-        """What ε covers, and what it does not, in words. Empty if the controller is of an earlier release."""
+        """What ε covers, and what it does not, in words. Empty in a stored result that does not say."""
         scope = ""
         if self.covers:
             scope = f"covers {', '.join(self.covers)}; not {', '.join(self.not_covered)}"
@@ -537,7 +536,6 @@ class FederationDocument(_Document):
         if self.result is None:
             return self
         measured = {name: value for name, value in self.result if name in FederationDocument.model_fields}
-        del measured["named_models"]  # Controllers up to 0.9.0 do not state them in the result.
         return self.model_copy(update=measured)
 
 

@@ -85,7 +85,7 @@ class StatisticsDocument(_Document):
 
     @property
     def guarantee(self) -> str:
-        """What protects private statistics, in words. Up to release 0.7.0, they lack their budget."""
+        """What protects private statistics, in words. Those in an archive up to release 0.7.0 lack their budget."""
         if self.epsilon is None:
             return "differential privacy"
         return f"differential privacy (ε {self.epsilon:g} and δ {self.delta:g} for the whole study)"

@@ -42,12 +42,12 @@ PERSONAL_TENSORS = Caveat(
 )
 
 
-def caveats_of(document: FederationDocument, *, has_stopped: bool = False) -> list[Caveat]:
-    """Return the caveats that a document states. Controllers up to 0.9.0 state none, so theirs are derived.
+def caveats_of(document: FederationDocument, *, has_stopped: bool) -> list[Caveat]:
+    """Return the caveats that a document states.
 
     `has_stopped` says that no later version will come, which the controller of an interrupted run did not know.
     """
-    caveats = derived_caveats(document) if document.caveats is None else document.caveats
+    caveats = document.caveats or []
     return caveats + _fewer_examples(document) if has_stopped and not document.state.final else caveats
 
 

@@ -9,7 +9,7 @@ from metisfl.spec.groups import AGGREGATOR_SHAPE, AggregatorSpec
 from metisfl.spec.pods import PodOptions
 
 SOURCES_FILE = "data-sources.json"
-"""The file beside the controller's partition plan that has `Sources.text()`. Controllers up to 0.6.0 ignore it."""
+"""The file beside the controller's partition plan that has `Sources.text()`."""
 
 _POD_FIELDS = {"image", *PodOptions.model_fields}
 _AGGREGATOR_POD_FIELDS = AggregatorSpec.model_fields.keys() - AGGREGATOR_SHAPE

@@ -66,9 +66,3 @@ def mounted_key_secret(federation: Federation) -> str | None:
 
 def create_key_secret_command(secret: str, namespace: str, file: str = "model.key") -> str:
     return f"kubectl create secret generic {secret} -n {namespace} --from-file={MODEL_KEY_ENTRY}={file}"
-
-
-def keep_controller_command(federation: str, namespace: str) -> str:
-    """The command with which operators before 0.6.0 start a controller again after ttlSecondsAfterFinished."""
-    patch = '{"spec":{"ttlSecondsAfterFinished":null}}'
-    return f"kubectl patch mfed {federation} -n {namespace} --type merge -p '{patch}'"

@@ -212,11 +212,9 @@ class PartitionPlan(BaseModel):
     def for_controller(self) -> dict[str, Any]:
         """Content of METISFL_PARTITION_PLAN: `{"count": 4, "offsets": {"silo-a": 0, "silo-b": 2}}`.
 
-        Blocks beyond `count` are left out, so that controllers up to 0.6.0 refuse their learners.
+        Blocks beyond `count` are left out. The file with the sources has them.
         """
-        has_further_blocks = any(_BLOCK_SEPARATOR in name for name in self._partitions)
-        file = _ControllerFile(count=self.count, offsets=self._partitions, further_blocks=has_further_blocks or None)
-        return file.model_dump(exclude_none=True)
+        return _ControllerFile(count=self.count, offsets=self._partitions).model_dump(exclude_none=True)
 
 
 def without_partitions(rooms: Mapping[str, int]) -> str:
@@ -242,12 +240,11 @@ def _parse_block(name: str) -> tuple[str, int]:
 
 
 class _ControllerFile(BaseModel):
-    """The fields that released controllers accept."""
+    """The content of METISFL_PARTITION_PLAN."""
 
     model_config = ConfigDict(extra="forbid")
 
     count: Annotated[int, Field(ge=1)]
     offsets: dict[str, _Count]
     further_blocks: Literal[True] | None = None
-    """Set if a group has several blocks of partitions. Older controllers would misread these, and refuse the unknown
-    field."""
+    """It has no meaning, but releases up to 0.10.0 have stored it."""

@@ -101,7 +101,7 @@ def kept_code(cluster: Cluster, name: str) -> CodeHistory:
         with _client(cluster, name).open_archive() as stream:
             return read_code(stream)
     except RefusedError as error:
-        if error.code in (404, 409) and not error.by_api_server:
+        if error.code == 409 and not error.by_api_server:
             return CodeHistory()
         raise ClusterError(_why_no_answer(error, cluster, name)) from error
     except ArchiveError as error:
@@ -133,10 +133,6 @@ def event_lines(cluster: Cluster, name: str, last_id: str) -> Iterator[str]:
     try:
         stream = _client(cluster, name).open_events(last_id)
     except RefusedError as error:
-        if error.code == 404 and not error.by_api_server:
-            raise ClusterError(
-                f"the controller of '{name}' is of an older release, which has no live view; use `metisfl watch {name}`"
-            ) from error
         raise ClusterError(_why_no_answer(error, cluster, name)) from error
     with stream:
         yield from stream.lines()
@@ -166,7 +162,7 @@ def _client(cluster: Cluster, name: str) -> ControllerClient[Stream]:
         try:
             return cluster.stream_from_pod(pod, _PORT, request.path, request.query, request.headers)
         except ForwardingError as error:
-            # Roles of earlier releases only allow the proxy, and some gateways and sandboxes cannot forward ports.
+            # Some roles only allow the proxy, and some gateways and sandboxes cannot forward ports.
             return through_proxy(request, error)
 
     def through_proxy(request: HttpRequest, not_forwarded: ForwardingError) -> Stream:
@@ -235,8 +231,6 @@ def _why_no_archive(error: RefusedError, found: Mapping[str, Any], cluster: Clus
     """Explain why a request for an archive has failed. `found` is the Federation object."""
     if not error.by_api_server and error.code == 409:
         return f"the controller of '{name}' cannot export an archive: {error}"
-    if not error.by_api_server and error.code == 404:
-        return f"the controller of '{name}' is of an older release, which cannot export archives"
     is_unavailable = error.by_api_server and error.code in (404, 503)
     if is_unavailable and not _is_blocked(error, cluster, name):
         return (

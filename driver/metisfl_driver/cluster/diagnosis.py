@@ -29,7 +29,7 @@ _MISTAKEN_REASONS = (
     "QuorumNotReached",
     "Crashed",
 )
-"""Reasons whose advice does not help with a problem of a site. Older operators report a new exit status as Crashed."""
+"""Reasons whose advice does not help with a problem of a site."""
 _REMOVALS = {": evicted ": "Evicted", ": rejected by a node ": "RejectedByNode"}
 """The reason to give advice for, by the words with which a message says that a pod was removed from its node."""
 
@@ -38,6 +38,7 @@ ADVICE: Mapping[str, str] = {
     "InvalidSpec": "correct the spec as the message says: kubectl edit mfed NAME -n NS",
     "NameConflict": "create the federation under another name, or do what the message says; deleting a volume claim or "
     "a Secret destroys its data",
+    "UpgradeNeeded": "take the step in the message, and see docs/operations/upgrading.md",
     "NewerReleaseNeeded": "upgrade the operator again, and see docs/operations/upgrading.md",
     "WaitingForCleanup": "wait until the objects of the deleted federation of this name are gone",
     "ApplyRejected": "correct the field that the message names, or request a larger quota",

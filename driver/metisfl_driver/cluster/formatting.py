@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from metisfl.api import Caveat
-from metisfl.display.caveats import UNTRAINED, result_facts
+from metisfl.display.caveats import result_facts
 from metisfl.display.formatting import duration, evaluators_name
 from metisfl.display.rows import rows_facts
 from metisfl.federation.groups import group_name
@@ -19,6 +19,7 @@ from metisfl_driver.display.columns import in_columns
 Json = Mapping[str, Any]
 
 STATE_LOST = "StateLost"
+UPGRADE_NEEDED = "UpgradeNeeded"
 _COLUMNS = ("NAME", "STATE", "ROUND", "LEARNERS", "METRIC", "AGE")
 
 
@@ -56,6 +57,12 @@ def state_loss(federation: Json) -> str:
     """The operator's message if the controller's state is lost; otherwise empty."""
     available = condition(federation, "ControllerAvailable")
     return str(available["message"]) if available.get("reason") == STATE_LOST else ""
+
+
+def needed_upgrade(federation: Json) -> str:
+    """The operator's message if the pods are too old for it; otherwise empty."""
+    progressing = condition(federation, "Progressing")
+    return str(progressing["message"]) if progressing.get("reason") == UPGRADE_NEEDED else ""
 
 
 def route_problem(federation: Json) -> str:
@@ -156,7 +163,7 @@ def details(federation: Json, absent: str = "") -> list[str]:
         ("parent", federation["spec"].get("parent", {}).get("federation", "")),
         ("queue", "" if holds(federation, "Queued") else condition(federation, "Queued").get("message", "")),
         ("output", condition(federation, "ModelDelivered").get("message", "")),
-        ("upgrade", condition(federation, "UpgradeAvailable").get("message", "")),
+        ("upgrade", needed_upgrade(federation) or condition(federation, "UpgradeAvailable").get("message", "")),
     ]
     lines = _fact_lines(facts, federation)
     return [f"{federation['metadata']['name']}: {_headline(federation)}", *lines, *warnings(federation)]
@@ -176,21 +183,8 @@ def _fact_lines(facts: Iterable[tuple[str, str]], federation: Json) -> list[str]
 
 
 def result_of(federation: Json) -> Json:
-    """Return `status.result`. Operators up to 0.6.0 do not write it, and only have the metrics of the last version."""
-    status = federation.get("status", {})
-    return status.get("result") or {"metrics": status.get("metrics", [])}
-
-
-def lacks_best_version(federation: Json) -> bool:
-    """Return whether the run keeps a best version, but its status only describes the last one.
-
-    That is so for a status that an operator up to 0.6.0 wrote, until a newer one has asked the controller.
-    """
-    spec = federation["spec"]
-    termination = spec.get("termination", {})
-    keeps_best = "best" in spec.get("evaluation", {}) or "plateau" in termination or "targetMetric" in termination
-    status = federation.get("status", {})
-    return keeps_best and bool(status.get("metrics")) and not status.get("result")
+    """Return `status.result`, which is empty until there is a model."""
+    return federation.get("status", {}).get("result") or {}
 
 
 def _result_facts(federation: Json) -> list[tuple[str, str]]:
@@ -203,14 +197,9 @@ def _result_facts(federation: Json) -> list[tuple[str, str]]:
         if holds(federation, "Complete"):
             if_earlier, advice = ", the best one", ", which `metisfl model get` fetches with --version result"
     caveats = [Caveat.model_validate(caveat) for caveat in result.get("caveats", [])]
-    if result.get("untrained") and not caveats:  # Operators up to 0.9.0 write no caveats.
-        caveats = [UNTRAINED]
     facts = result_facts(
         result.get("version"), caveats, result.get("namedModels", ()), if_earlier=if_earlier, advice=advice
     )
-    if lacks_best_version(federation):
-        text = "see `metisfl report`; the metrics below are of the last version, which may not be the best"
-        facts.append(("result", text))
     for entry in result.get("metrics", []):
         facts.append((entry["name"], ", ".join(filter(None, [_value_with_error(entry), entry.get("coverage")]))))
     for entry in result.get("evaluatorMetrics", []):

@@ -7,14 +7,12 @@ import json
 import time
 from collections.abc import Callable, Iterable, Iterator
 
-from metisfl.api import FederationDocument
 from metisfl.api.changes import SILENCE_SECONDS, Action, ChangesDocument
-from metisfl.display.caveats import derived_caveats
 from metisfl.spec import SpecError, parse_federation
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json
 from metisfl_driver.cluster.controller import event_lines
 from metisfl_driver.cluster.federations import federation, suspend
-from metisfl_driver.cluster.formatting import holds, main_condition
+from metisfl_driver.cluster.formatting import holds, main_condition, needed_upgrade
 from metisfl_driver.cluster.waking import request_controller
 from metisfl_reports.page.content import settings_document
 
@@ -74,6 +72,8 @@ class LiveView:
             request_controller(self._cluster, self._name, resource)
         except ClusterError as error:
             return ChangesDocument(absent=str(error), actions=[])
+        if step := needed_upgrade(resource):
+            return ChangesDocument(absent=step, actions=[])
         ended = holds(resource, "Complete") or holds(resource, "Failed")
         self._actions = [] if ended else [_available_action(bool(resource["spec"].get("suspend")))]
 
@@ -89,10 +89,6 @@ class LiveView:
         """Return a controller's event as text, with its actions replaced by those that are possible in a cluster."""
         if "data" in event:
             changes: Json = json.loads(event["data"])
-            federation = changes.get("federation")
-            if federation and "caveats" not in federation:  # Controllers up to 0.9.0 state none.
-                caveats = derived_caveats(FederationDocument.model_validate(federation), has_all_learners=False)
-                federation["caveats"] = [caveat.model_dump() for caveat in caveats]
             event = {**event, "data": json.dumps({**changes, "absent": "", "actions": self._actions})}
         return _event_text(event)
 

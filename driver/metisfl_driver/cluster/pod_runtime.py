@@ -125,7 +125,7 @@ def _withdraw(cluster: Cluster, path: str, uid: str) -> None:
 
 
 def _without_answer(cluster: Cluster, controllers: Sequence[Json]) -> Runtime:
-    """Return the settings of an operator that is stopped or older than 0.8.0, as far as the user can read them."""
+    """Return the settings of an operator that is stopped, as far as the user can read them."""
     variables = operator_variables(cluster)
     if image := variables.get(OperatorVariable.CONTROLLER_IMAGE):
         user = variables.get(OperatorVariable.RUN_AS_USER)

@@ -101,7 +101,7 @@ def _columns(evaluation: EvaluationDocument) -> dict[str, float]:
 
     The baseline is the same metric of a model that was trained on this learner's data only.
     """
-    baseline = evaluation.best_baseline or evaluation.local_baseline  # Earlier releases do not choose a round.
+    baseline = evaluation.best_baseline or evaluation.local_baseline  # A stored one may have no best round.
     columns = {}
     for name, value in evaluation.metrics.items():
         columns[name] = value

@@ -8,10 +8,9 @@ from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 
 from metisfl.federation.controller_requests import new_request
-from metisfl.federation.names import keep_controller_command
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
 from metisfl_driver.cluster.federations import annotate, federation
-from metisfl_driver.cluster.formatting import condition, holds, is_expired, state_loss
+from metisfl_driver.cluster.formatting import condition, holds, is_expired, needed_upgrade, state_loss
 
 POLL_SECONDS = 0.5
 OPERATOR_SECONDS = 60.0
@@ -23,15 +22,16 @@ START_SECONDS = 600.0
 def with_controller(cluster: Cluster, name: str) -> Json:
     """Return the Federation `name`, and make sure that its controller runs even if the federation has ended.
 
-    Raises ClusterError if there is no such federation, if its state is lost, or if the controller does not start.
+    Raises ClusterError if there is no such federation, if its state is lost or its pods are too old, or if the
+    controller does not start.
     """
     resource = federation(cluster, name)
     request_controller(cluster, name, resource)
-    if _is_controller_restarting(resource):
+    if _is_controller_restarting(resource) and not needed_upgrade(resource):
         print(f"waiting for the controller of '{name}' to start again", file=sys.stderr)
         resource = _wait_for_controller(cluster, name)
-    if loss := state_loss(resource):
-        raise ClusterError(loss)
+    if problem := _lasting_problem(resource):
+        raise ClusterError(problem)
     return resource
 
 
@@ -53,6 +53,11 @@ def request_controller(cluster: Cluster, name: str, found: Json) -> None:
             raise ClusterError(f"{problem}: {error}") from error
 
 
+def _lasting_problem(found: Json) -> str:
+    """The operator's message if the controller is of no use until the user acts; otherwise empty."""
+    return state_loss(found) or needed_upgrade(found)
+
+
 def _has_ended(found: Json) -> bool:
     return holds(found, "Complete") or holds(found, "Failed")
 
@@ -64,7 +69,7 @@ def _is_controller_restarting(found: Json) -> bool:
 
 
 def _wait_for_controller(cluster: Cluster, name: str) -> Json:
-    """Wait until the controller is available, or the federation is suspended or has lost its state.
+    """Wait until the controller is available, or the federation is suspended or has a lasting problem.
 
     Returns the Federation. Raises ClusterError if the controller does not start in time.
     """
@@ -72,14 +77,11 @@ def _wait_for_controller(cluster: Cluster, name: str) -> Json:
     while True:
         time.sleep(POLL_SECONDS)
         resource = federation(cluster, name)
-        if holds(resource, "ControllerAvailable") or holds(resource, "Suspended") or state_loss(resource):
+        if holds(resource, "ControllerAvailable") or holds(resource, "Suspended") or _lasting_problem(resource):
             return resource
         waited_seconds = time.monotonic() - began
         if is_expired(resource) and waited_seconds > OPERATOR_SECONDS:
-            raise ClusterError(
-                f"the operator has not started the controller of '{name}' again: it is not running, or is older than "
-                f"0.6.0. With an older one, run this first: {keep_controller_command(name, cluster.namespace)}"
-            )
+            raise ClusterError(f"the operator has not started the controller of '{name}' again; check that it runs")
         if waited_seconds > START_SECONDS:
             message = condition(resource, "ControllerAvailable").get("message")
             raise ClusterError(f"the controller of '{name}' has not started within {START_SECONDS:.0f} s: {message}")

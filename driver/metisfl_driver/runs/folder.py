@@ -41,6 +41,7 @@ from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
 from metisfl_driver.local.plan import CONTROLLER
 from metisfl_driver.local.results.outcome import folder_argument
 from metisfl_driver.local.results.record import RunRecord, SummaryError, read_record
+from metisfl_driver.local.results.upgrading import upgraded_document
 from metisfl_driver.runs import NoStatisticsError, RunAccessError
 from metisfl_driver.runs.files import ResultsFile
 from metisfl_driver.runs.folder_status import INTERRUPTED, FolderStatus
@@ -166,7 +167,7 @@ class FolderRun(StoredRun):
             return FolderStatus(state, record.ending, rounds, record.document)
 
         with suppress(OSError, ValueError):
-            document = FederationDocument.model_validate_json(self.folder.last_status.read_bytes())
+            document = upgraded_document(FederationDocument.model_validate_json(self.folder.last_status.read_bytes()))
             if document.incarnation == last_start:
                 # Learners may have spent more privacy after this document.
                 return FolderStatus(INTERRUPTED, "", rounds, document.model_copy(update={"privacy": None}))

@@ -101,7 +101,7 @@ class SubmittedFederation:
         state = formatting.state(resource)
         if state in ("Complete", "Failed") and not formatting.has_ended(resource):
             state = "Pending"  # the operator has not yet seen an edit, which may continue the run
-        result = {} if formatting.lacks_best_version(resource) else formatting.result_of(resource)
+        result = formatting.result_of(resource)
         return Status(state, status.get("currentRound", 0), metrics, summary, _metric_values(result))
 
     def wait(

@@ -7,13 +7,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import socket
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 from metisfl_operator.api_server.kube import KubeError
 from metisfl_operator.election.lease import RENEW_SECONDS, Lease
-from metisfl_operator.election.predecessors import predecessors
 from metisfl_operator.watching.object_cache import ObjectCache
 from metisfl_operator.watching.queue import ReconcileQueue
 
@@ -31,7 +29,6 @@ class Leadership:
         self._thread = ThreadPoolExecutor(1, "lease")
         self.refusal = ""
         """The API server's message if this replica may not use the Lease."""
-        self._may_have_predecessors = True
         queue.pause()
 
     async def run(self) -> None:
@@ -39,7 +36,7 @@ class Leadership:
         log.info("waiting for Lease %s as %s", self._lease.metadata["name"], self._lease.identity)
         is_leader = False
         while True:
-            await self._call(self._take_part)
+            await self._call(self._lease.acquire_or_renew)
             was_leader = is_leader
             is_leader = self._lease.is_held()
             if is_leader and not was_leader:
@@ -51,15 +48,6 @@ class Leadership:
                 log.warning("this replica is no longer the leader")
                 self._queue.pause()
             await asyncio.sleep(RENEW_SECONDS)
-
-    def _take_part(self) -> None:
-        """Take or renew the Lease, once no operator is left that would ignore it. Raises KubeError."""
-        if self._may_have_predecessors:
-            if pods := predecessors(self._lease.kube, self._lease.metadata["namespace"], socket.gethostname()):
-                log.info("waiting until the earlier operator is gone, which elects no leader: %s", ", ".join(pods))
-                return
-            self._may_have_predecessors = False
-        self._lease.acquire_or_renew()
 
     async def resign(self) -> None:
         """Release the Lease. Call this after `run` and all passes have ended."""

@@ -57,10 +57,8 @@ The operator has no state of its own. This is where it keeps what it needs, and 
   are written together with the spec that caused them.
 - The fields that the spec sets: the annotation `metisfl.dev/spec-fields` of the controller's ConfigMap. After a
   rollback, the Federation no longer has them.
-- Whether the federation is protected: the key `protection` in the stored partition plan. Operators up to 0.2.0 refuse a
-  plan with an unknown key.
 - The images and pod settings that the federation keeps through an upgrade: the annotation `metisfl.dev/pod-settings` of
-  the controller's ConfigMap (`upgrades.py`).
+  the controller's ConfigMap and, in case that is deleted, of its StatefulSet (`upgrades.py`).
 - The UID from before a restore: the annotation `metisfl.dev/original-uid` of the objects that were taken over.
   Certificates, volumes and sites know the federation by it.
 - The end of the learners' logs: the Secret `NAME--logs`. It is deleted with the Federation, and the role `view` cannot

@@ -38,11 +38,11 @@ def adopt(kube: Kube, situation: Situation, plan: PartitionPlan) -> Problem | No
             "which destroys its certificates and its learners' volumes",
         )
 
-    annotations = holder_annotations(owner, situation.federation, plan)
+    annotations = holder_annotations(owner, plan)
     if annotations.items() <= claim["metadata"].get("annotations", {}).items():
         return None
 
-    # Remove the label that an earlier release has set, because tools that prune would act on it.
+    # A claim that an earlier release has stored may have this label, on which tools that prune would act.
     labels = {names.LABEL_INSTANCE: None}
     meta = {"name": name, "namespace": owner.namespace, "annotations": annotations, "labels": labels}
     try:

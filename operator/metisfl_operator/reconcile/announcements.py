@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from metisfl.api.pods import PodsReport
-from metisfl.api.transport import ControllerApiError, StatusError
+from metisfl.api.transport import ControllerApiError
 from metisfl.spec import KIND
 from metisfl_operator import names
 from metisfl_operator.controller_api import ControllerApi
@@ -76,9 +76,7 @@ class Announcements:
         try:
             self.controllers.report_pods(observed.address, observed.token, report)
         except ControllerApiError as error:
-            is_earlier_release = isinstance(error, StatusError) and error.status == 404
-            if not is_earlier_release:
-                return str(error)
+            return str(error)
         self._reported[owner.uid] = current
         return ""
 

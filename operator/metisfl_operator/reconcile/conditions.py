@@ -22,7 +22,6 @@ from metisfl_operator.reconcile.problem import Judgement
 from metisfl_operator.reconcile.reasons import Reason, valid_reason
 from metisfl_operator.reconcile.route import route_accepted
 from metisfl_operator.reconcile.situation import Situation
-from metisfl_operator.settings import KNOWS_SOURCES
 
 _SHOWN_CAUSES = 5
 _SHOWN_WARNINGS = 20
@@ -146,7 +145,7 @@ def _queued_message(situation: Situation) -> str:
 
 def _learners_ready(situation: Situation) -> Judgement:
     """Decide the condition LearnersReady: whether all learners are connected and, if they are not, why."""
-    left_out = _left_out(situation)
+    left_out = without_partitions(situation.short_of_partitions)
     if not situation.stage.learners_run:
         scaled_down = f"Learners are scaled to zero {_WHY_SCALED_DOWN.get(situation.stage, 'after the end')}"
         if left_out:
@@ -169,14 +168,6 @@ def _learners_ready(situation: Situation) -> Judgement:
     if situation.absent:
         return _absent_sites(situation, count_message)
     return Judgement(True, Reason.ALL_CONNECTED, count_message)
-
-
-def _left_out(situation: Situation) -> str:
-    """Return a message about the learners that cannot take part, or an empty string if all can."""
-    message = without_partitions(situation.short_of_partitions)
-    if message and situation.upgrade and situation.upgrade.pods.template_version < KNOWS_SOURCES:
-        return f"{message}. To add one with its own data, first upgrade the pods: see the condition UpgradeAvailable"
-    return message
 
 
 def _absent_sites(situation: Situation, count: str) -> Judgement:
@@ -340,7 +331,7 @@ def _outcome(situation: Situation) -> list[Condition]:
     complete = Judgement(False, Reason.IN_PROGRESS, "The run has not ended")
     failed = Judgement(False, Reason.NOT_FAILED, "The run has not failed")
     if state is FederationState.COMPLETE:
-        if left_out := _left_out(situation):
+        if left_out := without_partitions(situation.short_of_partitions):
             message = f"{message}; {left_out}"
         complete = Judgement(True, reported_reason or Reason.COMPLETED, message)
     elif state is FederationState.FAILED:

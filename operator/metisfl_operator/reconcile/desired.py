@@ -15,19 +15,19 @@ from metisfl_operator.reconcile.lifecycle import Lifecycle
 from metisfl_operator.reconcile.observe import Observed
 from metisfl_operator.reconcile.problem import Problem
 from metisfl_operator.resources.claim import PLAN_ANNOTATION, claim_name, has_holder, volume_claim
-from metisfl_operator.resources.configmap import config_map, controller_config, digests_of, stored_sources
+from metisfl_operator.resources.configmap import config_map, controller_config, digest_of, stored_sources
 from metisfl_operator.resources.controller import controller_set
 from metisfl_operator.resources.disruption import disruption_budget
 from metisfl_operator.resources.edition import Rollout
 from metisfl_operator.resources.expose import exposure
-from metisfl_operator.resources.groups import for_earlier_controller, group_federations
+from metisfl_operator.resources.groups import group_federations
 from metisfl_operator.resources.learners import learner_claims, learner_set
-from metisfl_operator.resources.metadata import Manifest, Owner, stamped
+from metisfl_operator.resources.metadata import Manifest, Owner, decorated, stamped
 from metisfl_operator.resources.network import network_policies, policies_for_isolated_learners
 from metisfl_operator.resources.pod_settings import Upgrade
 from metisfl_operator.resources.rollback import fields_annotation, stored_plan
 from metisfl_operator.resources.service import controller_service
-from metisfl_operator.settings import KNOWS_SOURCES, Settings
+from metisfl_operator.settings import Settings
 
 
 @dataclass(frozen=True)
@@ -90,7 +90,7 @@ def desired(
     rollout = rollout or Rollout()
     edition = rollout.edition
     plan = sources.plan
-    annotations = _annotations(rollout, placement, upgrade) | fields_annotation(sources, settings)
+    annotations = _annotations(rollout, placement, upgrade) | fields_annotation(federation.spec)
     configuration = config_map(owner, controller_config(federation, owner), sources, annotations)
 
     # The controller, after the objects that it needs.
@@ -103,7 +103,10 @@ def desired(
     manifests += _controller_networking_and_budget(federation, owner, settings, stage)
     controller_settings = settings if stage.learners_run else settings_at_start(settings, owner, observed)
     replicas = 0 if rollout.blocks_pods else stage.controller_replicas
-    manifests.append(controller_set(owner, federation, controller_settings, replicas, edition))
+    controller = controller_set(owner, federation, controller_settings, replicas, edition)
+    if upgrade is not None:
+        controller = decorated(controller, {}, upgrade.annotations)
+    manifests.append(controller)
 
     # The learners. A group only grows, or gets other volumes, once the controller has read the new configuration.
     running = None
@@ -122,8 +125,6 @@ def desired(
                 learner_set(owner, federation, group, settings, 0 if rollout.blocks_pods else size, edition)
             )
     for group_federation in group_federations(owner, federation, sources, edition):
-        if settings.template_version < KNOWS_SOURCES:
-            group_federation = for_earlier_controller(group_federation)
         manifests.append(_with_suspension(group_federation, stage, in_queue=placement is not None))
 
     if upgrade is not None:
@@ -132,9 +133,6 @@ def desired(
         manifests = [placement.applied_to(manifest) for manifest in manifests]
     if observed is not None and settings.network is not None:
         policies = policies_for_isolated_learners(owner, manifests, observed.other_policies, settings.network)
-        if settings.network.allow_isolated_learners is None:
-            # Nobody has asked for them, but the learners of a federation that release 0.8.0 began may depend on them.
-            policies = [each for each in policies if observed.child("NetworkPolicy", each["metadata"]["name"])]
         manifests = [*policies, *manifests]
     conflicts = [class_conflict(manifest, observed) for manifest in manifests]
     return Desired(
@@ -163,8 +161,7 @@ def _controller_networking_and_budget(
     if settings.network is not None:
         manifests += network_policies(owner, federation, settings.network)
     if stage is not Lifecycle.EXPIRED:
-        before_ready = settings.template_version >= 2
-        manifests.append(controller_service(owner, tls=federation.spec.security.tls.enabled, before_ready=before_ready))
+        manifests.append(controller_service(owner, tls=federation.spec.security.tls.enabled))
         manifests += exposure(owner, federation)
     if federation.spec.controller.protect_from_eviction and stage is Lifecycle.RUNNING:
         manifests.append(disruption_budget(owner))
@@ -214,10 +211,10 @@ def _has_read(observed: Observed, configuration: Manifest) -> bool:
     """Return whether the running controller has read this configuration.
 
     New learners must wait for that, because the controller refuses learners that it does not know. The result is also
-    True if the controller has not started yet, or is of an older release that does not report what it has read.
+    True if the controller has not started yet.
     """
     document = observed.document
-    return document is None or document.configuration in ("", *digests_of(configuration))
+    return document is None or document.configuration == digest_of(configuration)
 
 
 def _running_replicas(observed: Observed, owner: Owner, sources: Sources) -> dict[str, int]:

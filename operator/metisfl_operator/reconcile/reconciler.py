@@ -44,13 +44,13 @@ from metisfl_operator.reconcile.pods_report import pods_report
 from metisfl_operator.reconcile.problem import Judgement, Problem
 from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.reconcile.reporting import write_status
-from metisfl_operator.reconcile.schedule import ACTIVE_SECONDS, STARTING_SECONDS, next_pass_seconds
+from metisfl_operator.reconcile.schedule import ACTIVE_SECONDS, QUIET_SECONDS, STARTING_SECONDS, next_pass_seconds
 from metisfl_operator.reconcile.settings_requests import answer_request
 from metisfl_operator.reconcile.situation import Situation
 from metisfl_operator.reconcile.stage import check_prerequisites, decide_stage
 from metisfl_operator.reconcile.start_deadline import check_start_deadline
 from metisfl_operator.reconcile.status import due, status_of
-from metisfl_operator.reconcile.upgrades import choose_pod_settings
+from metisfl_operator.reconcile.upgrades import choose_pod_settings, needed_upgrade
 from metisfl_operator.registry_credentials import read_credentials
 from metisfl_operator.resources.configmap import accepted_federation
 from metisfl_operator.resources.event import event
@@ -61,7 +61,7 @@ from metisfl_operator.resources.mounts import sources_in_pods
 from metisfl_operator.resources.pull_secret import pull_secrets
 from metisfl_operator.resources.rollback import unknown_fields
 from metisfl_operator.resources.settings_request import is_settings_request
-from metisfl_operator.settings import KNOWS_SOURCES, Settings
+from metisfl_operator.settings import Settings
 
 log = logging.getLogger(__name__)
 
@@ -152,6 +152,11 @@ class Reconciler:
             self._report_blocked(owner, manifest, Reason.NEWER_RELEASE_NEEDED, [words])
             return ACTIVE_SECONDS
         self._check_fixed_fields(situation)
+        situation = choose_pod_settings(self.kube, situation, self.settings)
+        if step := needed_upgrade(situation, self.settings):
+            self._report_blocked(owner, manifest, Reason.UPGRADE_NEEDED, [step])
+            # No event tells a group that its parent has been upgraded.
+            return ACTIVE_SECONDS if federation.spec.parent else QUIET_SECONDS
         if is_loss_accepted(situation):
             self._report(owner, previous, start_over(self.kube, situation))
             return 0.0
@@ -160,7 +165,6 @@ class Reconciler:
 
     def _run_steps(self, situation: Situation) -> Situation:
         """Decide which pods should run, and make the cluster match. Each step builds on those before it."""
-        situation = choose_pod_settings(self.kube, situation, self.settings)
         situation = detect_lost_state(self.kube, situation)
         situation = check_start_deadline(situation, controller_is_busy=self._is_controller_busy(situation))
         situation = choose_edition(self.kube, situation)
@@ -191,10 +195,7 @@ class Reconciler:
             problem = Problem(Reason.PLAN_UNREADABLE, f"PersistentVolumeClaim of {owner.name}", str(error))
             queued = while_blocked(self.kube, owner, situation.manifest, problem.reason, problem.message, situation.now)
             return replace(situation, refused=[*situation.refused, problem], queued=queued)
-        sources = sources_in_pods(situation.federation.spec, plan)
-        if situation.pod_settings(self.settings).template_version >= KNOWS_SOURCES:
-            sources = sources.extended()
-        return replace(situation, sources=sources)
+        return replace(situation, sources=sources_in_pods(situation.federation.spec, plan).extended())
 
     def _apply_desired(self, situation: Situation) -> Situation:
         """Build the objects of the federation's stage, and apply those that differ. Without a plan, apply nothing."""

@@ -7,7 +7,6 @@ from decimal import Decimal
 from typing import Any
 
 from metisfl.api import FederationDocument, MetricValue
-from metisfl.display.caveats import caveats_of
 from metisfl.display.formatting import metric_order
 from metisfl.display.rows import partial_coverage, rows_status
 from metisfl.spec import API_GROUP, API_VERSION, KIND
@@ -27,7 +26,6 @@ from metisfl.spec.status import (
     PrivacyStatus,
     ResultStatus,
 )
-from metisfl.spec.termination import MetricSource
 from metisfl_operator.reconcile.conditions import conditions, evaluators_message
 from metisfl_operator.reconcile.lifecycle import Lifecycle
 from metisfl_operator.reconcile.situation import Situation
@@ -46,7 +44,7 @@ def status_of(situation: Situation) -> FederationStatus:
     figures: dict[str, Any] = {
         "current_round": previous.current_round,
         "metrics": previous.metrics,
-        "result": _previous_result(situation),
+        "result": previous.result,
         "rows": previous.rows,
         "global_model": previous.global_model,
         "privacy": previous.privacy,
@@ -138,17 +136,10 @@ def _figures(document: FederationDocument, target: str | None) -> dict[str, Any]
 def _result(document: FederationDocument, target: str | None) -> ResultStatus | None:
     """Describe the run's result or, until there is one, the newest evaluated version."""
     result = document.result
-    best = document.best
     last = document.global_model
     if last is None:
         return None
-    caveats = [CaveatStatus(kind=each.kind, text=each.text[:MAX_TEXT_LENGTH]) for each in caveats_of(document)]
-    if result is None and best is not None and document.result_version != last.version:
-        # Of the best version, a controller up to 0.6.0 only reports the metric by which it was chosen.
-        field = "evaluator_metrics" if best.source == MetricSource.EVALUATORS else "metrics"
-        known = {field: [MetricStatus(name=best.metric, value=decimal_text(best.value))]}
-        return ResultStatus.model_validate({"version": best.version, "caveats": caveats or None, **known})
-
+    caveats = [CaveatStatus(kind=each.kind, text=each.text[:MAX_TEXT_LENGTH]) for each in document.caveats or ()]
     measured = document.of_result()
     evaluated = [metric.version for metric in measured.metrics or measured.evaluator_metrics]
     version = result.version if result else max(evaluated, default=last.version)
@@ -164,15 +155,6 @@ def _result(document: FederationDocument, target: str | None) -> ResultStatus | 
         named_models=document.named_models,
         caveats=caveats[:MAX_CAVEATS] or None,
     )
-
-
-def _previous_result(situation: Situation) -> ResultStatus | None:
-    """Return the result in the last status. One that an earlier operator wrote only tells it if no best is kept."""
-    previous = situation.previous
-    final = previous.global_model if previous.completion_time else None
-    if previous.result is None and final is not None and situation.federation.spec.best is None:
-        return ResultStatus(version=final.version, sha256=final.sha256, metrics=previous.metrics)
-    return previous.result
 
 
 def _learner_metrics(document: FederationDocument, target: str | None) -> list[MetricStatus]:

@@ -8,7 +8,6 @@ from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import API_GROUP, Federation
 from metisfl_operator import names
 from metisfl_operator.resources.metadata import Manifest, Owner, metadata
-from metisfl_operator.resources.rollback import guarded_plan
 from metisfl_operator.resources.volume import claim_spec, class_annotation
 
 HOLDER_ANNOTATION = f"{API_GROUP}/held-by"
@@ -19,9 +18,9 @@ def holder(owner: Owner) -> str:
     return f"{owner.name}/{owner.uid}"
 
 
-def holder_annotations(owner: Owner, federation: Federation, plan: PartitionPlan) -> dict[str, str]:
+def holder_annotations(owner: Owner, plan: PartitionPlan) -> dict[str, str]:
     """Annotations on a claim that a federation uses but does not own, so that it is not deleted with the federation."""
-    return {PLAN_ANNOTATION: guarded_plan(plan, federation.spec), HOLDER_ANNOTATION: holder(owner)}
+    return {PLAN_ANNOTATION: plan.text(), HOLDER_ANNOTATION: holder(owner)}
 
 
 def has_holder(claim: Manifest, owner: Owner) -> bool:
@@ -41,12 +40,12 @@ def volume_claim(owner: Owner, federation: Federation, plan: PartitionPlan) -> M
     name = names.controller_name(owner.name)
     meta = metadata(owner, name, names.labels(owner.name, names.CONTROLLER))
     storage = federation.spec.controller.storage
-    annotations = {PLAN_ANNOTATION: guarded_plan(plan, federation.spec)}
+    annotations = {PLAN_ANNOTATION: plan.text()}
     if storage.retain:
         del meta["ownerReferences"]
         # Without this, Argo CD would treat the claim as a leftover of its application, and delete it.
         del meta["labels"][names.LABEL_INSTANCE]
-        annotations = holder_annotations(owner, federation, plan)
+        annotations = holder_annotations(owner, plan)
     return {
         "apiVersion": "v1",
         "kind": "PersistentVolumeClaim",

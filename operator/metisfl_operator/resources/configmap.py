@@ -56,11 +56,10 @@ def stored_sources(found: Manifest | None) -> SourcesFile | None:
         return None
 
 
-def digests_of(configuration: Manifest) -> list[str]:
-    """The digests that a controller can report once it has read this ConfigMap. Up to 0.6.0, it reads no sources."""
+def digest_of(configuration: Manifest) -> str:
+    """The digest that a controller reports once it has read this ConfigMap."""
     data = configuration["data"]
-    texts = (data[names.CONFIG_FILE], data[names.PLAN_FILE])
-    return [configuration_digest(*texts, data[SOURCES_FILE]), configuration_digest(*texts)]
+    return configuration_digest(data[names.CONFIG_FILE], data[names.PLAN_FILE], data[SOURCES_FILE])
 
 
 def _text(document: object) -> str:

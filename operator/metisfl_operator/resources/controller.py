@@ -45,12 +45,12 @@ def controller_set(
     selector = names.selector_labels(owner.name, names.CONTROLLER)
     spec = federation.spec
     startup_settings = [spec.controller.memory_budget, spec.security.tls.model_dump(mode="json")]
-    if spec.controller.transfer_processes:  # Without the field, the digest stays that of earlier releases.
+    if spec.controller.transfer_processes:  # Always adding it would restart the pods of template 5.
         startup_settings.append(str(spec.controller.transfer_processes))
     annotations = {CONFIG_ANNOTATION: digest(startup_settings), **edition.annotations}
     container = _container(owner, federation, settings, edition)
-    volumes = _volumes(owner, federation, settings, edition)
-    if settings.template_version >= 5 and _SAFE_TO_EVICT not in spec.controller.pod_annotations:
+    volumes = _volumes(owner, federation, edition)
+    if _SAFE_TO_EVICT not in spec.controller.pod_annotations:
         annotations[_SAFE_TO_EVICT] = ",".join(volume["name"] for volume in volumes if "emptyDir" in volume)
     sidecars = [aggregator(owner, federation, spec.parent, settings, _TOKEN)] if spec.parent else []
     pod_spec = pod.pod_spec(container, volumes, _GRACE_SECONDS, settings.run_as_user, *sidecars)
@@ -69,7 +69,7 @@ def controller_set(
     }
 
 
-def _volumes(owner: Owner, federation: Federation, settings: Settings, edition: Edition) -> list[Manifest]:
+def _volumes(owner: Owner, federation: Federation, edition: Edition) -> list[Manifest]:
     spec = federation.spec
     volumes: list[Manifest] = [
         {"name": pod.STATE_VOLUME, "persistentVolumeClaim": {"claimName": claim_name(owner.name, federation)}},
@@ -79,13 +79,13 @@ def _volumes(owner: Owner, federation: Federation, settings: Settings, edition: 
     ]
     if spec.controller.source_ref:
         volumes.append({"name": pod.SOURCE_VOLUME, "configMap": {"name": spec.controller.source_ref.name}})
-    volumes += _learner_code(federation, settings, edition).volumes
+    volumes += _learner_code(federation, edition).volumes
     if spec.parent:
         volumes += parent_volumes(federation, spec.parent)
     return [*volumes, *spec.controller.volumes]
 
 
-def _mounts(federation: Federation, settings: Settings, edition: Edition) -> list[Manifest]:
+def _mounts(federation: Federation, edition: Edition) -> list[Manifest]:
     mounts = [
         pod.mount(pod.STATE_VOLUME, pod.STATE_DIRECTORY),
         pod.mount(pod.CONFIG_VOLUME, pod.CONFIG_DIRECTORY, read_only=True),
@@ -94,13 +94,12 @@ def _mounts(federation: Federation, settings: Settings, edition: Edition) -> lis
     ]
     if federation.spec.controller.source_ref:
         mounts.append(pod.mount(pod.SOURCE_VOLUME, pod.CONTROLLER_SOURCE_DIRECTORY, read_only=True))
-    mounts += _learner_code(federation, settings, edition).mounts
+    mounts += _learner_code(federation, edition).mounts
     return [*mounts, *federation.spec.controller.volume_mounts]
 
 
 def _container(owner: Owner, federation: Federation, settings: Settings, edition: Edition) -> Manifest:
     spec = federation.spec.controller
-    startup_period_seconds = 1 if settings.template_version >= 2 else 5
     return pod.container(
         names.CONTROLLER,
         spec.image or settings.controller_image,
@@ -113,10 +112,8 @@ def _container(owner: Owner, federation: Federation, settings: Settings, edition
             {"name": "http", "containerPort": names.HTTP_PORT, "protocol": "TCP"},
         ],
         resources=_resources(spec),
-        volumeMounts=_mounts(federation, settings, edition),
-        startupProbe=_probe(
-            "/healthz", period=startup_period_seconds, failures=_START_SECONDS // startup_period_seconds
-        ),
+        volumeMounts=_mounts(federation, edition),
+        startupProbe=_probe("/healthz", period=1, failures=_START_SECONDS),
         livenessProbe=_probe("/healthz", period=20, failures=6),
         readinessProbe=_probe("/readyz", period=5, failures=3),
     )
@@ -143,7 +140,7 @@ def _environment(owner: Owner, federation: Federation, settings: Settings, editi
             ControllerVariable.ADOPT_STATE: "true" if spec.storage.existing_claim else None,
             ControllerVariable.CONTINUE_BEFORE: edition.annotations.get(CONTINUE_ANNOTATION),
             ControllerVariable.SOURCE_SHA256: edition.source.sha256 if edition.source else None,
-            ControllerVariable.CODE_FOLDERS: _learner_code(federation, settings, edition).import_path,
+            ControllerVariable.CODE_FOLDERS: _learner_code(federation, edition).import_path,
             ControllerVariable.GRPC_ADDRESS: f"0.0.0.0:{names.GRPC_PORT}",
             ControllerVariable.HTTP_ADDRESS: f"0.0.0.0:{names.HTTP_PORT}",
             ControllerVariable.ENDPOINT_FILE: ENDPOINT_FILE if federation.spec.parent else None,
@@ -161,15 +158,13 @@ def _environment(owner: Owner, federation: Federation, settings: Settings, editi
     )
 
 
-def _learner_code(federation: Federation, settings: Settings, edition: Edition) -> CodeMounts:
+def _learner_code(federation: Federation, edition: Edition) -> CodeMounts:
     """Return the volume and mount that give the controller a copy of the learners' code, if it needs one.
 
     The controller keeps this code with the models, and compares that of external sites with it. It never runs it.
     """
     has_sites = any(group.external for group in federation.spec.learner_groups)
-    compares_code = has_sites and settings.template_version >= 2
-    keeps_code = federation.spec.parent is None and settings.template_version >= 3
-    if edition.source is None or not (compares_code or keeps_code):
+    if edition.source is None or (federation.spec.parent is not None and not has_sites):
         return CodeMounts()
     return CodeMounts(
         volumes=[{"name": pod.LEARNER_CODE_VOLUME, "configMap": {"name": edition.source.name, "optional": True}}],

@@ -7,7 +7,6 @@ from metisfl.federation.sources import Sources
 from metisfl.spec import API_GROUP, Federation
 from metisfl.spec.aggregators import ParentSpec
 from metisfl.variables import LearnerVariable
-from metisfl.wire.sources import ROOT
 from metisfl_operator import names
 from metisfl_operator.resources import pod
 from metisfl_operator.resources.edition import FIRST_EDITION, Edition
@@ -48,15 +47,6 @@ def group_federations(
     ]
 
 
-def for_earlier_controller(group_federation: Manifest) -> Manifest:
-    """Return a group's Federation without ranges of partitions and folders, for controllers up to 0.6.0."""
-    parent = dict(group_federation["spec"]["parent"])
-    sources = parent.pop("sourcePartitions", {}).items()
-    if known := {name: given for name, given in sources if "size" not in given and not name.startswith(ROOT)}:
-        parent["sourcePartitions"] = known
-    return {**group_federation, "spec": {**group_federation["spec"], "parent": parent}}
-
-
 def _spec(below: Federation, parent: Federation, edition: Edition) -> Manifest:
     """Return the spec of the group's Federation `below`, with the code and continuation of its parent's edition."""
     spec = below.spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude_defaults=True)
@@ -93,7 +83,7 @@ def aggregator(owner: Owner, federation: Federation, parent: ParentSpec, setting
                 LearnerVariable.PARK_AFTER_STOP: "true",
                 LearnerVariable.SHARE_ERRORS: "true",
                 LearnerVariable.LOG_FORMAT: settings.log_format,
-                **connection_limits(federation.spec.learner_groups[0], settings),
+                **connection_limits(federation.spec.learner_groups[0]),
             }
         ),
         resources=pod.resources(federation.spec.controller.aggregator_resources),

@@ -17,7 +17,7 @@ from metisfl_operator.resources.edition import FIRST_EDITION, Edition
 from metisfl_operator.resources.metadata import Manifest, Owner, metadata
 from metisfl_operator.resources.source import CodeMounts, SourceConfigMap, code_in_workspace, mounted_code, project_code
 from metisfl_operator.resources.volume import claim_of, claim_spec, class_annotation
-from metisfl_operator.settings import KNOWS_SOURCES, Settings
+from metisfl_operator.settings import Settings
 
 _TERMINATION_LOG = "/dev/termination-log"
 _MODEL_KEY_FILE = f"{pod.MODEL_KEY_DIRECTORY}/{MODEL_KEY_ENTRY}"
@@ -115,13 +115,7 @@ def _code(
         return CodeMounts() if reference is None else mounted_code(reference.name)
     if ARCHIVE in source.keys:
         return project_code(source, group, group.image or settings.learner_image, settings.image_pull_policy)
-    return code_in_workspace(source, group) if settings.template_version >= 2 else mounted_code(source.name)
-
-
-def _resources(group: LearnerGroup, settings: Settings) -> Manifest:
-    if group.resources is None and settings.template_version >= 2:
-        return pod.LEARNER_RESOURCES
-    return pod.resources(group.resources)
+    return code_in_workspace(source, group)
 
 
 def _container(
@@ -146,7 +140,7 @@ def _container(
         **({"workingDir": code.working_directory} if code.working_directory else {}),
         env=pod.merged_env(_environment(owner, federation, group, settings, code), group),
         **pod.env_from(group),
-        resources=_resources(group, settings),
+        resources=pod.LEARNER_RESOURCES if group.resources is None else pod.resources(group.resources),
         volumeMounts=[*mounts, *code.mounts],
         terminationMessagePath=_TERMINATION_LOG,
     )
@@ -157,7 +151,8 @@ def _environment(
 ) -> list[Manifest]:
     learner = federation.spec.learner
     fixed_seeds = federation.spec.aggregation.deterministic or federation.spec.training.seed is not None
-    variables = [
+    key = {"name": names.token_secret(owner.name), "key": names.FINGERPRINT_KEY, "optional": True}
+    return [
         *pod.env(
             {
                 LearnerVariable.CONTROLLER: names.endpoint(owner.name, owner.namespace),
@@ -172,7 +167,7 @@ def _environment(
                 LearnerVariable.FIXED_SEEDS: "true" if fixed_seeds else None,
                 LearnerVariable.TERMINATION_LOG: _TERMINATION_LOG,
                 LearnerVariable.LOG_FORMAT: settings.log_format,
-                **connection_limits(group, settings),
+                **connection_limits(group),
                 "PYTHONPATH": code.import_path,
                 # Frameworks need both, and the pod's user is not defined in the image.
                 "HOME": pod.SCRATCH_DIRECTORY,
@@ -181,20 +176,16 @@ def _environment(
         ),
         {"name": str(LearnerVariable.POD_NAME), "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}},
         {"name": str(LearnerVariable.INSTANCE), "valueFrom": {"fieldRef": {"fieldPath": "metadata.uid"}}},
+        {"name": str(LearnerVariable.FINGERPRINT_KEY), "valueFrom": {"secretKeyRef": key}},
     ]
-    if settings.template_version >= KNOWS_SOURCES:
-        # The key is optional, because an operator of an earlier release removes it after a rollback.
-        key = {"name": names.token_secret(owner.name), "key": names.FINGERPRINT_KEY, "optional": True}
-        variables.append({"name": str(LearnerVariable.FINGERPRINT_KEY), "valueFrom": {"secretKeyRef": key}})
-    return variables
 
 
-def connection_limits(group: LearnerGroup, settings: Settings) -> dict[str, str]:
-    """Return the default limits for connecting as variables, if the group's image may be of an earlier release.
+def connection_limits(group: LearnerGroup) -> dict[str, str]:
+    """Return the default limits for connecting as variables, if the group has its own image.
 
-    Such a learner would otherwise give up its data and its training after five minutes without a controller.
+    They are part of template 5, so removing them would restart pods.
     """
-    if settings.template_version < 4 or not group.image:
+    if not group.image:
         return {}
     return {
         LearnerVariable.CONNECT_DEADLINE_SECONDS: f"{HANG_SECONDS:g}",

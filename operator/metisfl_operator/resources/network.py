@@ -78,7 +78,7 @@ def policies_for_isolated_learners(
     They only select the groups among `manifests` that are already limited, because the others would lose all further
     access. If the namespace has its own rule for DNS, it is not widened.
     """
-    if settings.learner_egress is not None or settings.allow_isolated_learners is False:
+    if settings.learner_egress is not None or not settings.allow_isolated_learners:
         return []
     isolated, without_dns = [], []
     for pod in (manifest["spec"]["template"] for manifest in manifests if manifest["kind"] == "StatefulSet"):

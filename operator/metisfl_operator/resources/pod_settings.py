@@ -39,6 +39,7 @@ class PodSettings(BaseModel):
     log_format: str
     run_as_user: int | None
     template_version: int = 1
+    """Settings that release 0.5.0 has stored lack it."""
     pull_secret: bool = False
     labels: dict[str, str] = {}
     annotations: dict[str, str] = {}
@@ -88,6 +89,6 @@ class Upgrade:
 
     @property
     def annotations(self) -> dict[str, str]:
-        """The annotations that store these settings on the controller's ConfigMap."""
+        """The annotations that store these settings on the controller's ConfigMap and StatefulSet."""
         request = {REQUEST_ANNOTATION: self.request} if self.request else {}
         return {SETTINGS_ANNOTATION: self.pods.model_dump_json(), **request}

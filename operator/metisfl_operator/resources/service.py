@@ -13,11 +13,11 @@ def grpc_port(*, tls: bool, **fields: int) -> Manifest:
     return port | fields
 
 
-def controller_service(owner: Owner, *, tls: bool, before_ready: bool = True) -> Manifest:
+def controller_service(owner: Owner, *, tls: bool) -> Manifest:
     """Return the controller's Service for the cluster.
 
-    With `before_ready`, it leads to the pod as soon as that has an address. There is no other pod to choose, and
-    learners then wait neither for a probe nor for the nodes to learn of its result.
+    It leads to the pod as soon as that has an address. There is no other pod to choose, and learners then wait
+    neither for a probe nor for the nodes to learn of its result.
     """
     return {
         "apiVersion": "v1",
@@ -26,7 +26,7 @@ def controller_service(owner: Owner, *, tls: bool, before_ready: bool = True) ->
         "spec": {
             "type": "ClusterIP",
             "selector": names.selector_labels(owner.name, names.CONTROLLER),
-            **({"publishNotReadyAddresses": True} if before_ready else {}),
+            "publishNotReadyAddresses": True,
             "ports": [
                 grpc_port(tls=tls),
                 {"name": "http", "port": names.HTTP_PORT, "targetPort": "http", "protocol": "TCP"},

@@ -1,9 +1,9 @@
 """The request with which a command asks the operator how to start a pod in a namespace. Pure.
 
 A team member cannot read the operator's Deployment, and a new namespace has no copy of its pull secrets. So the command
-creates a Federation with a special `managedBy`, which never gets pods, and which earlier operators ignore. The operator
-adds its `PodSettings` as an annotation, and copies the pull secrets for it. Because the request is a Federation, only
-those get the credentials who could also get them by training.
+creates a Federation with a special `managedBy`, which never gets pods. The operator adds its `PodSettings` as an
+annotation, and copies the pull secrets for it. Because the request is a Federation, only those get the credentials who
+could also get them by training.
 """
 
 from __future__ import annotations

@@ -62,7 +62,6 @@ def replica(
         settings["METISFL_LEASE"] = f"{namespace}/{settings['METISFL_LEASE']}"
     arguments = [each for each in container["args"] if not each.startswith("--liveness")]
     with log.open("wb") as output:
-        # The charts of earlier releases run `kopf`, which is a module too.
         module = [word for word in container["command"] if word not in ("python", "-m")]
         command = [sys.executable, "-m", *module, *arguments]
         process = subprocess.Popen(command, env={**environment, **settings}, stdout=output, stderr=output)

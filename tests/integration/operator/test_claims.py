@@ -64,6 +64,7 @@ def test_a_refused_claim_holds_up_new_learners_and_leaves_those_that_run(world: 
     eventually(lambda: not claimable(world), "the quota is in force")
     running = {pod: world.space.get("pods", pod)["metadata"]["uid"] for pod in PODS}
     world.edit(learnerGroups=[GROUPS[0], {**GROUPS[1], "replicas": 3}])
+    world.reconcile()  # The group grows once the controller has read the edit.
     again(world)
     status, reason, message = world.condition("Progressing")
     assert reason == "ApplyRejected", (status, message)

@@ -185,8 +185,7 @@ def test_on_request_learners_reach_their_controller_and_dns_under_a_policy_that_
     deny = {"podSelector": {}, "policyTypes": ["Ingress", "Egress"]}
     space.create("networkpolicies", {"metadata": {"name": "rule"}, "spec": deny})
     assert reached_by("a") == set()
-    # Without the setting, a federation keeps the policies that it has.
-    for allowed, expected in ((True, everything - {"web"}), (None, everything - {"web"}), (False, set())):
+    for allowed, expected in ((True, everything - {"web"}), (False, set())):
         allow(allowed)
         assert reached_by("a") == reached_by("b") == expected
     allow(True)

@@ -1,14 +1,10 @@
 """Only one replica of the operator writes, and another one takes over when it stops."""
 
-import asyncio
-import socket
 from dataclasses import replace
-from unittest.mock import Mock
 
 import pytest
 
 from metisfl_operator.api_server.kube import KubeClient, KubeError
-from metisfl_operator.election.leadership import Leadership
 from metisfl_operator.election.lease import DURATION_SECONDS, HELD_SECONDS, Lease
 from tests.integration.operator.installation import CHART, own_values, replica
 from tests.integration.operator.world import FEDERATION
@@ -58,34 +54,6 @@ def test_the_leader_continues_after_an_outage_and_after_a_restart(world, leases)
     world.later(120)
     assert elect(a, b) == ["a"]
     assert elect(b, replace(a)) == ["a"]
-
-
-def test_an_operator_waits_for_a_predecessor_that_elects_no_leader(world, monkeypatch):
-    monkeypatch.setattr(socket, "gethostname", lambda: "new")
-
-    def start(name, instance, *variables):
-        labels = {"app.kubernetes.io/name": "metisfl-operator", "app.kubernetes.io/instance": instance}
-        container = {"name": "operator", "image": "any", "env": [{"name": each, "value": "x"} for each in variables]}
-        # Kubernetes 1.20 would require a Secret with the token, and this control plane creates none.
-        spec = {"containers": [container], "automountServiceAccountToken": False}
-        world.space.create("pods", {"metadata": {"name": name, "labels": labels}, "spec": spec})
-
-    async def leads():
-        meta = {"namespace": world.space.name, "name": "metisfl"}
-        lease = Lease(world.reconciler.kube, meta, "new")
-        leadership = Leadership(lease, Mock(), Mock())
-        await leadership._call(leadership._take_part)
-        is_held = lease.is_held()
-        await leadership.resign()
-        return is_held
-
-    start("new", "metisfl", "METISFL_LEASE")
-    start("release-0-8", "metisfl", "METISFL_LEASE")
-    start("release-0-4", "metisfl")
-    start("of-another-installation", "other")
-    assert not asyncio.run(leads())
-    world.space.delete("pods", "release-0-4")
-    assert asyncio.run(leads())
 
 
 @pytest.mark.slow

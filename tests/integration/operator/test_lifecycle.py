@@ -8,18 +8,10 @@ from typing import Any
 import pytest
 
 from metisfl.api import FederationState
-from metisfl.api.configuration import configuration_digest
 from metisfl_operator.api_server.kube import KubeError
 from metisfl_operator.reconcile.reconciler import InvalidFederationError
 from tests.integration.operator.world import PODS, World
 from tests.support.waiting import eventually
-
-
-def configuration(world: World) -> str:
-    """The digest of what the operator wrote for the controller."""
-    data = world.space.get("configmaps", "demo-controller")["data"]
-    return configuration_digest(data["federation.json"], data["partition-plan.json"], data["data-sources.json"])
-
 
 # ---- edits
 
@@ -66,8 +58,9 @@ def on_claim(name: str) -> dict[str, Any]:
 def test_a_site_with_its_own_volume_is_added_and_another_is_named_until_the_end(world: World) -> None:
     world.start()
     world.edit(learnerGroups=[{"name": "a", "replicas": 2}, {"name": "b"}, on_claim("east"), {"name": "west"}])
-    world.later()
-    world.reconcile()
+    for _ in range(2):
+        world.later()
+        world.reconcile()
     assert world.replicas() == {"demo-a": 2, "demo-b": 1, "demo-east": 1, "demo-west": 0, "demo-controller": 1}
     assert world.condition("LearnersReady")[1] == "NoPartitionLeft"
     world.controller.says(FederationState.WAITING_FOR_LEARNERS, connected=())
@@ -86,13 +79,13 @@ def test_a_site_with_its_own_volume_is_added_and_another_is_named_until_the_end(
 
 def test_learners_get_other_volumes_once_the_controller_knows_of_them(world: World) -> None:
     world.start()
-    world.controller.says(FederationState.TRAINING, configuration=configuration(world))
+    world.controller.says(FederationState.TRAINING, configuration=world.configuration())
     world.edit(learnerGroups=[{"name": "a", "replicas": 2}, on_claim("b")])
     for _ in range(2):
         world.later()
         world.reconcile()
         assert world.replicas() == {"demo-a": 2, "demo-b": 0, "demo-controller": 1}
-    world.controller.says(FederationState.TRAINING, configuration=configuration(world))
+    world.controller.says(FederationState.TRAINING, configuration=world.configuration())
     world.later()
     world.reconcile()
     assert world.replicas()["demo-b"] == 1
@@ -100,13 +93,13 @@ def test_learners_get_other_volumes_once_the_controller_knows_of_them(world: Wor
 
 def test_learners_are_added_once_the_controller_knows_of_them(world: World) -> None:
     world.start(learner={"entrypoint": "pkg.mod:Class", "partitions": 9})
-    world.controller.says(FederationState.TRAINING, configuration=configuration(world))
+    world.controller.says(FederationState.TRAINING, configuration=world.configuration())
     world.edit(learnerGroups=[{"name": "b", "replicas": 3}, {"name": "c"}])
     world.later()
     world.reconcile()
     assert world.replicas() == {"demo-b": 1, "demo-c": 0, "demo-controller": 1}
     assert world.status()["learners"]["desired"] == 4
-    world.controller.says(FederationState.TRAINING, configuration=configuration(world))
+    world.controller.says(FederationState.TRAINING, configuration=world.configuration())
     world.later()
     world.reconcile()
     assert world.replicas() == {"demo-b": 3, "demo-c": 1, "demo-controller": 1}

@@ -6,7 +6,6 @@ import pytest
 
 from metisfl.api import FederationState
 from metisfl.api.pods import PodsReport
-from metisfl.api.transport import StatusError
 from metisfl_operator.api_server.kube import KubeError
 from metisfl_operator.watching.object_cache import ObjectCache
 from tests.integration.operator.world import LEARNERS
@@ -162,19 +161,6 @@ def test_an_aggregator_is_as_absent_as_its_group(world, reason, failing, held_up
     world.space.patch("federations", "demo-b-0", {"status": {"conditions": [stopped]}}, "status")
     after(world, 10)
     assert world.controller.report == PodsReport(failing=failing, held_up=held_up, reasons={"b-0": reason})
-
-
-def test_a_controller_of_an_earlier_release_gets_the_report_only_once(world, caplog):
-    calls = []
-
-    def unknown_path(*arguments):
-        calls.append(arguments)
-        raise StatusError(404, "Not Found")
-
-    world.controller.report_pods = unknown_path
-    world.start()
-    assert (after(world, 10)[1], len(calls)) == ("Training", 1)
-    assert "not reported" not in caplog.text
 
 
 def test_the_autoscaler_may_evict_the_controller(world):

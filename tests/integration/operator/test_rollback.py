@@ -10,15 +10,21 @@ import pytest
 import yaml
 
 from metisfl_driver.cluster.crd import crd
+from metisfl_driver.cluster.formatting import holds, state
 from metisfl_operator.reconcile.reconciler import InvalidFederationError
 from metisfl_operator.resources.rollback import FIELDS_ANNOTATION
 from tests.integration.operator.control_plane import CRDS, Server
 from tests.integration.operator.orphans import orphan
 from tests.integration.operator.world import FEDERATION, World
 from tests.integration.released.conftest import release_of  # noqa: F401 - a fixture
-from tests.integration.released.release import Release
-from tests.integration.released.rotating import each_of
+from tests.integration.released.release import LAST, Release
 from tests.support.waiting import eventually
+
+
+def on_claim(name: str) -> dict[str, Any]:
+    volume = {"name": "data", "persistentVolumeClaim": {"claimName": name}}
+    return {"name": name, "volumes": [volume], "volumeMounts": [{"name": "data", "mountPath": "/data"}]}
+
 
 NOISE = {
     "privacy": {"differentialPrivacy": {"epsilon": "3"}},
@@ -33,6 +39,7 @@ SPECS: dict[str, dict[str, Any]] = {
     "continued": {**NOISE, "controller": {"storage": {"existingClaim": "kept"}}},
     "masks": {"privacy": {"secureAggregation": {}}},
     "table": {"table": {"columns": [{"name": "age"}, {"name": "outcome"}], "target": "outcome", "person": "patient"}},
+    "own": {"learnerGroups": [on_claim("a"), on_claim("b")]},
     "swarm": {"topology": {"type": "Swarm"}},
     "regions": {"learnerGroups": [{"name": "a", "aggregator": {"learners": 2}}]},
 }
@@ -40,7 +47,7 @@ RECONCILE = """
 import sys
 import metisfl_operator
 from kubernetes import config
-from metisfl_operator.kube import KubeClient
+from metisfl_operator.api_server.kube import KubeClient
 from metisfl_operator.reconcile.reconciler import Reconciler
 from metisfl_operator.settings import Settings
 
@@ -53,12 +60,14 @@ for name in names:
 """This program runs with a release's code, so it imports the modules of that release."""
 
 
+def definition_of(release: Release, server: Server) -> dict[str, Any]:
+    name = "federations.yaml" if server.accepts_rules else "federations-without-rules.yaml"
+    return dict(yaml.safe_load((release.folder / "charts/metisfl/files" / name).read_text()))
+
+
 @contextmanager
-def definition_of(release: Release, server: Server) -> Iterator[None]:
-    # The name of the file without rules differs between releases.
-    pattern = "federations.yaml" if server.accepts_rules else "federations-*.yaml"
-    (file,) = (release.folder / "charts/metisfl/files").glob(pattern)
-    _replace(server, yaml.safe_load(file.read_text()), "old")
+def installed(definition: dict[str, Any], server: Server) -> Iterator[None]:
+    _replace(server, definition, "old")
     try:
         yield
     finally:
@@ -82,17 +91,11 @@ def what_runs(world: World) -> dict[tuple[str, str], Any]:
         (kind, name): world.space.get(kind, name)[part]
         for kind, part in (("statefulsets", "spec"), ("configmaps", "data"))
         for name in world.space.names(kind)
-        if not name.startswith("plain-")
     }
 
 
-@pytest.mark.parametrize("version", each_of(["0.1.0", "0.2.0.dev", "0.2.0"]))
-def test_a_released_operator_leaves_protected_federations_alone(
-    world: World,
-    version: str,
-    release_of,  # noqa: F811
-) -> None:
-    release, space = release_of(version), world.space
+def test_a_rollback_to_the_last_release_changes_nothing_that_runs(world: World, release_of) -> None:  # noqa: F811
+    release, space = release_of(LAST), world.space
     size = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
     space.create("persistentvolumeclaims", {"metadata": {"name": "kept"}, "spec": size})
     space.create("secrets", {"metadata": {"name": "swarm-model-key"}, "stringData": {"key": "key"}})
@@ -100,88 +103,31 @@ def test_a_released_operator_leaves_protected_federations_alone(
         base = {key: FEDERATION["spec"][key] for key in ("learner", "learnerGroups")}
         space.create("federations", {**FEDERATION, "metadata": {"name": name}, "spec": {**base, **spec}})
         world.reconciler.reconcile(space.name, name)
+        space.patch("federations", name, {"status": {"startTime": "2024-05-01T10:00:00Z"}}, "status")
     (group,) = set(space.names("federations")) - set(SPECS)
     world.reconciler.reconcile(space.name, group)
     before = what_runs(world)
-    assert before["statefulsets", "suspended-controller"]["replicas"] == 0
 
-    with definition_of(release, space.server):
-        space.patch("federations", "suspended", {"spec": {"suspend": False}})
+    with installed(definition_of(release, space.server), space.server):
         release.run(RECONCILE, str(release.folder), str(space.server.kubeconfig), space.name, *SPECS, group)
-        for name in [*SPECS, group]:
-            conditions = space.get("federations", name)["status"]["conditions"]
-            reason = next(each["reason"] for each in conditions if each["type"] == "Progressing")
-            assert reason == ("WaitingForController" if name == "plain" else "PlanUnreadable"), name
-        pruned = "differentialPrivacy" not in space.get("federations", "noise")["spec"].get("privacy", {})
-    assert pruned == (version != "0.2.0")
     assert what_runs(world) == before
-    assert "controller:old" in str(space.get("statefulsets", "plain-controller")["spec"])
+    assert all(holds(space.get("federations", name), "UpgradeAvailable") for name in SPECS), "it has made its passes"
 
-
-@pytest.mark.parametrize("version", ["0.3.0", "0.5.0"])
-def test_a_released_operator_keeps_the_protection_of_federations_that_it_knows(
-    world: World,
-    version: str,
-    release_of,  # noqa: F811
-) -> None:
-    world.federate(**NOISE)
-    world.reconcile()
-    space, replicas = world.space, world.replicas()
-
-    def privacy() -> Any:
-        return yaml.safe_load(space.get("configmaps", "demo-controller")["data"]["federation.json"])["spec"]["privacy"]
-
-    before = privacy()["differentialPrivacy"]
-    release = release_of(version)
-    with definition_of(release, space.server):
-        release.run(RECONCILE, str(release.folder), str(space.server.kubeconfig), space.name, "demo")
-    assert "controller:old" in str(space.get("statefulsets", "demo-controller")["spec"])
-    assert world.replicas() == replicas
-    assert {"epsilon": "3"}.items() <= privacy()["differentialPrivacy"].items() <= before.items()
-
-
-def test_a_released_operator_stops_sites_that_would_divide_their_own_files(world: World, release_of) -> None:  # noqa: F811
-    def on_claim(name: str) -> dict[str, Any]:
-        volume = {"name": "data", "persistentVolumeClaim": {"claimName": name}}
-        return {"name": name, "volumes": [volume], "volumeMounts": [{"name": "data", "mountPath": "/data"}]}
-
-    world.federate(learnerGroups=[on_claim("a"), on_claim("b")])
-    world.reconcile()
-    space, replicas = world.space, world.replicas()
-    release = release_of("0.6.0")
-    program = RECONCILE.replace("metisfl_operator.kube", "metisfl_operator.api_server.kube")
-    release.run(program, str(release.folder), str(space.server.kubeconfig), space.name, "demo")
-    assert world.condition("Progressing")[1] == "NewerReleaseNeeded"
-    assert set(world.replicas().values()) == {0}
-    world.later()
-    world.reconcile()
-    assert world.replicas() == replicas
-
-
-def test_a_released_operator_does_not_take_unit_person_for_unit_example(
-    world: World,
-    release_of,  # noqa: F811
-) -> None:
-    world.federate(**NOISE | {"privacy": {"differentialPrivacy": {"epsilon": "3", "unit": "Person"}}})
-    world.reconcile()
-    space, before = world.space, what_runs(world)
-    (name,) = space.names("federations")
-    refused = RECONCILE.replace("for name in names:", "import pytest\nwith pytest.raises(Exception, match='unit'):")
-    release = release_of("0.2.0")
-    with definition_of(release, space.server):
-        script = refused.replace("namespace, name)", "namespace, *names)")
-        release.run(script, str(release.folder), str(space.server.kubeconfig), space.name, name)
+    # What that release has stored on claims and ConfigMaps is read again.
+    for name in [*SPECS, group]:
+        world.reconciler.reconcile(space.name, name)
+        assert state(space.get("federations", name)) in ("WaitingForController", "Suspended"), name
     assert what_runs(world) == before
 
 
-def test_after_a_rollback_and_an_upgrade_the_protection_can_be_put_back(
-    world: World,
-    release_of,  # noqa: F811
-) -> None:
+def test_after_a_rollback_and_an_upgrade_the_protection_can_be_put_back(world: World) -> None:
     world.federate(**NOISE, suspend=True)
     world.reconcile()
     identity = world.controller.uid
-    with definition_of(release_of("0.2.0.dev"), world.space.server):
+    without_privacy = crd(rules=False)
+    schema = without_privacy["spec"]["versions"][0]["schema"]["openAPIV3Schema"]
+    del schema["properties"]["spec"]["properties"]["privacy"]
+    with installed(without_privacy, world.space.server):
         world.edit(suspend=False)
     with pytest.raises(InvalidFederationError, match="privacy"):
         world.reconcile()

@@ -1,5 +1,6 @@
 """A federation that has started keeps its pods through an upgrade of the operator, until its owner asks."""
 
+import json
 import re
 import shutil
 from dataclasses import replace
@@ -7,12 +8,13 @@ from dataclasses import replace
 import pytest
 from helm_python.errors import HelmError
 
-from metisfl_driver.cluster.formatting import details, holds
+from metisfl.api import FederationState
+from metisfl_driver.cluster.formatting import details, holds, needed_upgrade
+from metisfl_operator.resources.pod_settings import SETTINGS_ANNOTATION
 from tests.integration.operator.installation import CHART, own_values, replica
 from tests.integration.operator.world import FEDERATION, PODS
 from tests.integration.released.conftest import release_of  # noqa: F401 - a fixture
-from tests.integration.released.release import since
-from tests.integration.released.rotating import each_of
+from tests.integration.released.release import LAST
 from tests.support.waiting import eventually
 
 OLD = {"example.test/controller:1", "example.test/learner:1"}
@@ -64,18 +66,62 @@ def test_pods_stay_until_the_owner_asks(world, tmp_path):
     assert images(space) == NEW, "a request counts once"
 
 
-def test_a_site_is_only_added_beyond_the_plan_once_the_pods_accept_it(world):
-    upgrade(world, 1, template_version=2)
+def record_settings(space, name, **changes):
+    """Change the settings that the operator has stored, or remove them if there are no changes."""
+    stored = space.get("configmaps", name)["metadata"]["annotations"][SETTINGS_ANNOTATION]
+    text = json.dumps(json.loads(stored) | changes) if changes else None
+    space.patch("configmaps", name, {"metadata": {"annotations": {SETTINGS_ANNOTATION: text}}})
+
+
+@pytest.mark.parametrize("sign", ["template", "no record", "controller"])
+def test_older_pods_are_left_untouched_until_the_owner_asks(world, sign):
     world.start()
-    upgrade(world, template_version=3)
-    world.edit(learnerGroups=[*FEDERATION["spec"]["learnerGroups"], {"name": "east", "parameters": {"data": "e.csv"}}])
-    world.later()
+    space = world.space
+    if sign == "template":
+        record_settings(space, "demo-controller", template_version=4)
+    elif sign == "no record":
+        record_settings(space, "demo-controller")
+    world.controller.says(FederationState.TRAINING, current_round=1, caveats=None if sign == "controller" else [])
+    before = contents(space, "statefulsets", "spec"), contents(space, "configmaps", "data")
+    world.edit(termination={"maxRounds": 9})
+    upgrade(world)
+    assert (contents(space, "statefulsets", "spec"), contents(space, "configmaps", "data")) == before
+    status, reason, message = world.condition("Progressing")
+    assert (status, reason) == ("False", "UpgradeNeeded")
+    assert f"kubectl annotate mfed demo -n {space.name} --overwrite metisfl.dev/upgrade-requested-at=" in message
+
+    ask(space)
     world.reconcile()
-    assert world.replicas()["demo-east"] == 0
-    assert "first upgrade the pods" in world.condition("LearnersReady")[2]
+    assert images(space) == NEW
+    assert world.condition("Progressing")[1] != "UpgradeNeeded"
+
+
+def test_an_older_controller_that_the_spec_names_is_replaced_by_an_edit(world):
+    world.start(controller={"image": "own:1"})
+    world.controller.says(FederationState.TRAINING, caveats=None)
     ask(world.space)
+    upgrade(world)
+    assert world.condition("Progressing")[1] == "UpgradeNeeded"
+    world.edit(controller={"image": "own:2"})
     world.reconcile()
-    assert world.replicas()["demo-east"] == 1
+    assert images(world.space) == {"own:2", "example.test/learner:2"}
+
+
+def test_an_older_group_is_upgraded_with_its_parent(world):
+    space = world.space
+    world.federate(learnerGroups=[{"name": "a", "aggregator": {"learners": 2}}])
+    world.reconcile()
+    world.reconciler.reconcile(space.name, "demo-a-0")
+    space.patch("federations", "demo", {"status": {"startTime": "2024-05-01T10:00:00Z"}}, "status")
+    record_settings(space, "demo-controller", template_version=4)
+    upgrade(world)
+    world.reconciler.reconcile(space.name, "demo-a-0")
+    assert needed_upgrade(space.get("federations", "demo-a-0")).endswith("upgrade the parent demo")
+    assert images(space) == OLD
+    ask(space)
+    world.reconcile()
+    world.reconciler.reconcile(space.name, "demo-a-0")
+    assert images(space) == NEW
 
 
 def test_edits_suspension_and_repairs_keep_the_images(world):
@@ -132,20 +178,13 @@ SPECS = {
 }
 
 
-@pytest.mark.parametrize("version", each_of(since("0.4.0")))
-def test_an_upgrade_from_a_release_changes_no_pod(helm, namespace, tmp_path, release_of, version):  # noqa: F811
-    check_upgrade(helm, namespace, tmp_path, release_of(version), version, reuse_values=True)
-
-
-def test_an_upgrade_that_repeats_all_values_changes_no_pod(helm, namespace, tmp_path, release_of):  # noqa: F811
-    check_upgrade(helm, namespace, tmp_path, release_of("0.4.0"), "0.4.0", reuse_values=False)
-
-
-def check_upgrade(helm, space, tmp_path, release, version, *, reuse_values):
+@pytest.mark.parametrize("reuse_values", [True, False])
+def test_an_upgrade_from_the_last_release_changes_no_pod(helm, namespace, tmp_path, release_of, reuse_values):  # noqa: F811
+    space, release = namespace, release_of(LAST)
     server = space.server
     chart = shutil.copytree(CHART, tmp_path / "metisfl")
     (chart / "Chart.yaml").write_text(re.sub(r"ersion: \d.*", "ersion: 9.0.0", (CHART / "Chart.yaml").read_text()))
-    named = {role: f"example.test/team/metisfl-{role}:{version}" for role in ROLES}
+    named = {role: f"example.test/team/metisfl-{role}:{LAST}" for role in ROLES}
     values = own_values(space.name) | {"images": {**named, "pullSecrets": [{"name": "registry"}]}}
     helm.install(release.folder / "charts" / "metisfl", "metisfl", values, namespace=space.name)
     space.create("configmaps", {"metadata": {"name": "code"}, "data": {"mod.py": "class Class: ..."}})
@@ -158,12 +197,7 @@ def check_upgrade(helm, space, tmp_path, release, version, *, reuse_values):
 
     def what_pods_use():
         fields = {"statefulsets": "spec", "pods": "spec", "configmaps": "data", "secrets": "data", "services": "spec"}
-        found = {kind: contents(space, kind, field) for kind, field in fields.items()}
-        # The operator adds these two keys, which the pods of earlier releases do not read.
-        for _, data in (*found["configmaps"].values(), *found["secrets"].values()):
-            data.pop("data-sources.json", None)
-            data.pop("fingerprint-key", None)
-        return found
+        return {kind: contents(space, kind, field) for kind, field in fields.items()}
 
     def is_labelled():
         found = server.request("GET", space.path("statefulsets"))["items"]
@@ -184,9 +218,6 @@ def check_upgrade(helm, space, tmp_path, release, version, *, reuse_values):
         wanted = {"own:1", *(f"example.test/team/metisfl-{role}:9.0.0" for role in ROLES[1:])}
         eventually(lambda: images(space) == wanted, "the new images, also behind aggregators")
     assert "forbidden" not in new.log.read_text().lower()
-    deployment = f"/apis/apps/v1/namespaces/{space.name}/deployments/metisfl"
-    assert server.request("GET", deployment)["spec"]["strategy"]["type"] == "RollingUpdate"
     helm.rollback("metisfl")
-    rolling = {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}}
-    released = rolling if version in since("0.9.0") else {"type": "Recreate"}
-    assert server.request("GET", deployment)["spec"]["strategy"] == released
+    deployment = server.request("GET", f"/apis/apps/v1/namespaces/{space.name}/deployments/metisfl")
+    assert deployment["spec"]["template"]["spec"]["containers"][0]["image"] == named["operator"]

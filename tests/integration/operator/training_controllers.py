@@ -33,6 +33,7 @@ class Training:
             state=FederationState.TRAINING,
             current_round=int((time.monotonic() - self._began) / ROUND_SECONDS),
             max_rounds=1000,
+            caveats=[],
         )
 
     def announce(self, host: str, token: str | None, instances: Mapping[str, str]) -> None:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import copy
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from metisfl.api import FederationDocument, FederationState, LearnerDocument
+from metisfl.api.configuration import configuration_digest
 from metisfl.api.pods import PodsReport
 from metisfl.api.transport import ControllerApiError
 from metisfl_operator.reconcile.reconciler import Reconciler
@@ -36,13 +37,16 @@ class Controller:
 
     announced: dict[str, str] = field(default_factory=dict)
     report: PodsReport | None = None
+    newest_configuration: Callable[[], str] = str
+    """The digest that it reports, unless the test has given it one."""
 
     def read(self, host: str, token: str | None) -> FederationDocument:
         assert host.startswith("10.97."), "asked at the Service's address"
         assert token, "shown the federation's token"
         if self.document is None:
             raise ControllerApiError("connection refused")
-        return self.document
+        configuration = self.document.configuration or self.newest_configuration()
+        return self.document.model_copy(update={"configuration": configuration})
 
     def announce(self, host: str, token: str | None, instances: Mapping[str, str]) -> None:
         assert host.startswith("10.97.")
@@ -65,6 +69,7 @@ class Controller:
                 "max_rounds": 5,
                 "learners": learners,
                 "desired_learners": 3,
+                "caveats": [],
                 **fields,
             }
         )
@@ -78,6 +83,16 @@ class World:
     reconciler: Reconciler
     controller: Controller
     clock: list[datetime] = field(default_factory=lambda: [datetime(2024, 5, 1, 10, 0, 0, tzinfo=UTC)])
+
+    def __post_init__(self) -> None:
+        self.controller.newest_configuration = self.configuration
+
+    def configuration(self) -> str:
+        """The digest of what the operator wrote for the controller; empty if there is nothing."""
+        if "demo-controller" not in self.space.names("configmaps"):
+            return ""
+        data = self.space.get("configmaps", "demo-controller")["data"]
+        return configuration_digest(data["federation.json"], data["partition-plan.json"], data["data-sources.json"])
 
     def federate(self, **spec: Any) -> None:
         manifest = copy.deepcopy(FEDERATION)

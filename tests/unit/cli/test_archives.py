@@ -80,7 +80,7 @@ def test_one_that_arrives_damaged_does_not_replace_the_last(
             {"object": federation(), "proxy": (409, {}, b'{"detail": "no model version has been committed yet"}')},
             "the controller of 'digits' cannot export an archive: no model version has been committed yet",
         ),
-        ({"object": federation(), "proxy": (404, {}, b'{"detail": "Not Found"}')}, "is of an older release"),
+        ({"object": federation(Progressing=("False", "UpgradeNeeded", "the pods are older"))}, "the pods are older"),
         (
             {
                 "object": federation(Suspended=("True", "Suspended", "spec.suspend is true")),
@@ -115,7 +115,7 @@ def test_the_code_of_a_federation_comes_from_the_beginning_of_its_archive(server
     manifest = MANIFEST.model_copy(update={"members": [member("history.sqlite", database), *MANIFEST.members[1:]]})
     content = b"".join(write(manifest, [io.BytesIO(each) for each in (database, *MODELS.values())]))
     cluster = connect(None, None)
-    for response, copies in (((200, {}, content), {3: copy}), ((200, {}, CONTENT), {}), ((404, {}, b"{}"), {})):
+    for response, copies in (((200, {}, content), {3: copy}), ((200, {}, CONTENT), {}), ((409, {}, b"{}"), {})):
         server.answers = {OBJECT: federation(), PROXY: response}
         assert kept_code(cluster, "digits").copies == copies
     server.answers = {OBJECT: federation(), PROXY: (200, {}, content[:2000])}

@@ -155,6 +155,7 @@ def test_waiting_for_a_submitted_federation_decrypts_its_models_with_the_key(ser
     answers["federation"] = document.model_dump_json(by_alias=True).encode()
     api = PROXY.format("lab", "").removesuffix("models/")
     server.answers = {api + path: (200, {}, body) for path, body in answers.items()}
+    server.answers[api + "archive"] = (409, {}, b"{}")
     server.answers[OBJECT.format("lab")] = (200, {}, json.dumps(found).encode())
     wait = partial(SubmittedFederation(connect(None, None), "digits", "uid").wait, output="out", progress=False)
 

@@ -142,7 +142,7 @@ def test_an_expired_controller_is_started_again(
 
 
 @pytest.mark.parametrize(
-    ("may_patch", "expected"), [(True, "older than 0.6.0. With an older one, run"), (False, "cannot be started again")]
+    ("may_patch", "expected"), [(True, "again; check that it runs"), (False, "cannot be started again")]
 )
 def test_an_expired_controller_that_does_not_start_is_explained(
     server: ApiServer, get: Callable[..., Result], monkeypatch: pytest.MonkeyPatch, may_patch: bool, expected: str

@@ -5,6 +5,7 @@ import yaml
 from metisfl.api import EvaluationDocument
 from metisfl.api.documents import MAX_ACTIVITIES
 from metisfl.api.rounds import PAGE
+from metisfl_driver.local.results.upgrading import upgraded
 from tests.support.cluster_answers import OBJECT, PROXY, SERVING, answer, federation
 from tests.support.local_runs import report_data
 from tests.support.local_samples import overfitted
@@ -15,14 +16,13 @@ def as_json(*documents):
 
 
 def test_the_report_of_a_federation_describes_its_result(server, metisfl, tmp_path):
-    run = overfitted()
-    document = run.document.model_copy(update={"result": run.result.result})
+    run = upgraded(overfitted())
     evaluation = EvaluationDocument(version=2, learner="silo-a-0", examples=90, metrics={"loss": 0.25})
     parameters = {"db_password": "it's hunter2", "max_tokens": "512", "url": "https://me:hunter2@db.example/rows"}
     group = {"name": "silo", "parameters": parameters, "env": [{"name": "HF_TOKEN", "value": "hunter2-hunter2"}]}
     server.answers = {
         OBJECT: answer(federation(SERVING, learnerGroups=[group])),
-        f"{PROXY}/federation": answer(*as_json(document)),
+        f"{PROXY}/federation": answer(*as_json(run.document)),
         f"{PROXY}/rounds?after=0&limit={PAGE}": answer(as_json(*run.rounds)),
         f"{PROXY}/models": answer(as_json(*run.models)),
         f"{PROXY}/activities?limit={MAX_ACTIVITIES}": answer([]),

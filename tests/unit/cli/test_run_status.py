@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from metisfl.api import MetricValue
+from metisfl_driver.local.results.upgrading import upgraded
 from metisfl_driver.runs.folder_status import FolderStatus
 from tests.support.local_samples import federation_document, overfitted, record, rounds
 
@@ -25,7 +26,7 @@ def test_a_metric_says_if_a_site_has_not_evaluated_the_result(examples, remark):
     ],
 )
 def test_the_status_says_which_version_and_rows_its_metrics_describe(run_record, is_mock, expected):
-    document = run_record.document.model_copy(update={"result": run_record.result.result})
+    document = upgraded(run_record).document
     federation = SimpleNamespace(spec=run_record.federation.spec, is_mock=is_mock)
     lines = FolderStatus("Complete", "", 4, document).lines("a", federation, "./a", is_running=False)
     assert expected in [" ".join(line.split()) for line in lines]

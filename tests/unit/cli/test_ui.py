@@ -76,10 +76,9 @@ def test_without_a_controller_the_page_says_why(server: ApiServer, client: httpx
     assert changes(client, 1)[0]["actions"] == []
 
 
-def test_a_controller_of_an_older_release_is_named(server: ApiServer, client: httpx.Client) -> None:
-    server.answers[OBJECT] = answer(federation(SERVING))
-    server.answers[f"{PROXY}/events"] = (404, {}, b'{"detail": "Not Found"}')
-    assert "older release" in changes(client, 1)[0]["absent"]
+def test_the_page_of_older_pods_names_the_step(server: ApiServer, client: httpx.Client) -> None:
+    server.answers[OBJECT] = answer(federation(SERVING, ("Progressing", "False", "UpgradeNeeded", "annotate it")))
+    assert changes(client, 1)[0]["absent"] == "annotate it"
 
 
 def test_pausing_suspends_the_federation_with_the_users_rights(server: ApiServer, client: httpx.Client) -> None:

@@ -86,14 +86,15 @@ def test_a_group_that_was_scaled_down_keeps_its_shares() -> None:
 def test_every_group_can_grow_into_what_is_left() -> None:
     groups = [LearnerGroup(name="a", replicas=2), LearnerGroup(name="b")]
     plan = undivided(6).extended(groups)
-    assert plan.for_controller() == {"count": 6, "offsets": {"a": 0, "b": 2}}, "as controllers of before read it"
+    assert plan.for_controller() == {"count": 6, "offsets": {"a": 0, "b": 2}}
     plan = plan.extended([LearnerGroup(name="a", replicas=3), LearnerGroup(name="b", replicas=3)])
     assert [plan.index("a", ordinal) for ordinal in range(3)] == [0, 1, 3]
     assert [plan.index("b", ordinal) for ordinal in range(3)] == [2, 4, 5]
     for group in ("a", "b"):
         with pytest.raises(ValueError, match=f"no share of the data is left for learner 3 of group '{group}'"):
             plan.index(group, 3)
-    assert plan.for_controller()["further_blocks"] is True
+    stored = json.dumps(plan.for_controller() | {"further_blocks": True})
+    assert PartitionPlan.of_controller(stored).offsets == plan.offsets
 
 
 def test_a_group_for_which_nothing_is_left_has_no_room() -> None:

@@ -8,7 +8,6 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from metisfl.federation.configuration import SOURCES_FILE
 from metisfl.federation.groups import groups_of
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.federation.terms import common_terms, join_response
@@ -16,8 +15,8 @@ from metisfl.spec import parse_federation
 from metisfl_learner.tasks.local import local_context
 from metisfl_learner.terms import Terms
 from metisfl_learner.user_code.loading import EntrypointError, construct
-from metisfl_operator.resources.configmap import digests_of
-from metisfl_operator.resources.groups import for_earlier_controller, group_federations
+from metisfl_operator.resources.configmap import digest_of
+from metisfl_operator.resources.groups import group_federations
 from metisfl_operator.resources.metadata import Owner
 from tests.support.deployed import config_map_data, deployed, read_by_controller
 
@@ -179,11 +178,10 @@ def test_learners_with_and_without_aggregators_divide_a_file_by_the_same_count(s
     assert sorted(places) == [(index, len(places)) for index in range(len(places))]
 
 
-def test_pods_of_earlier_releases_get_no_range_of_partitions():
+def test_a_group_gets_its_range_of_partitions():
     found = federation({"name": "a", "aggregator": {"learners": 2}}, {"name": "b"})
     (below,) = group_federations(Owner("f", "lab", "u-1"), found, deployed(found))
     assert below["spec"]["parent"]["sourcePartitions"]["data"] == {"index": 0, "count": 3, "size": 2}
-    assert "sourcePartitions" not in for_earlier_controller(below)["spec"]["parent"]
 
 
 def own_claims(*names, **fields):
@@ -267,13 +265,11 @@ def test_the_controller_gets_nothing_about_the_volumes_but_digests():
     assert "password-1234" not in str(config_map_data(federation(secret)))
 
 
-def test_the_operator_recognises_the_digests_of_this_and_earlier_controllers():
-    """Controllers up to 0.6.0 read the files without the sources, and know no site beyond the plan."""
+def test_the_operator_recognises_the_digest_of_the_controller():
     data = config_map_data(federation(*own_claims("a", "b")), deployed(federation(*own_claims("a"))).plan)
     today = read_by_controller(data)
-    earlier = read_by_controller({name: text for name, text in data.items() if name != SOURCES_FILE})
-    assert digests_of({"data": data}) == [today.digest, earlier.digest]
-    assert (today.plan.room("b"), earlier.plan.room("b")) == (1, 0)
+    assert digest_of({"data": data}) == today.digest
+    assert today.plan.room("b") == 1
 
 
 def mounting(name, volumes, **fields):

@@ -380,12 +380,10 @@ def test_a_command_reaches_the_learners_pods_unexpanded(objects: Callable[..., O
     assert LearnerVariable.COMMAND not in environment_of(made["StatefulSet", "demo-controller"])
 
 
-@pytest.mark.parametrize("template_version", [2, 3])
 @pytest.mark.parametrize("has_sites", [False, True])
 def test_the_controller_can_read_the_code_that_it_keeps_and_that_external_sites_should_run(
-    owner: Owner, settings: Settings, has_sites: bool, template_version: int
+    owner: Owner, settings: Settings, has_sites: bool
 ) -> None:
-    settings = replace(settings, template_version=template_version)
     group = {"name": "a", "external": True, "maxLearners": 1} if has_sites else {"name": "a"}
     head = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "f"}}
     found = parse_federation(head | {"spec": {"learner": FULL["learner"], "learnerGroups": [group]}})
@@ -396,7 +394,7 @@ def test_the_controller_can_read_the_code_that_it_keeps_and_that_external_sites_
     mounted = [each["mountPath"] for each in container["volumeMounts"] if each["name"] in volumes]
     named = [each["value"] for each in container["env"] if each["name"] == ControllerVariable.CODE_FOLDERS]
     assert mounted == named
-    assert bool(named) == (has_sites or template_version == 3)
+    assert named
 
 
 def test_transfer_processes_restart_the_controller_and_count_in_its_default_request(owner, settings):
@@ -415,17 +413,13 @@ def test_transfer_processes_restart_the_controller_and_count_in_its_default_requ
     assert template(transferProcesses=4, resources=own) != template(transferProcesses=2, resources=own)
 
 
-@pytest.mark.parametrize(
-    ("version", "image", "expected"), [(4, "mine:1", "86400"), (4, None, None), (3, "mine:1", None)]
-)
-def test_an_image_that_may_be_of_an_earlier_release_waits_a_day_for_its_controller(
-    owner, settings, version, image, expected
-):
+@pytest.mark.parametrize(("image", "expected"), [("mine:1", "86400"), (None, None)])
+def test_an_own_image_is_told_to_wait_a_day_for_its_controller(owner, settings, image, expected):
     head = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "f"}}
     found = parse_federation(
         head | {"spec": {"learner": FULL["learner"], "learnerGroups": [{"name": "a", "image": image}]}}
     )
-    learners = learner_set(owner, found, found.spec.learner_groups[0], replace(settings, template_version=version), 1)
+    learners = learner_set(owner, found, found.spec.learner_groups[0], settings, 1)
     (container,) = learners["spec"]["template"]["spec"]["containers"]
     values = {each["name"]: each.get("value") for each in container["env"]}
     assert values.get("METISFL_CONNECT_DEADLINE_SECONDS") == expected

@@ -19,6 +19,7 @@ from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.results.comparison import compare
 from metisfl_driver.local.results.outcome import result_lines
 from metisfl_driver.local.results.report import render
+from metisfl_driver.local.results.upgrading import upgraded
 from metisfl_driver.local.run import conclude
 from metisfl_driver.runs.folder_status import FolderStatus
 from metisfl_operator.reconcile.lifecycle import Lifecycle
@@ -56,7 +57,8 @@ TABLES = {CaveatKind.RARE_WORDS: TableSpec.model_validate({"columns": [{"name": 
 
 def run_with(fields):
     run = overfitted()
-    return run.model_copy(update={"document": run.document.model_copy(update=fields)})
+    document = run.document.model_copy(update={"caveats": None} | fields)
+    return upgraded(run.model_copy(update={"document": document}))
 
 
 @pytest.fixture
@@ -92,13 +94,13 @@ def displays(federation, owner, tmp_path):
     return displays
 
 
-@pytest.mark.parametrize("is_stated", [True, False], ids=["stated", "earlier controller"])
+@pytest.mark.parametrize("is_stated", [True, False], ids=["stated", "stored without caveats"])
 @pytest.mark.parametrize("kind", list(CaveatKind))
 def test_every_display_says_a_caveat_once(displays, kind, is_stated):
     fields, words = CASES[kind]
     caveats = derived_caveats(run_with(fields).document) + text_caveats(TABLES.get(kind))
     assert [caveat.kind for caveat in caveats] == [kind]
-    is_stated = is_stated or kind in TABLES  # No earlier controller knows texts.
+    is_stated = is_stated or kind in TABLES  # No release without caveats knows texts.
 
     shown = displays(run_with(fields | {"caveats": caveats if is_stated else None}))
     assert {name: text.count(words) for name, text in shown.items()} == dict.fromkeys(shown, 1)
@@ -138,7 +140,7 @@ def test_a_site_says_all_caveats_of_a_result_that_has_many():
     assert [text in first for text in texts] == [True] * 3
 
 
-@pytest.mark.parametrize("stated", [[], None], ids=["stated", "earlier controller"])
+@pytest.mark.parametrize("stated", [[], None], ids=["stated", "stored without caveats"])
 def test_an_interrupted_run_says_that_its_result_has_fewer_examples(displays, stated):
     fields, words = CASES[CaveatKind.FEWER_EXAMPLES]
     shown = displays(run_with(fields | {"state": FederationState.TRAINING, "caveats": stated}))

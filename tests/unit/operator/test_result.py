@@ -14,7 +14,6 @@ from metisfl_operator.reconcile.status import status_of
 from tests.support.cluster_answers import federation as resource
 from tests.support.local_samples import overfitted, record
 
-BEST = {"best": {"metric": "loss", "goal": "Minimise"}}
 NOTHING_WRITTEN = FederationStatus()
 
 
@@ -79,22 +78,3 @@ def test_until_there_is_a_result_the_newest_evaluated_version_stands_in(status):
     document = record(4, FederationState.TRAINING).document.model_copy(update={"metrics": record(3).document.metrics})
     written = status(document)
     assert (written.result.version, written.result.metrics, written.result.sha256) == (3, written.metrics, None)
-
-
-def test_the_last_metrics_of_an_earlier_release_are_not_taken_for_those_of_its_best_version(status):
-    written = status(overfitted().document)
-    assert (written.result.version, values(written.result.metrics)) == (2, {"loss": 0.25})
-
-    of_earlier_operator = written.model_copy(update={"result": None})
-    assert status(None, previous=of_earlier_operator, evaluation=BEST).result is None
-    assert status(None, previous=of_earlier_operator).result.metrics == written.metrics
-
-
-@pytest.mark.parametrize(
-    ("spec", "keeps_best"),
-    [({}, False), ({"evaluation": BEST}, True), ({"termination": {"plateau": BEST["best"]}}, True)],
-)
-def test_the_status_of_an_earlier_operator_says_that_it_does_not_describe_the_best_version(spec, keeps_best):
-    *remarks, metric = formatting.result_lines(resource(**spec))
-    assert metric == "  accuracy  0.91"
-    assert ["of the last version" in line for line in remarks] == ([True] if keeps_best else [])

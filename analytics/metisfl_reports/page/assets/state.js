@@ -76,7 +76,7 @@ export class State {
     return this.learners.size + this.evaluators.size > MAX_ROWS;
   }
 
-  /** False if the federation trains no model. Earlier releases do not say. */
+  /** False if the federation trains no model. */
   get hasRounds() {
     return this.settings?.hasRounds ?? true;
   }
@@ -85,7 +85,7 @@ export class State {
     return ["Complete", "Failed"].includes(this.federation?.state);
   }
 
-  /** The run's result, once the run has ended or stopped. Earlier releases do not say. */
+  /** The run's result, once the run has ended or stopped. */
   get result() {
     return this.final || this.run ? this.federation?.result : undefined;
   }
@@ -101,7 +101,7 @@ export class State {
   }
 }
 
-/** A site that loads its data, or has decided not to take part, has no problem. Earlier releases have no `state`. */
+/** A site that loads its data, or has decided not to take part, has no problem. One that has not returned has no `state`. */
 export const isHealthy = ({ state, connected, message }) => (state ? state !== "Lost" : connected) && !message;
 
 const NAMES = new Intl.Collator(undefined, { numeric: true });

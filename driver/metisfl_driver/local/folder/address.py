@@ -87,7 +87,7 @@ def _read_stored_address(folder: RunFolder) -> SiteAddress:
         if file.exists():
             document = json.loads(file.read_text(encoding="utf-8"))
             return SiteAddress(str(document["listen"]), document["endpoint"] and str(document["endpoint"]))
-        # Earlier releases only have the controller's own file.
+        # Folders that earlier releases have stored only have the controller's own file.
         file = folder.endpoints
         if not file.exists():
             return SiteAddress()

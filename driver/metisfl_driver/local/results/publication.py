@@ -17,11 +17,7 @@ def publication_of_run(record: RunRecord) -> Publication:
     A publication is passed on without the run, so it repeats the warnings that put all of its numbers in doubt.
     """
     expected = [entry.name for entry in record.federation.spec.analyses or ()]
-    statistics = record.statistics
-    if statistics and statistics.count_error is not None and (privacy := record.document.privacy):
-        # Up to release 0.7.0, only the run has stored the budget.
-        statistics = statistics.model_copy(update={"epsilon": privacy.budget, "delta": privacy.delta})
-    publication = publication_of(record.analyses, statistics, expected)
+    publication = publication_of(record.analyses, record.statistics, expected)
     reasons = (WarningReason.MOCK_RUN, WarningReason.STATISTICS_INCOMPLETE, WarningReason.DISCLOSURE_NOT_CHECKED)
     warnings = [f"{warning.reason}: {warning.message}." for warning in record.warnings if warning.reason in reasons]
     return publication.model_copy(update={"notes": [*warnings, *publication.notes]})

@@ -21,7 +21,6 @@ from metisfl.api import (
     EvaluationDocument,
     FederationDocument,
     ModelDocument,
-    ResultDocument,
     RoundDocument,
     WarningDocument,
 )
@@ -33,6 +32,7 @@ from metisfl.api.statistics import StatisticsDocument
 from metisfl.display.caveats import caveats_of
 from metisfl.display.formatting import training_time
 from metisfl.spec import Federation, SpecError, parse_federation
+from metisfl_driver.local.results.upgrading import upgraded
 
 _REPORTED_PACKAGES = ("numpy", "numba", "grpcio", "torch", "scikit-learn")
 
@@ -102,15 +102,7 @@ class RunRecord(BaseModel):
     @property
     def result(self) -> FederationDocument:
         """The document with the metrics, matrices and curves of the run's result."""
-        document = self.document
-        best = self.best_model
-        if document.result is None and best and self.has_earlier_result:
-            # Releases up to 0.6.0 only have the metrics of the best version.
-            result = ResultDocument(
-                version=best.version, sha256=best.sha256, metrics=best.metrics, evaluator_metrics=best.evaluator_metrics
-            )
-            document = document.model_copy(update={"result": result})
-        return document.of_result()
+        return self.document.of_result()
 
     @property
     def has_earlier_result(self) -> bool:
@@ -160,7 +152,7 @@ class SummaryError(Exception):
 
 
 def read_record(summary: Path) -> RunRecord:
-    """Read the summary of a run, and check that its Federation is valid. Raises SummaryError."""
+    """Read the summary of a run in today's form, and check that its Federation is valid. Raises SummaryError."""
     try:
         record = RunRecord.model_validate_json(summary.read_bytes().removeprefix(BOM_UTF8))
         _ = record.federation
@@ -174,7 +166,7 @@ def read_record(summary: Path) -> RunRecord:
         raise SummaryError(
             f"{summary} is damaged, or not the summary of a run of this or an earlier release"
         ) from error
-    return record
+    return upgraded(record)
 
 
 def installed_versions() -> dict[str, str]:

@@ -14,6 +14,7 @@ from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.results.comparison import compare
 from metisfl_driver.local.results.outcome import Outcome, result_lines
 from metisfl_driver.local.results.record import RunRecord
+from metisfl_driver.local.results.upgrading import upgraded
 from metisfl_driver.local.run import conclude, interrupted
 from tests.support.local_samples import by_evaluators, federation_document, learner, overfitted, record, rounds
 
@@ -116,7 +117,7 @@ def test_the_text_of_a_warning_is_printed_once(tmp_path: Path) -> None:
 def concluded(folder: RunFolder, run: RunRecord) -> Outcome:
     for file in (folder.federation, folder.model, folder.best):
         file.write_text(run.federation_yaml)
-    return conclude(folder, run, [folder.model, folder.best], None, {}, 1.0, lambda *_: None)
+    return conclude(folder, upgraded(run), [folder.model, folder.best], None, {}, 1.0, lambda *_: None)
 
 
 @pytest.mark.parametrize(("absent", "remark"), [(0, ""), (34, ", on {0:,} of {1:,} held-out examples")])
@@ -149,7 +150,7 @@ def test_the_best_version_is_the_result(tmp_path: Path, monkeypatch: pytest.Monk
     assert document["best"]["metrics"] == {"accuracy": 0.97, "loss": 0.25}
     assert document["result"] == {"version": 2, "model": str(folder.best), "metrics": document["best"]["metrics"]}
     assert document["metrics"]["loss"] == pytest.approx(0.555)
-    assert compare(["run"], [overfitted()]).results["loss (mean over sites)"] == ["0.25 (version 2)"]
+    assert compare(["run"], [upgraded(overfitted())]).results["loss (mean over sites)"] == ["0.25 (version 2)"]
 
     assert find_model(tmp_path) == folder.best
     assert find_model(folder.model) == folder.model

@@ -1,0 +1,48 @@
+"""Brings the result that any release has stored into today's form when it is read. Displays know no other form. Pure.
+
+A result of this release stays as it is. So do the results of analyses, because programs get those as they were stored.
+`metisfl_reports.publication.corrections` corrects them for people.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from metisfl.api import FederationDocument, ModelDocument, ResultDocument
+from metisfl.display.caveats import derived_caveats
+
+if TYPE_CHECKING:
+    from metisfl_driver.local.results.record import RunRecord
+
+
+def upgraded(record: RunRecord) -> RunRecord:
+    """Return a stored summary in today's form."""
+    statistics = record.statistics
+    privacy = record.document.privacy
+    if statistics and statistics.count_error is not None and statistics.epsilon is None and privacy:
+        # Up to release 0.7.0, only the run has stored the budget.
+        statistics = statistics.model_copy(update={"epsilon": privacy.budget, "delta": privacy.delta})
+    document = upgraded_document(record.document, record.models)
+    return record.model_copy(update={"document": document, "statistics": statistics})
+
+
+def upgraded_document(document: FederationDocument, models: Sequence[ModelDocument] = ()) -> FederationDocument:
+    """Return a stored status in today's form. Up to release 0.9.0, it has no caveats."""
+    if document.caveats is not None:
+        return document
+    result = document.result or _earlier_best_version(document, models)
+    if result is not None:
+        result = result.model_copy(update={"named_models": document.named_models})
+    return document.model_copy(update={"result": result, "caveats": derived_caveats(document)})
+
+
+def _earlier_best_version(document: FederationDocument, models: Sequence[ModelDocument]) -> ResultDocument | None:
+    """Return the result if it is not the last version. Up to release 0.6.0, only the list of models has its metrics."""
+    last = document.global_model
+    best = next((model for model in models if model.version == document.result_version), None)
+    if best is None or last is None or best.version == last.version:
+        return None
+    return ResultDocument(
+        version=best.version, sha256=best.sha256, metrics=best.metrics, evaluator_metrics=best.evaluator_metrics
+    )
