@@ -28,9 +28,9 @@ def check_members(learner: Learner) -> None:
     """Raise TypeError if a learner has replaced a method or a mapping of its base class with something else."""
     for name in _MAPPINGS:
         _mapping(learner, name)
-    for name, arguments in _inherited_methods(type(learner).__mro__).items():
-        if not _takes(getattr(learner, name), arguments):
-            raise _malformed(learner, name, f"a method with the arguments ({', '.join(arguments)})")
+    for name, signature in _inherited_methods(type(learner).__mro__).items():
+        if not _takes_arguments_of(signature, getattr(learner, name)):
+            raise _malformed(learner, name, f"a method with the arguments ({', '.join(signature.parameters)})")
 
 
 def declare(learner: Learner, name: str, found: Mapping[str, Any]) -> None:
@@ -58,21 +58,24 @@ def _malformed(learner: Learner, name: str, form: str) -> TypeError:
 
 
 @cache
-def _inherited_methods(bases: tuple[type, ...]) -> dict[str, list[str]]:
-    """Return the required arguments of each public method that the classes of this package among `bases` define."""
+def _inherited_methods(bases: tuple[type, ...]) -> dict[str, inspect.Signature]:
+    """Return the signatures, without `self`, of the public methods that this package's classes in `bases` implement."""
     methods = {}
     for base in reversed(bases):
         if base.__module__.startswith("metisfl_learner."):
             for name, member in vars(base).items():
-                if inspect.isfunction(member) and not name.startswith("_"):
-                    methods[name] = inspect.getfullargspec(member)
-    return {name: spec.args[1 : len(spec.args) - len(spec.defaults or ())] for name, spec in methods.items()}
+                is_abstract = getattr(member, "__isabstractmethod__", False)
+                if inspect.isfunction(member) and not name.startswith("_") and not is_abstract:
+                    methods[name] = inspect.signature(member.__get__(base))
+    return methods
 
 
-def _takes(method: Any, arguments: list[str]) -> bool:
-    """Return whether `method` can be called with so many arguments. Its decorators may supply further ones."""
+def _takes_arguments_of(signature: inspect.Signature, method: Any) -> bool:
+    """Return whether `method` can be called with the arguments of `signature`. Its decorators may add further ones."""
+    keywords = {name: None for name, each in signature.parameters.items() if each.kind is each.KEYWORD_ONLY}
+    positional = [None] * (len(signature.parameters) - len(keywords))
     try:
-        inspect.signature(method, follow_wrapped=False).bind(*arguments)
+        inspect.signature(method, follow_wrapped=False).bind(*positional, **keywords)
     except TypeError:
         return False
     return True

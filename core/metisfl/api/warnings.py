@@ -134,7 +134,7 @@ class WarningReason(StrEnum):
     """With secure aggregation, fewer than minContributors sites have certain values of a column. The statistics
     therefore merge these categories with others, or give only the order of magnitude of a numeric column."""
     DISCLOSURE_NOT_CHECKED = "DisclosureNotChecked"
-    """A learner of an earlier release could not report which values of each column occur at its site, so the statistics
+    """Only in stored runs: a learner could not report which values of each column occur at its site, so the statistics
     may show sums of fewer than minContributors sites."""
     ANALYSES_INCOMPLETE = "AnalysesIncomplete"
     """The results of spec.analyses do not include the rows of some learners."""

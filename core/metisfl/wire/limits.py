@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 PROTOCOL_VERSION = 1
-"""The version of the wire protocol. Increase it if older peers would misunderstand newer ones."""
+"""The version of the wire protocol. Peers require an equal one, so a new feature gets a capability instead."""
 
 CHUNK_BYTES = 1 << 20
 """Payload of a full chunk, and size of the blocks of a section. grpcio has its highest throughput with messages of 1

@@ -78,14 +78,6 @@ class Transport:
         if self.compression is Compression.ZSTD:
             terms.compression_level = self.level
 
-    def unsupported_by(self, request: pb.JoinRequest) -> str | None:
-        """What a learner that wants to join does not support; None if it supports everything."""
-        if self.codec.number not in request.codecs:
-            return f"codec {self.codec}"
-        if self.compression is Compression.ZSTD and self.compression.number not in request.compressions:
-            return f"compression {self.compression}"
-        return None
-
     def of_version(self, version: int) -> Transport:
         """The transport for one version. Version 0 contains no training, and is never encrypted."""
         if self.scheme.facts.encrypted and not version:

@@ -10,7 +10,6 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.frames import ChunkFrame
 from metisfl.wire.limits import CHUNK_BYTES
 from metisfl.wire.model_choice import ModelId
-from metisfl.wire.transport import supported_codecs, supported_compressions
 from metisfl_controller.conductor.learner_calls import (
     Attempt,
     JoinRefusedError,
@@ -48,12 +47,7 @@ class Link:
         model = introduction.description
         self._model = model.layout, model.unsent, model.input_names
         self._takes_steps = model.takes_gradient_steps
-        self._request = pb.JoinRequest(
-            framework=introduction.framework,
-            codecs=supported_codecs(),
-            compressions=supported_compressions(),
-            capabilities=introduction.capabilities,
-        )
+        self._request = pb.JoinRequest(framework=introduction.framework, capabilities=introduction.capabilities)
         self._versions: WeakValueDictionary[tuple[ModelId, bool, bool], Version] = WeakValueDictionary()
         self._newest: Version | None = None
 

@@ -17,7 +17,6 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.wire import frames, rpc
 from metisfl.wire.limits import CHUNK_BYTES, MAX_MESSAGE_BYTES
-from metisfl.wire.transport import Transport
 from tests.support.waiting import HANG_SECONDS
 
 ALONE = {"learnerGroups": [{"name": "a", "replicas": 1}]}
@@ -48,38 +47,6 @@ async def test_joins_that_are_refused(served: Served) -> None:
             assert code is grpc.StatusCode.FAILED_PRECONDITION
             assert words in details
         assert (await table.status())["learners"] == []
-
-
-@pytest.mark.parametrize(
-    ("transport", "abilities", "missing"),
-    [
-        ({}, {"codecs": []}, "codec Float32"),
-        ({"codec": "Int8"}, {"codecs": [model_pb2.CODEC_FLOAT32]}, "codec Int8"),
-        ({"compression": {"type": "Zstd"}}, {"compressions": []}, "compression Zstd"),
-    ],
-)
-async def test_a_learner_that_lacks_what_models_travel_with_is_told_what_to_do(
-    served: Served, transport: Any, abilities: Any, missing: str
-) -> None:
-    async with served(transport=transport) as table:
-        with pytest.raises(grpc.aio.AioRpcError) as error:
-            await table.player("a-0").join(**abilities)
-        code, details = refusal(error)
-        assert code is grpc.StatusCode.FAILED_PRECONDITION
-        assert f"sends models with {missing}, which this learner" in details
-        assert "use a learner image of the controller's release, or change spec.transport" in details
-        # And whoever looks at the federation sees it.
-        (learner,) = (await table.status())["learners"]
-        assert (learner["id"], learner["activity"], learner["message"]) == ("a-0", "Lost", details)
-        # A newer image takes its place, and is told what was agreed on.
-        able = {"codecs": list(model_pb2.Codec.values()), "compressions": [model_pb2.COMPRESSION_ZSTD]}
-        player = table.player("a-0")
-        terms = await player.join(**able)
-        compression = transport.get("compression", {"type": "None"})["type"]
-        agreed = Transport.of(terms)
-        assert (agreed.codec, agreed.compression) == (transport.get("codec", "Float32"), compression)
-        (learner,) = (await table.status())["learners"]
-        assert learner["message"] == ""
 
 
 async def test_a_learner_before_the_oldest_release_is_told_what_to_install(served: Served) -> None:

@@ -90,13 +90,6 @@ async def test_offsets_of_another_step_of_int4_are_ignored(training: Any) -> Non
         assert await first_offset(offsets=[123], resumes=pb.HeldStep(before=b"a", after=b"b")) == (step, 0)
 
 
-async def test_a_learner_of_an_earlier_release_is_refused_with_the_name_of_int4(served: Any) -> None:
-    async with served(transport={"codec": "Int4"}) as table:
-        with pytest.raises(grpc.aio.AioRpcError) as refused:
-            await table.player("a-0").join(codecs=[1, 2, 3, 4, 5])
-        assert "codec Int4, which this learner's release does not support" in refused.value.details()
-
-
 async def stored_model(table: Any, version: int) -> dict[str, np.ndarray]:
     return load((await table.get(f"/v1/models/{version}")).content)
 

@@ -117,8 +117,7 @@ class Connections:
         learner = self._lease_for(request)
         adopt_key(request, self.committed)
         learner.attachments = pb.CAPABILITY_ATTACHMENTS in request.capabilities
-        # An aggregator does not know what the policies of its learners allow.
-        learner.model_cells = pb.CAPABILITY_MODEL_CELLS in request.capabilities and request.framework != AGGREGATOR
+        learner.model_cells = pb.CAPABILITY_MODEL_CELLS in request.capabilities
         learner.unmasked_cells = pb.CAPABILITY_UNMASKED_CELLS in request.capabilities
         self.progress.joined(learner.id, self.clock())
         self.log.info("joined", extra={"learner": learner.id, "framework": learner.framework})
@@ -128,15 +127,6 @@ class Connections:
         """Raise JoinRefusedError if a learner is too old, lacks a capability or the key, or may not aggregate."""
         if message := release_refusal(request.software_version, "this learner"):
             self.registry.refuse(request.group, request.ordinal, message)
-
-        unsupported_feature = self.committed.transport.unsupported_by(request)
-        if unsupported_feature is not None:
-            self.registry.refuse(
-                request.group,
-                request.ordinal,
-                f"this federation sends models with {unsupported_feature}, which this learner's release does not "
-                "support: use a learner image of the controller's release, or change spec.transport",
-            )
 
         if request.framework == AGGREGATOR and self.no_aggregators is not None:
             self.registry.refuse(request.group, request.ordinal, self.no_aggregators)

@@ -461,7 +461,9 @@ class JoinRequest(_message.Message):
     reads_source_partitions: _builtins.bool
     """Always set, because a controller of release 0.10.0 reads it."""
     @_builtins.property
-    def codecs(self) -> _containers.RepeatedScalarFieldContainer[_model_pb2.Codec.ValueType]: ...
+    def codecs(self) -> _containers.RepeatedScalarFieldContainer[_model_pb2.Codec.ValueType]:
+        """The supported codecs. Only a controller of release 0.10.0 reads them and the compressions."""
+
     @_builtins.property
     def compressions(self) -> _containers.RepeatedScalarFieldContainer[_model_pb2.Compression.ValueType]:
         """Supported compressions. COMPRESSION_NONE does not have to be listed."""
