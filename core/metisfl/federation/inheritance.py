@@ -12,7 +12,6 @@ from metisfl.spec.protocol import AsynchronousSpec
 Settings = Mapping[str, Any]
 """JSON values by their path in the spec, such as "aggregation.clipNorm"."""
 
-CLIP_NORM = "aggregation.clipNorm"
 MASKS = "privacy.secureAggregation"
 DIFFERENTIAL_PRIVACY = "privacy.differentialPrivacy"
 _QUORUM = "protocol.synchronous.quorumPercent"
