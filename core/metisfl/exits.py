@@ -84,3 +84,6 @@ class LearnerExit(ExitStatus):
 
     DATA = 10, "its data is missing or cannot be used", "DataUnusable"
     """The learner's table or image folder is missing, unreadable or malformed, or its code cannot open a file."""
+
+    FAULT = 11, "it has found a fault that would make the result wrong", "FaultFound"
+    """Neither `spec.accept` nor the site accepts the fault that the message names."""

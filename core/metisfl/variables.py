@@ -216,6 +216,11 @@ class LearnerVariable(Variable):
         "not only its type. The operator and `metisfl run` set this; external sites decide for themselves",
         "`false`",
     )
+    ACCEPT = (
+        "METISFL_ACCEPT",
+        "the faults that do not stop this learner, besides those of `spec.accept`, separated by commas",
+        "none",
+    )
     SHARE_METRICS = (
         "METISFL_SHARE_METRICS",
         "`false`: the controller uses this learner's metrics for the federation's means only, and neither stores nor "

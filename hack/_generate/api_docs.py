@@ -29,6 +29,7 @@ from metisfl.api.analyses import ProblemReason
 from metisfl.api.reasons import RunReason
 from metisfl.api.security import AuditDocument
 from metisfl.api.warnings import WarningReason
+from metisfl.faults import Fault
 from metisfl.spec.field_table import FIXED
 from metisfl.spec.status import ConditionType
 from metisfl_driver.cluster.crd import schema
@@ -100,7 +101,9 @@ def warnings_docs() -> str:
     harmless = textwrap.fill(", ".join(f"`{reason}`" for reason in sorted(HARMLESS)) + ".", 120)
     reasons = _table(WarningReason, "reason", sorted)
     problems = _table(ProblemReason, "problem", sorted)
-    return f"{text}{_WARNINGS_MARK}\n{harmless}\n\n## Reasons\n\n{reasons}\n## Problems of analyses\n\n{problems}"
+    faults = _table(Fault, "fault", sorted)
+    tables = f"## Faults\n\n{faults}\n## Reasons\n\n{reasons}\n## Problems of analyses\n\n{problems}"
+    return f"{text}{_WARNINGS_MARK}\n{harmless}\n\n{tables}"
 
 
 def _refer_to_pod_settings(fields: dict[str, Any]) -> None:

@@ -30,7 +30,14 @@ MODULES = (
     *(f"metisfl_learner.adapters.{name}" for name in _ADAPTERS),
 )
 _INTERNAL = {
-    "LearnerContext": ("all_trainable", "earlier_layout", "frozen_scales", "plain_mean", "wrapped_name"),
+    "LearnerContext": (
+        "all_trainable",
+        "earlier_layout",
+        "frozen_scales",
+        "plain_mean",
+        "stop_unless_accepted",
+        "wrapped_name",
+    ),
     "LightningLearner": ("check_one_batch",),
     "PrivateTraining": ("clipped_once", "could_be_clipped", "knew_persons", "noise_words", "was_followed"),
     "Rows": ("empty", "incomplete", "incomplete_persons", "weights"),

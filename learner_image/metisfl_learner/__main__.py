@@ -16,7 +16,7 @@ from metisfl.settings import SettingsError, SettingsReader
 from metisfl.sites.outcome import JoinOutcome, write_outcome
 from metisfl.variables import LearnerVariable
 from metisfl_learner.checks.confinement_advice import add_advice, with_advice
-from metisfl_learner.exits import DataError, ExitCode, FatalError, ReportedError, shareable_text, unexpected
+from metisfl_learner.exits import DataError, ExitCode, FatalError, FaultError, ReportedError, shareable_text, unexpected
 from metisfl_learner.process.run import run
 from metisfl_learner.process.settings import Settings
 from metisfl_learner.script.job import ScriptError
@@ -106,7 +106,7 @@ def _raised_by_user(error: FatalError) -> BaseException | None:
     cause = error.__cause__ if isinstance(error, EntrypointError) else None
     while isinstance(cause, RaisedError):
         cause = cause.__cause__
-    return None if isinstance(cause, ReportedError | DataError) else cause
+    return None if isinstance(cause, ReportedError | DataError | FaultError) else cause
 
 
 def _write_termination_log(termination_log: Path | None, message: str) -> None:

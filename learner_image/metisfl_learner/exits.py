@@ -5,6 +5,7 @@ from __future__ import annotations
 import traceback
 
 from metisfl.exits import UNUSABLE_DATA, LearnerExit
+from metisfl.faults import stop_message
 from metisfl.user_code.entrypoints import users_frames
 
 ExitCode = LearnerExit
@@ -39,6 +40,32 @@ class DataError(ValueError):
     """The site's data is missing, cannot be read, or does not have the expected form."""
 
 
+class FaultError(Exception):
+    """The learner has found a fault that nobody has accepted. `private` is only for the site's log."""
+
+    def __init__(self, fault: str, problem: str, private: str = "") -> None:
+        super().__init__(fault, problem, private)
+        self.fault = fault
+        self.problem = problem
+        self.private = private
+
+    def __str__(self) -> str:
+        return self.worded(f"{self.problem} ({self.private})" if self.private else self.problem)
+
+    def worded(self, problem: str) -> str:
+        """Return the error's message with this description of the problem."""
+        accept_with = f"add {self.fault} to the list spec.accept, or to what the site accepts"
+        return stop_message(self.fault, problem, accept_with=accept_with)
+
+
+def exit_code_of(error: BaseException | None, otherwise: ExitCode) -> ExitCode:
+    """Return the exit status for an error that the learner's code has raised."""
+    cause = error.origin if isinstance(error, ReportedError) else error
+    if isinstance(cause, FaultError):
+        return ExitCode.FAULT
+    return ExitCode.DATA if is_about_data(cause) else otherwise
+
+
 def is_about_data(error: BaseException | None) -> bool:
     """Return whether an error was caused by a DataError, or by a file that the user's code cannot open."""
     cause = error.origin if isinstance(error, ReportedError) else error
@@ -61,6 +88,8 @@ def _shareable_part(error: Exception, *, share_text: bool, place: str) -> str:
     cause = error.origin if isinstance(error, ReportedError) else error
     if isinstance(cause, ConfidentialError):
         return cause.shared
+    if isinstance(cause, FaultError):
+        return cause.worded(cause.problem if share_text else "the site's log has the details")
     if share_text:
         return str(error)
     if isinstance(cause, FatalError) and cause.code not in (ExitCode.ENTRYPOINT, ExitCode.LEARNER_FAILED):

@@ -23,6 +23,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.differential_privacy.randomness import PrivateRng
+from metisfl.faults import Fault
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.tables.threads import limit_threads
@@ -35,6 +36,7 @@ from metisfl_learner.context.row_tally import RowTally
 from metisfl_learner.context.sources import SourcePartitions
 from metisfl_learner.context.timeline import Timeline
 from metisfl_learner.context.usage import Usage
+from metisfl_learner.exits import FaultError
 from metisfl_learner.prediction import Predictor, TrainedModel
 from metisfl_learner.private_training import PrivateTraining
 from metisfl_learner.tables.access import TableAccess, TablePartition
@@ -352,6 +354,15 @@ class LearnerContext:
         message, private = (str(text).encode(errors="replace").decode() for text in (message, private))
         if self.warnings.add(reason, message, harmless=harmless):
             self.logger.warning("%s", f"{message} ({private})" if private else message)
+
+    def stop_unless_accepted(self, reason: str, message: str, *, private: str = "") -> None:
+        """Raise FaultError for the `metisfl.faults.Fault` of this name, or warn if it is accepted.
+
+        The arguments are those of `warn`. In a private study, a fault that depends on the rows is only logged.
+        """
+        if self.warnings.stops(Fault(reason)):
+            raise FaultError(reason, message, private)
+        self.warn(reason, message, private=private)
 
     def integer(self, name: str, default: int) -> int:
         """Return `parameters[name]` as an int, or `default` if that parameter is not set. Raises ParameterError if its

@@ -49,6 +49,8 @@ class Terms:
     seed: int | None = field(default=None, kw_only=True)
     """`spec.training.seed`."""
     layout_flags: LayoutFlags = field(default_factory=LayoutFlags, kw_only=True)
+    accept: frozenset[str] = field(default=frozenset(), compare=False, kw_only=True)
+    """`spec.accept`. Not compared, as a learner that it concerns has stopped, and starts anew."""
     has_contributed: bool = field(default=False, compare=False, kw_only=True)
     """Whether an update of this learner is already in the model. Not compared, as it only decides on a warning."""
     learners_add_noise: bool = field(default=False, compare=False, kw_only=True)
@@ -84,6 +86,7 @@ class Terms:
             source_partitions={name: (place.index, place.count) for name, place in response.source_partitions.items()},
             possibly_shared=tuple(response.possibly_shared),
             layout_flags=LayoutFlags.of(response),
+            accept=frozenset(response.accept),
             has_contributed=response.has_contributed,
             learners_add_noise=response.HasField("differential_privacy"),
             seed=response.seed if response.HasField("seed") else None,

@@ -2957,6 +2957,16 @@ spec:
                 - federation
                 - group
                 type: object
+              accept:
+                items:
+                  description: The values of `spec.accept`. `hack/api-docs` lists them in docs/reference/warnings.md.
+                  enum:
+                  - UnitsDiffer
+                  type: string
+                maxItems: 64
+                type: array
+                description: Faults that do not stop this federation, such as UnitsDiffer. The result has a caveat for each.
+                  The message with which a run stops names its fault. After you have added it here, the run can continue.
               suspend:
                 default: false
                 description: Stop all pods and keep the volume. When this is set to false again, training continues at the

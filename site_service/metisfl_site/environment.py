@@ -23,6 +23,7 @@ _KEPT = (
     LearnerVariable.LOG_FORMAT,
     LearnerVariable.PARK_AFTER_STOP,
     LearnerVariable.SHARE_ERRORS,
+    LearnerVariable.ACCEPT,
     LearnerVariable.SHARE_METRICS,
     LearnerVariable.SHARE_SUMS,
     LearnerVariable.IDENTITY,

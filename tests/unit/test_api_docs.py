@@ -12,6 +12,7 @@ import pytest
 from hack._generate.api_docs import api_docs, documented, warnings_docs
 from metisfl.api.reasons import RunReason
 from metisfl.api.warnings import WarningReason
+from metisfl.faults import Fault
 from metisfl.spec.status import ConditionType
 from metisfl.wire.limits import WARNING_REASON
 from metisfl_learner.warnings.harmless_warnings import ABOUT_VALUES, HARMLESS
@@ -57,15 +58,16 @@ def test_the_controller_gives_no_reason_as_a_plain_string() -> None:
 
 
 def reasons_of_warnings(source):
-    """Members of WarningReason, and CamelCase strings that are passed to something with "warn" in its name, or that
-    are keys of a mapping named "warnings"."""
+    """Members of WarningReason and Fault, and CamelCase strings that are passed to something that warns or stops, or
+    that are keys of a mapping named "warnings"."""
     found = {WarningReason[name].value for name in re.findall(r"WarningReason\.([A-Z0-9_]+)", source)}
-    for call in ast.walk(ast.parse(source)) if "warn" in source.lower() else ():
+    found |= {Fault[name].value for name in re.findall(r"\bFault\.([A-Z0-9_]+)", source)}
+    for call in ast.walk(ast.parse(source)) if re.search("warn|stop", source.lower()) else ():
         if isinstance(call, ast.Dict):
             found.update(re.findall(r"'warnings': \{[^}]*?'(\w+)':", ast.unparse(call)))
         if isinstance(call, ast.Call):
             arguments = [each.value for each in call.keywords if each.arg == "warnings"]
-            if "warn" in ast.unparse(call.func).lower():
+            if re.search(r"warn|stop_unless|^(self\._)?stop$", ast.unparse(call.func).lower()):
                 arguments += [*call.args, *(each.value for each in call.keywords)]
             texts = (node.value for each in arguments for node in ast.walk(each) if isinstance(node, ast.Constant))
             found.update(text for text in texts if isinstance(text, str) and re.fullmatch(WARNING_REASON, text))
@@ -85,7 +87,7 @@ def test_the_table_has_exactly_the_reasons_that_are_warned_with() -> None:
     )
     sources = [path.read_text() for package in packages for path in (ROOT / package).rglob("*.py")]
     used = set().union(*map(reasons_of_warnings, sources))
-    assert used == set(WarningReason), "each reason needs a row in metisfl/api/warnings.py, and each row a use"
+    assert used == {*WarningReason, *Fault}, "each needs a row in api/warnings.py or faults.py, and each row a use"
 
 
 NEVER_WITHHELD = {"AdapterNotChecked", "ExportNeedsCode", "ExportNotChecked", "TooManyWarnings"}

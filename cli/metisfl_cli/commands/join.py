@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from metisfl import faults
 from metisfl.host.proxies import ignored_by_grpc
 from metisfl_cli.commands.key import key_option
 from metisfl_cli.parameters import parameters_option
@@ -51,6 +52,7 @@ class _Options:
     policy: Path | None
     fixed_seeds: bool
     share_errors: bool
+    accept: tuple[str, ...]
     no_report: bool
     no_sums: bool
     identity: Path | None
@@ -155,6 +157,14 @@ def _print_installation_and_exit(context: click.Context, _: click.Parameter, mod
     is_flag=True,
     help="If your learner fails, also send the exception's message to the controller. It may contain data. By default, "
     "only the exception's type is sent.",
+)
+@click.option(
+    "--accept",
+    type=click.Choice(sorted(faults.NAMES)),
+    metavar="FAULT",
+    multiple=True,
+    help="Go on despite the fault with which this site has stopped, such as UnitsDiffer. The result then has a caveat. "
+    "Can be repeated.",
 )
 @click.option(
     "--no-report",
@@ -399,6 +409,8 @@ def _option_variables(options: _Options) -> dict[str, str]:
         variables[LearnerVariable.FIXED_SEEDS] = "true"
     if options.share_errors:
         variables[LearnerVariable.SHARE_ERRORS] = "true"
+    if options.accept:
+        variables[LearnerVariable.ACCEPT] = ",".join(options.accept)
     if options.no_report:
         variables[LearnerVariable.SHARE_METRICS] = "false"
     if options.no_sums:

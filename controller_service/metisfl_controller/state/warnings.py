@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 
 from metisfl.api import WarningDocument
 from metisfl.api.warnings import WarningReason
+from metisfl.faults import Fault
 from metisfl.logs import ContextLogger
 from metisfl.wire.limits import MAX_WARNING_CHARACTERS
 
@@ -17,7 +18,7 @@ MAX_LEARNERS = 20
 MAX_CUSTOM_REASONS = 16
 """Limit for reasons that users' learners choose. It is separate, so that they cannot displace the built-in ones."""
 
-_OWN_REASONS = frozenset(WarningReason)
+_OWN_REASONS = frozenset([*WarningReason, *Fault])
 
 
 class WarningList:

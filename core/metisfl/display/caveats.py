@@ -6,11 +6,12 @@ on, also those of a kind that they do not know. So a new caveat only needs a kin
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from enum import StrEnum
 
-from metisfl.api.documents import BestVersion, Caveat, FederationDocument
+from metisfl.api.documents import BestVersion, Caveat, FederationDocument, WarningDocument
 from metisfl.display.rows import examples_today
+from metisfl.faults import NAMES, Fault
 from metisfl.spec.table import TableSpec
 from metisfl.text import listed
 
@@ -23,6 +24,7 @@ class CaveatKind(StrEnum):
     NAMED_MODELS = "NamedModels"
     PERSONAL_TENSORS = "PersonalTensors"
     RARE_WORDS = "RareWords"
+    ACCEPTED_FAULTS = "AcceptedFaults"
 
 
 UNTRAINED = Caveat(
@@ -119,6 +121,15 @@ def text_caveats(table: TableSpec | None) -> list[Caveat]:
     else:
         text = "the model can show whether a rare word, such as a name, was in a training text"
     return [Caveat(kind=CaveatKind.RARE_WORDS, text=f"{text}; masks do not prevent that")]
+
+
+def fault_caveats(accept: Iterable[Fault] | None, warnings: Iterable[WarningDocument]) -> list[Caveat]:
+    """Return the caveat for the faults that the spec accepts, and for those that sites have accepted and reported."""
+    faults = NAMES.intersection([*(accept or ()), *(warning.reason for warning in warnings)])
+    if not faults:
+        return []
+    text = f"the result may be wrong, because the run went on despite {', '.join(sorted(faults))}"
+    return [Caveat(kind=CaveatKind.ACCEPTED_FAULTS, text=text)]
 
 
 def result_facts(

@@ -32,6 +32,7 @@ def common_terms(spec: FederationSpec) -> pb.JoinResponse:
         frozen_scales=True,
         plain_mean=plain_mean,
         capabilities=announced(),
+        accept=spec.accept,
         seed=spec.training.seed,
         table=table_of(spec),
         analyses=analyses_json(spec.analyses),

@@ -11,6 +11,7 @@ from typing import Annotated, Literal, Self
 
 from pydantic import BaseModel, ConfigDict, Field, StringConstraints, model_validator
 
+from metisfl.faults import Fault
 from metisfl.schemes import Scheme
 from metisfl.spec import studies
 from metisfl.spec.aggregation import AggregationSpec
@@ -97,6 +98,10 @@ class FederationSpec(SpecModel):
     output: OutputSpec | None = None
     tracking: TrackingSpec | None = None
     parent: ParentSpec | None = None
+
+    accept: Annotated[list[Fault], Field(max_length=64)] | None = None
+    """Faults that do not stop this federation, such as UnitsDiffer. The result has a caveat for each. The message with
+    which a run stops names its fault. After you have added it here, the run can continue."""
 
     suspend: bool = False
     """Stop all pods and keep the volume. When this is set to false again, training continues at the same round. A

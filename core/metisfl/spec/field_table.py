@@ -98,6 +98,7 @@ ROWS: tuple[Row, ...] = (
     Row("learner.partitions", VALUE, OWN, SIMULATED),
     *_rows("learner", "sameCode withholdModel", NOTHING, OWN, IGNORED),
     Row("managedBy", VALUE, NOT_AT_SITES, IGNORED),
+    Row("accept", NOTHING, INHERITED, SIMULATED),
     Row("suspend", NOTHING, NOT_AT_SITES, IGNORED),
     Row("startDeadlineSeconds", NOTHING, OWN, IGNORED),
     Row("ttlSecondsAfterFinished", NOTHING, NOT_AT_SITES, IGNORED),

@@ -75,6 +75,7 @@ ADVICE: Mapping[str, str] = {
     "StateUnusable": "the message says what is wrong with the controller's volume",
     "StateLost": "restore an archive, or retry, as the message says; see docs/operations/changes.md",
     "EntrypointInvalid": "correct spec.learner.entrypoint, the learner image, or the ConfigMap of learner.sourceRef",
+    "FaultFound": "repair or accept what the learner's log names: metisfl logs NAME -n NS --learner LEARNER",
     "DataUnusable": "the learner's log names the file: metisfl logs NAME -n NS --learner LEARNER; check its path and "
     "the group's volumeMounts, or copy it to the volume with metisfl data put",
     "LearnerCodeFailed": "the learner's own code failed; read its log: metisfl logs NAME -n NS --learner LEARNER",

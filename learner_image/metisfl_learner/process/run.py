@@ -313,6 +313,7 @@ def _prepare(
         fixed_seeds=settings.fixed_seeds,
         parameters=settings.parameters,
         fingerprint_key=settings.fingerprint_key,
+        accept=settings.accept,
     )
 
     is_first_of_local_group = settings.fingerprints_dir is not None and not settings.ordinal

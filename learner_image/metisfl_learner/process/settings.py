@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from metisfl.encryption.keys import ModelKey, ModelKeyError
+from metisfl.faults import Fault
 from metisfl.logs import LogFormat
 from metisfl.settings import SettingsReader
 from metisfl.sites.record import records_folder
@@ -53,6 +54,9 @@ class Settings:
 
     share_errors: bool = False
     """Send the messages of exceptions to the controller, which may contain data, and not only their types."""
+
+    accept: frozenset[str] = frozenset()
+    """The faults that this site accepts."""
 
     share_metrics: bool = True
     """Whether the controller may store and show this learner's own metrics."""
@@ -150,6 +154,7 @@ class Settings:
             command=_command(environment),
             park_after_stop=reader.flag(Variable.PARK_AFTER_STOP),
             share_errors=reader.flag(Variable.SHARE_ERRORS),
+            accept=reader.parsed(Variable.ACCEPT, frozenset(), _faults, "names of faults, separated by commas"),
             share_metrics=reader.flag(Variable.SHARE_METRICS, default=True),
             share_sums=reader.flag(Variable.SHARE_SUMS, default=True),
             identity=reader.path(Variable.IDENTITY),
@@ -199,6 +204,10 @@ def _model_key(reader: SettingsReader) -> ModelKey | None:
     except ModelKeyError as error:
         reader.problems.append(f"{Variable.MODEL_KEY_FILE}: {error}")
         return None
+
+
+def _faults(text: str) -> frozenset[str]:
+    return frozenset(Fault(name.strip()) for name in text.split(","))
 
 
 def _ordinal(reader: SettingsReader) -> int | None:

@@ -36,6 +36,7 @@ from metisfl_learner.context.persons import PersonIds
 from metisfl_learner.context.sources import SourcePartitions
 from metisfl_learner.context.timeline import Timeline
 from metisfl_learner.context.usage import Usage
+from metisfl_learner.exits import FaultError
 from metisfl_learner.learner import (
     Evaluation,
     Learner,
@@ -145,8 +146,12 @@ def context_of(
     fixed_seeds: bool,
     parameters: Mapping[str, str],
     fingerprint_key: str = "",
+    accept: frozenset[str] = frozenset(),
 ) -> LearnerContext:
-    """Return the context that a learner's code gets for its terms. `parameters` override those of the federation."""
+    """Return the context that a learner's code gets for its terms.
+
+    `parameters` override those of the federation, and the site's `accept` adds to its accepted faults.
+    """
     splitting = replace(
         tables.splitting,
         by_position=not terms.stable_split,
@@ -181,7 +186,7 @@ def context_of(
         protects_updates=terms.differential_privacy is not None or not terms.transport.scheme.facts.readable_updates,
         masks_metrics=terms.masks_metrics,
         private_metrics=terms.private_metrics,
-        warnings=PendingWarnings(private_study=is_private),
+        warnings=PendingWarnings(private_study=is_private, accept=terms.accept | accept),
         fixed_seeds=fixed_seeds,
         # Only the site can allow the controller to know its random numbers.
         seed=terms.seed if fixed_seeds else None,
@@ -605,7 +610,7 @@ def _call(source: str, call: Callable[[], T], learner: Learner | None = None) ->
         return call()
     except (TaskCancelled, LearnerError):
         raise
-    except ScriptRefusedError as error:
+    except (ScriptRefusedError, FaultError) as error:
         raise LearnerError(str(error)) from error
     except BaseException as error:
         advise(error, learner)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from metisfl_learner.exits import ConfidentialError, ExitCode, FatalError, is_about_data
+from metisfl_learner.exits import ConfidentialError, ExitCode, FatalError, FaultError, exit_code_of
 from metisfl_learner.learner import TaskCancelled
 from metisfl_learner.tasks.steps import TaskSteps
 from metisfl_learner.user_code.checks import DivergedError, LearnerError, OutOfBudgetError, RaisedError
@@ -33,11 +33,13 @@ def failure_of(steps: TaskSteps, error: LearnerError | TaskCancelled, in_a_row: 
 
     if isinstance(error, TaskCancelled):
         error = RaisedError("the learner's code cancelled a task that is still needed")
-    steps.log.error("the learner's code failed: %s", error, exc_info=error.__cause__)
+    is_fault = isinstance(error.origin, FaultError)
+    if not is_fault:  # The learner logs a fault when it ends.
+        steps.log.error("the learner's code failed: %s", error, exc_info=error.__cause__)
 
     where = f"(task of round {steps.task.round})"
     text = steps.gate.release_error(error, share_text=share_text)
-    confidential = steps.prepared.context.private_training and error.__cause__ is not None
+    confidential = steps.prepared.context.private_training and error.__cause__ is not None and not is_fault
     if confidential:
         # The text of an exception may quote an example.
         text = f"{type(error.origin).__name__}; with differential privacy, only the learner's log has more"
@@ -50,7 +52,7 @@ def failure_of(steps: TaskSteps, error: LearnerError | TaskCancelled, in_a_row: 
         steps.log.warning("this update is lost; the learner continues with the next task")
         return Failure(message, in_a_row)
 
-    fatal = FatalError(ExitCode.DATA if is_about_data(error) else ExitCode.LEARNER_FAILED, f"{error} {where}")
+    fatal = FatalError(exit_code_of(error, ExitCode.LEARNER_FAILED), f"{error} {where}")
     # The process tells the controller and Kubernetes why it ends, and must not say more than the failure.
     fatal.__cause__ = ConfidentialError(str(error), shared=message) if confidential else error
     return Failure(message, in_a_row, fatal=fatal)

@@ -10,7 +10,7 @@ from metisfl.user_code.entrypoints import ClassKind, CodeError
 from metisfl.user_code.entrypoints import explain as explain
 from metisfl.user_code.entrypoints import location as location
 from metisfl_learner.checks.advice import advise
-from metisfl_learner.exits import ExitCode, FatalError, is_about_data
+from metisfl_learner.exits import ExitCode, FatalError, FaultError, exit_code_of, is_about_data
 from metisfl_learner.learner import Learner, LearnerContext, Reusable
 from metisfl_learner.members import check_members
 from metisfl_learner.state.seeds import seed_construction
@@ -30,7 +30,7 @@ class EntrypointError(FatalError):
     """The learner cannot be created. `cause` decides whether the exit status blames its entrypoint or its data."""
 
     def __init__(self, message: str, cause: BaseException | None) -> None:
-        super().__init__(ExitCode.DATA if is_about_data(cause) else ExitCode.ENTRYPOINT, message)
+        super().__init__(exit_code_of(cause, ExitCode.ENTRYPOINT), message)
 
 
 def load_class(entrypoint: str, where: str = "") -> type[Learner]:
@@ -72,8 +72,8 @@ def _explained(entrypoint: str, source: str, context: LearnerContext) -> Iterato
         needed.warnings = context.warnings
         needed.fingerprints = context.sources.fingerprints.messages
         raise
-    except TableError as error:
-        # The message names the file. The class is not at fault, and with analyses it is not even the user's.
+    except (TableError, FaultError) as error:
+        # The message names the cause. The class need not be wrong, and with analyses it is not even the user's.
         raise EntrypointError(str(error), error) from error
     except BaseException as error:
         advise(error)

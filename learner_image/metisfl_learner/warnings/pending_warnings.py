@@ -42,7 +42,8 @@ class PendingWarnings:
     pickle its LearnerContext.
     """
 
-    def __init__(self, *, private_study: bool = False) -> None:
+    def __init__(self, *, private_study: bool = False, accept: frozenset[str] = frozenset()) -> None:
+        self._accept = accept
         self._private_study = private_study
         self.round = 0
         """The round of the learner's latest training task."""
@@ -69,8 +70,7 @@ class PendingWarnings:
         if not re.fullmatch(WARNING_REASON, reason):
             raise ValueError(f"the reason of a warning must be a name in CamelCase, such as RowsDropped: {reason!r}")
 
-        is_harmless = harmless or reason in HARMLESS
-        if self._private_study and not is_harmless:
+        if not harmless and self._withholds(reason):
             is_new = self._withheld.get(reason) != message
             self._withheld[reason] = message
             return is_new
@@ -85,6 +85,13 @@ class PendingWarnings:
                 reason, message, round=self.round, member=member, rounds=rounds, withdrawn=withdrawn, settings=settings
             )
         return previous is None or previous.message != message
+
+    def stops(self, fault: str) -> bool:
+        """Return whether a fault must stop the learner. It must not if that would reveal something about the rows."""
+        return fault not in self._accept and not self._withholds(fault)
+
+    def _withholds(self, reason: str) -> bool:
+        return self._private_study and reason not in HARMLESS
 
     def _make_room(self, limit: int) -> bool:
         """Remove the withdrawals of earlier rounds, and return whether there are now fewer entries than the limit."""

@@ -89,6 +89,9 @@ class Reason(StrEnum):
     """The controller cannot use its volume."""
     ENTRYPOINT_INVALID = "EntrypointInvalid"
     """spec.learner.entrypoint cannot be imported or is not a learner class, or its constructor raised an exception."""
+    FAULT_FOUND = "FaultFound"
+    """A learner has stopped, because the result would be wrong. Repair what its message names, or add that fault to
+    spec.accept."""
     DATA_UNUSABLE = "DataUnusable"
     """A learner's table or image folder is missing, unreadable or malformed, or its code cannot open a file. The
     learner's log names the file."""

@@ -8,6 +8,7 @@ from typing import Annotated, Literal, TypeVar
 
 from pydantic import AfterValidator, Field, StringConstraints
 
+from metisfl.faults import Fault
 from metisfl.sites.policy import PolicySpec, read_object
 from metisfl.spec import SpecError
 from metisfl.spec.fields import ObjectName, Parameters, SpecModel
@@ -60,6 +61,9 @@ class Dataset(SpecModel):
 
     share_errors: bool = False
     """Whether to send the messages of exceptions, which may contain data."""
+
+    accept: list[Fault] | None = None
+    """The faults that do not stop a study on this data set, such as UnitsDiffer. Its result then has a caveat."""
 
     share_metrics: bool = True
     """Whether the controller may show this site's own metrics. To send none at all, set `metrics: []` in the policy."""

@@ -84,6 +84,7 @@ RULES: Mapping[str, _IsWeaker] = {
     "confinement": _was("Required"),
     **dict.fromkeys(("acceptedGaps", "variables", "readable"), lambda old, new: old is not None and _adds(old, new)),
     **dict.fromkeys(("scriptLauncher", "environments"), _never),
+    "accept": _adds,
     "approval": _was("EachStudy"),
     **dict.fromkeys(("shareErrors", "shareMetrics", "shareSums"), _was(False)),
     **{f"policy.{name}": _was(False) for name in ("showOwnSums", "sendInitialModel", "sendStatistics", "merge")},

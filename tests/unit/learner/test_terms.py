@@ -14,6 +14,7 @@ CONNECTION = {
     "frozen_scales": True,
     "has_contributed": True,
     "sends_model": True,
+    "accept": ["UnitsDiffer"],
     "software_version": "1.0",
     "trained_on": {"data": True},
     "possibly_shared": ["data"],

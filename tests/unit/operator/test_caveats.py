@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from metisfl.api import BestVersion, Caveat, FederationState, ResultDocument, TrainedOn
-from metisfl.display.caveats import CaveatKind, derived_caveats, text_caveats
+from metisfl.display.caveats import CaveatKind, derived_caveats, fault_caveats, text_caveats
 from metisfl.sites.comparison import Comparison
 from metisfl.spec.status import MAX_NAMED_MODELS, FederationStatus
 from metisfl.spec.table import TableSpec
@@ -51,7 +51,9 @@ CASES = {
     CaveatKind.NAMED_MODELS: (result(2) | {"named_models": ["left", "right"]}, "and not of the global one"),
     CaveatKind.PERSONAL_TENSORS: (result(4) | {"has_personal_tensors": True}, "those of their complete models"),
     CaveatKind.RARE_WORDS: (result(4), "whether a rare word, such as a name, was in a training text"),
+    CaveatKind.ACCEPTED_FAULTS: (result(4), "went on despite UnitsDiffer"),
 }
+ACCEPTED = {CaveatKind.ACCEPTED_FAULTS: ["UnitsDiffer"]}
 TABLES = {CaveatKind.RARE_WORDS: TableSpec.model_validate({"columns": [{"name": "note", "type": "Text"}], "text": {}})}
 
 
@@ -99,8 +101,9 @@ def displays(federation, owner, tmp_path):
 def test_every_display_says_a_caveat_once(displays, kind, is_stated):
     fields, words = CASES[kind]
     caveats = derived_caveats(run_with(fields).document) + text_caveats(TABLES.get(kind))
+    caveats += fault_caveats(ACCEPTED.get(kind), ())
     assert [caveat.kind for caveat in caveats] == [kind]
-    is_stated = is_stated or kind in TABLES  # No release without caveats knows texts.
+    is_stated = is_stated or kind in TABLES or kind in ACCEPTED  # No release without caveats knows these.
 
     shown = displays(run_with(fields | {"caveats": caveats if is_stated else None}))
     assert {name: text.count(words) for name, text in shown.items()} == dict.fromkeys(shown, 1)
@@ -120,10 +123,13 @@ def test_a_site_says_the_caveats_that_reveal_nothing_of_other_sites(kind):
         result=Mock(version=document.result_version),
         latest=Mock(version=4),
         best=document.best,
+        warnings=[],
         has_personal_tensors=document.has_personal_tensors,
     )
     committed.store.named_models.of.return_value = dict.fromkeys(document.named_models or ())
-    spec = SimpleNamespace(learner=Mock(withhold_model=True), best=None, table=TABLES.get(kind))
+    spec = SimpleNamespace(
+        learner=Mock(withhold_model=True), best=None, table=TABLES.get(kind), accept=ACCEPTED.get(kind)
+    )
     task = Handover(lambda: spec, Mock(), committed, Mock(), lambda: not document.result.untrained).stop("a-0")
 
     first, *_ = Comparison(version=task.result.version).with_remark(task.result.remark).lines()

@@ -1,0 +1,28 @@
+"""Faults: evidence that a result would be wrong, or data be lost. A fault stops the work until it is accepted.
+
+If the right action is clear, the product takes it instead, and a mere suspicion is a warning (`api.warnings`). An
+accepted fault is reported like a warning of its name, and the result has a caveat.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+
+class Fault(StrEnum):
+    """The values of `spec.accept`. `hack/api-docs` lists them in docs/reference/warnings.md."""
+
+    UNITS_DIFFER = "UnitsDiffer"
+    """A site's column has another unit or coding than at the other sites."""
+
+
+NAMES = frozenset(fault.value for fault in Fault)
+
+
+def stop_message(fault: str, problem: str, *, accept_with: str = "") -> str:
+    """Return the message with which a fault stops the work.
+
+    `problem` says what is wrong, where, and how to repair it. `accept_with` replaces the advice to edit the spec.
+    """
+    accept_with = accept_with or f"add {fault} to the list spec.accept"
+    return f"{fault}: {problem}. To go on anyway, {accept_with}"
