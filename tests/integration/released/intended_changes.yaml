@@ -5,3 +5,6 @@
 - step: Replace `Correction.add_to_gradients` with `Correction.add_to_weights`
   lines:
     - metisfl_learner.adapters.torch.Correction.add_to_gradients is missing
+- step: Leave out `--client` of `metisfl bench round`
+  lines:
+    - metisfl bench round no longer has --client *

@@ -43,9 +43,7 @@ def python_names():
 
 def test_commands_keep_their_options_and_arguments(released):
     assert "--dir VALUE" in released["commands"]["metisfl site approve"]["accepts"]
-    found = breaks(released["commands"], interface.commands(main))
-    # This option of 0.10.0 was hidden, had no effect, and was in no page of the manual.
-    assert_intended(line for line in found if not line.startswith("metisfl bench round no longer has --client "))
+    assert_intended(breaks(released["commands"], interface.commands(main)))
 
 
 def test_python_names_keep_their_members_and_arguments(released, python_names):

@@ -11,11 +11,10 @@ import pytest
 import yaml
 
 from metisfl_driver.local.folder.run_folder import RunFolder
+from tests.integration.released.archives import ARCHIVES, INTERRUPTED
 from tests.integration.released.machine import Machine, write_document
 from tests.integration.released.release import assert_contains, unpacked
 from tests.integration.released.rotating import each_of
-from tests.integration.released.store_0_3 import INTERRUPTED
-from tests.integration.released.store_0_9 import ARCHIVES
 from tests.integration.released.trial import ANALYSES, JOIN, MAX_SUMS, POLICY, TRIAL, check_results, check_trees
 from tests.integration.released.trial_in_process import run_trial
 from tests.support.true_numbers import is_rounding

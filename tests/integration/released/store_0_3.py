@@ -1,3 +1,0 @@
-"""`test_stored_analyses` imports this name from here."""
-
-from tests.integration.released.archives import INTERRUPTED  # noqa: F401
