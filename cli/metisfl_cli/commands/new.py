@@ -10,6 +10,7 @@ from pathlib import Path
 import click
 from click.core import ParameterSource
 
+from metisfl import faults
 from metisfl.host.extras import how_to_install, lacking
 from metisfl.user_code.entrypoints import KERAS_BACKEND
 from metisfl_cli.parameters import parameters_option
@@ -96,6 +97,14 @@ from metisfl_cli.projects.texts import DEFAULT_ENCODER
     help="With --from: whether the app's own strategy aggregates, instead of a built-in rule.  [default: only if its "
     "result differs]",
 )
+@click.option(
+    "--accept",
+    type=click.Choice(sorted(faults.NAMES)),
+    metavar="FAULT",
+    multiple=True,
+    help="Go on despite the fault with which this command or a run has stopped. It is written to spec.accept, and the "
+    "result then has a caveat. Can be repeated.",
+)
 @parameters_option
 def new(
     folder: Path,
@@ -111,6 +120,7 @@ def new(
     app_folder: Path | None,
     sites: int | None,
     own_aggregation: bool | None,
+    accept: Sequence[str],
     parameters: dict[str, str],
 ) -> None:
     """Create a small project in DIR that you can run without changes, and then adapt.
@@ -133,11 +143,12 @@ def new(
       metisfl new tickets --data tickets.jsonl --target team --text message
       metisfl new moved --from my-flower-app --sites 10
     """
+    accept = sorted(set(accept))
     if app_folder or sites or own_aggregation is not None:
-        _move_app(folder, app_folder, sites, own_aggregation)
+        _move_app(folder, app_folder, sites, own_aggregation, accept)
         return
     template = _chosen_template(framework, data, target, task, parameters, person, pretrained, categories, time, texts)
-    contents = {file: text.encode() for file, text in template.files(federation_name(folder)).items()}
+    contents = {file: text.encode() for file, text in template.files(federation_name(folder), accept).items()}
     contents |= template.binary_files
     for file in contents:
         if (folder / file).exists():
@@ -152,17 +163,19 @@ def new(
     _print_next_steps(template, framework, folder)
 
 
-def _move_app(folder: Path, app_folder: Path | None, sites: int | None, own_aggregation: bool | None) -> None:
+def _move_app(
+    folder: Path, app_folder: Path | None, sites: int | None, own_aggregation: bool | None, accept: Sequence[str]
+) -> None:
     """Write the project for a Flower app. Raises click.UsageError if other options are given."""
     from metisfl_cli.projects.flower import write_project
 
     context = click.get_current_context()
     given = {name for name in context.params if context.get_parameter_source(name) is ParameterSource.COMMANDLINE}
-    if app_folder is None or given - {"folder", "app_folder", "sites", "own_aggregation"}:
+    if app_folder is None or given - {"folder", "app_folder", "sites", "own_aggregation", "accept"}:
         if app_folder is None and sites is None:
             raise click.UsageError("--own-aggregation and --no-own-aggregation need --from")
         raise click.UsageError("--sites needs --from, and --from takes no other option")
-    write_project(folder, federation_name(folder), app_folder, sites, own_aggregation)
+    write_project(folder, federation_name(folder), app_folder, sites, own_aggregation, accept)
     _print_next_steps(Template("flower", "flower", ("flwr",), later_commands=()), "flower", folder)
 
 

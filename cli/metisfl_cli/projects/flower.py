@@ -9,6 +9,7 @@ import re
 import shutil
 import sys
 import tomllib
+from collections.abc import Sequence
 from contextlib import chdir
 from functools import partial
 from pathlib import Path
@@ -39,7 +40,9 @@ _MODEL_FILE = "initial.safetensors"
 _LARGE_APP_BYTES = 10**9
 
 
-def write_project(folder: Path, name: str, app_folder: Path, sites: int | None, own_aggregation: bool | None) -> None:
+def write_project(
+    folder: Path, name: str, app_folder: Path, sites: int | None, own_aggregation: bool | None, accept: Sequence[str]
+) -> None:
     """Write a project for the federation `name` to `folder`, and print what was carried over and what was not."""
     require("flower", "flwr")
     from metisfl_learner.adapters.flower.pyproject import flower_table
@@ -70,7 +73,7 @@ def write_project(folder: Path, name: str, app_folder: Path, sites: int | None, 
     is_in_place = folder.resolve() == app_folder
     parameters = _parameters(app, config)
     code = _code_files(app, components, config, None if is_in_place else app_folder)
-    files = {"federation.yaml": _federation_yaml(name, app, parameters).encode(), **code}
+    files = {"federation.yaml": _federation_yaml(name, app, parameters, accept).encode(), **code}
     if app.weights:
         files[_MODEL_FILE] = b"".join(map(bytes, content(app.weights, {})))
     if not (app_folder / "requirements.txt").exists():
@@ -149,7 +152,7 @@ def _parameters(app: MovedApp, config: dict[str, Any]) -> dict[str, str]:
     return dict(list(parameters.items())[:_MOST_PARAMETERS])
 
 
-def _federation_yaml(name: str, app: MovedApp, parameters: dict[str, str]) -> str:
+def _federation_yaml(name: str, app: MovedApp, parameters: dict[str, str], accept: Sequence[str]) -> str:
     groups: list[dict[str, Any]] = [{"name": "site", "replicas": app.server.nodes}]
     if app.server.app:
         groups.append({"name": "server", "role": "Evaluator"})
@@ -157,6 +160,8 @@ def _federation_yaml(name: str, app: MovedApp, parameters: dict[str, str]) -> st
     initial_model = {"from": "File", "file": _MODEL_FILE} if app.weights else {"from": "FirstLearner"}
     spec = {"learner": learner, "initialModel": initial_model, **app.spec}
     spec |= {"ttlSecondsAfterFinished": 3600, "learnerGroups": groups}
+    if accept:
+        spec["accept"] = list(accept)
     document = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": name}, "spec": spec}
     try:
         parse_federation(document)

@@ -65,11 +65,13 @@ class Template:
     shared_files: tuple[str, ...] = ()
     """Files of other folders of templates that the project also gets."""
 
-    def files(self, name: str) -> dict[str, str]:
-        """Return the text of each file of the project, filled in for a federation of this name."""
+    def files(self, name: str, accept: Sequence[str] = ()) -> dict[str, str]:
+        """Return the text of each file of the project, filled in for a federation of this name and `spec.accept`."""
         from metisfl.spec.reading.documents import yaml_text
 
         replacements = {f"name: {DEFAULT_NAME}": yaml_text({"name": name}).strip(), **self.replacements}
+        if accept:
+            replacements["\nspec:\n"] = f"\nspec:\n  accept: [{', '.join(accept)}]\n"
         # One pass, so that nothing is replaced within the user's own names.
         placeholders = re.compile("|".join(map(re.escape, replacements)))
         texts = {}

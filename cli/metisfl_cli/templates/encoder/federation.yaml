@@ -11,6 +11,7 @@ spec:
   # The learners get the pretrained weights and the tokenizer from this file, through the controller.
   initialModel: {from: File, file: pretrained.safetensors}
   training:
+    seed: 0  # The same seed repeats a run on this machine.
     epochs: 1
     batchSize: 16
     learningRate: "0.2"

@@ -8,6 +8,7 @@ spec:
     entrypoint: learner:MyLearner
     parameters: PARAMETERS
   training:
+    seed: 0  # The same seed repeats a run on this machine.
     epochs: 2
     batchSize: 16
     learningRate: "0.001"

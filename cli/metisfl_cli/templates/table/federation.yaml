@@ -9,6 +9,7 @@ spec:
     parameters: PARAMETERS
   table: TABLE
   training:
+    seed: 0  # The same seed repeats a run on this machine.
     epochs: EPOCHS
     batchSize: BATCH_SIZE
     learningRate: "0.005"

@@ -9,6 +9,7 @@ spec:
     # The ConfigMap with the code, which you only create yourself if you use kubectl.
     sourceRef: {name: my-federation}
   training:
+    seed: 0  # The same seed repeats a run on this machine.
     epochs: 1
     batchSize: 16
     learningRate: "0.001"

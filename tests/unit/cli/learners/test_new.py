@@ -60,6 +60,12 @@ def test_the_folder_names_the_federation(folder_name: str, name: str | None) -> 
     assert found.spec.learner.source_ref.name == found.metadata.name
 
 
+@pytest.mark.parametrize("framework", [*FRAMEWORKS, "script"])
+def test_the_spec_has_a_seed_and_the_accepted_faults(framework: str) -> None:
+    assert new("mine", "--framework", framework, "--accept", "UnitsDiffer").exit_code == 0
+    assert (new_spec().training.seed, new_spec().accept) == (0, ["UnitsDiffer"])
+
+
 def test_files_that_are_there_stay_as_they_are() -> None:
     Path("mine").mkdir()
     Path("mine/learner.py").write_text("x = 1")
