@@ -14,6 +14,15 @@ class Fault(StrEnum):
 
     UNITS_DIFFER = "UnitsDiffer"
     """A site's column has another unit or coding than at the other sites."""
+    MODEL_DIVERGED = "ModelDiverged"
+    """The loss of the run's result is not finite, or more than twice the first loss. The run fails at its end, and
+    keeps its versions."""
+    SELECTION_METRIC_MISSING = "SelectionMetricMissing"
+    """Learners report metrics, but not the one that spec.selection depends on. If this is accepted, the selection only
+    uses their numbers of examples."""
+    TERMINATION_METRIC_MISSING = "TerminationMetricMissing"
+    """Learners or evaluators report metrics, but not the one that spec.termination or evaluation.best depends on. If
+    this is accepted, that setting has no effect."""
 
 
 NAMES = frozenset(fault.value for fault in Fault)

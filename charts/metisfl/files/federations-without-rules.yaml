@@ -2783,6 +2783,9 @@ spec:
                   description: The values of `spec.accept`. `hack/api-docs` lists them in docs/reference/warnings.md.
                   enum:
                   - UnitsDiffer
+                  - ModelDiverged
+                  - SelectionMetricMissing
+                  - TerminationMetricMissing
                   type: string
                 maxItems: 64
                 type: array
