@@ -12,8 +12,6 @@ from enum import StrEnum
 class Fault(StrEnum):
     """The values of `spec.accept`. `hack/api-docs` lists them in docs/reference/warnings.md."""
 
-    UNITS_DIFFER = "UnitsDiffer"
-    """A site's column has another unit or coding than at the other sites."""
     MODEL_DIVERGED = "ModelDiverged"
     """The loss of the run's result is not finite, or more than twice the first loss. The run fails at its end, and
     keeps its versions."""
@@ -23,6 +21,18 @@ class Fault(StrEnum):
     TERMINATION_METRIC_MISSING = "TerminationMetricMissing"
     """Learners or evaluators report metrics, but not the one that spec.termination or evaluation.best depends on. If
     this is accepted, that setting has no effect."""
+    UNITS_DIFFER = "UnitsDiffer"
+    """One numeric input of a site is many times larger or smaller than at the other sites, while the other inputs and
+    the outcome agree."""
+    ROWS_LOST = "RowsLost"
+    """A site would not use a part of its data: rows between stray quotation marks, a second sheet with nearly the same
+    columns, or more than 5 % of its images, which cannot be read."""
+    NEGATIVE_TARGETS = "NegativeTargets"
+    """The model of a project from `metisfl new` predicts no negative value, and a site has negative targets."""
+    ROWS_REPEATED = "RowsRepeated"
+    """Several learners read the same file for spec.analyses, so its rows would count several times."""
+    ESTIMATES_MISSING = "EstimatesMissing"
+    """An analysis has no estimates, for example because they are withheld. The other results are complete."""
 
 
 NAMES = frozenset(fault.value for fault in Fault)

@@ -2961,10 +2961,14 @@ spec:
                 items:
                   description: The values of `spec.accept`. `hack/api-docs` lists them in docs/reference/warnings.md.
                   enum:
-                  - UnitsDiffer
                   - ModelDiverged
                   - SelectionMetricMissing
                   - TerminationMetricMissing
+                  - UnitsDiffer
+                  - RowsLost
+                  - NegativeTargets
+                  - RowsRepeated
+                  - EstimatesMissing
                   type: string
                 maxItems: 64
                 type: array

@@ -74,6 +74,8 @@ HARMLESS = frozenset(_FROM_CODE_OR_SETTINGS | _FROM_MACHINE_OR_FILES | _FROM_WHA
 
 ABOUT_VALUES = frozenset(
     {
+        "NegativeTargets",
+        "RowsLost",
         "AccuracyLeftOut",
         "AmbiguousClassAxis",
         "CalibrationMerged",
