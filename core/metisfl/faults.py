@@ -33,6 +33,46 @@ class Fault(StrEnum):
     """Several learners read the same file for spec.analyses, so its rows would count several times."""
     ESTIMATES_MISSING = "EstimatesMissing"
     """An analysis has no estimates, for example because they are withheld. The other results are complete."""
+    HELD_OUT_EXAMPLES_TRAINED = "HeldOutExamplesTrained"
+    """A learner's held-out examples are also its training examples, or those of another learner of a local run, so the
+    metrics are too good."""
+    EXAMPLES_SHARED = "ExamplesShared"
+    """Several learners of a local run train on the same examples, which therefore count several times."""
+    CLASSES_DIFFER = "ClassesDiffer"
+    """The same label stands for different classes in two data sets, for example because the test folder lacks a
+    class."""
+    SETTING_OVERRIDDEN = "SettingOverridden"
+    """spec.training sets a learning rate or a batch size, and the learner trains with another one, such as that of its
+    DataLoader."""
+    PARAMETER_MISSPELT = "ParameterMisspelt"
+    """A learner has trained and evaluated without reading a parameter, and has asked in vain for one of almost the same
+    name."""
+    TERM_NOT_APPLIED = "TermNotApplied"
+    """A learner trained without FedProx's proximal penalty or SCAFFOLD's correction, although its task asked for it."""
+    GLOBAL_MODEL_IGNORED = "GlobalModelIgnored"
+    """A solver of scikit-learn ignores the global model, or a PyTorch module does not have the global model's weights
+    after load_state_dict()."""
+    PARAMETER_NOT_IN_STATE = "ParameterNotInState"
+    """PyTorch: a trained tensor is missing from the model's state_dict(), as is a classifier inside the loss function.
+    It is neither federated nor kept as a personal layer."""
+    FROZEN_TENSOR_CHANGED = "FrozenTensorChanged"
+    """PyTorch: training has changed a frozen tensor. The change is not sent to the controller, so the reported metrics
+    do not describe the final model."""
+    LOSS_IS_SUM = "LossIsSum"
+    """PyTorch: the loss has reduction='sum', and the learner expects a mean."""
+    LIGHTNING_HOOKS_IGNORED = "LightningHooksIgnored"
+    """PyTorch: TorchLearner was given a LightningModule and no loss, so it would train with the default loss instead of
+    the module's training_step()."""
+    FLOAT16_OPTIMIZER = "Float16Optimizer"
+    """Keras: the model has float16 variables, in which the optimizer's squared gradients become 0."""
+    STATISTICS_IN_PARAMETERS = "StatisticsInParameters"
+    """JAX: the parameters contain batch_stats, so training does not update them as running statistics."""
+    APP_DIFFERS = "AppDiffers"
+    """Flower: the app may train otherwise than in Flower. Its server does something that was not carried over, the run
+    outlasts its recorded schedule, or its client reads a setting that nobody has chosen."""
+    APP_FILES_SHARED = "AppFilesShared"
+    """Flower: a moved app runs in a project that links to the original app's files, or in the original's folder. What
+    it saves may overwrite earlier results."""
 
 
 NAMES = frozenset(fault.value for fault in Fault)

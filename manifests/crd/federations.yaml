@@ -2969,6 +2969,21 @@ spec:
                   - NegativeTargets
                   - RowsRepeated
                   - EstimatesMissing
+                  - HeldOutExamplesTrained
+                  - ExamplesShared
+                  - ClassesDiffer
+                  - SettingOverridden
+                  - ParameterMisspelt
+                  - TermNotApplied
+                  - GlobalModelIgnored
+                  - ParameterNotInState
+                  - FrozenTensorChanged
+                  - LossIsSum
+                  - LightningHooksIgnored
+                  - Float16Optimizer
+                  - StatisticsInParameters
+                  - AppDiffers
+                  - AppFilesShared
                   type: string
                 maxItems: 64
                 type: array

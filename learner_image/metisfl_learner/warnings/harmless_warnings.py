@@ -5,6 +5,10 @@ Every other warning stays in the site's log, including one that is added later.
 """
 
 _FROM_CODE_OR_SETTINGS = {
+    "AppDiffers",
+    "ParameterMisspelt",
+    "SettingOverridden",
+    "ExamplesShared",
     "BaselineWithheld",
     "BatchNormFrozen",
     "BatchNormInMicroBatches",
