@@ -27,8 +27,6 @@ class Fault(StrEnum):
     ROWS_LOST = "RowsLost"
     """A site would not use a part of its data: rows between stray quotation marks, a second sheet with nearly the same
     columns, or more than 5 % of its images, which cannot be read."""
-    NEGATIVE_TARGETS = "NegativeTargets"
-    """The model of a project from `metisfl new` predicts no negative value, and a site has negative targets."""
     ROWS_REPEATED = "RowsRepeated"
     """Several learners read the same file for spec.analyses, so its rows would count several times."""
     ESTIMATES_MISSING = "EstimatesMissing"
@@ -73,6 +71,15 @@ class Fault(StrEnum):
     APP_FILES_SHARED = "AppFilesShared"
     """Flower: a moved app runs in a project that links to the original app's files, or in the original's folder. What
     it saves may overwrite earlier results."""
+    TARGET_REPEATED = "TargetRepeated"
+    """An input only repeats the target, so the metrics say nothing about predictions. `metisfl new` finds this."""
+    TARGET_VALUES_DIFFER = "TargetValuesDiffer"
+    """The sites' files share no value of the target, so one class may have several spellings. `metisfl new` finds
+    this."""
+    DATE_MOVED_BACK = "DateMovedBack"
+    """`table.time.heldOutFrom` is earlier than that of the initial model, so held-out rows may have been trained on."""
+    NEGATIVE_TARGETS = "NegativeTargets"
+    """A site has negative targets, which the model of `metisfl new` cannot predict while it has `NEVER_NEGATIVE`."""
 
 
 NAMES = frozenset(fault.value for fault in Fault)

@@ -2787,7 +2787,6 @@ spec:
                   - TerminationMetricMissing
                   - UnitsDiffer
                   - RowsLost
-                  - NegativeTargets
                   - RowsRepeated
                   - EstimatesMissing
                   - HeldOutExamplesTrained
@@ -2805,6 +2804,10 @@ spec:
                   - StatisticsInParameters
                   - AppDiffers
                   - AppFilesShared
+                  - TargetRepeated
+                  - TargetValuesDiffer
+                  - DateMovedBack
+                  - NegativeTargets
                   type: string
                 maxItems: 64
                 type: array

@@ -2966,7 +2966,6 @@ spec:
                   - TerminationMetricMissing
                   - UnitsDiffer
                   - RowsLost
-                  - NegativeTargets
                   - RowsRepeated
                   - EstimatesMissing
                   - HeldOutExamplesTrained
@@ -2984,6 +2983,10 @@ spec:
                   - StatisticsInParameters
                   - AppDiffers
                   - AppFilesShared
+                  - TargetRepeated
+                  - TargetValuesDiffer
+                  - DateMovedBack
+                  - NegativeTargets
                   type: string
                 maxItems: 64
                 type: array
