@@ -80,6 +80,9 @@ class Fault(StrEnum):
     """`table.time.heldOutFrom` is earlier than that of the initial model, so held-out rows may have been trained on."""
     NEGATIVE_TARGETS = "NegativeTargets"
     """A site has negative targets, which the model of `metisfl new` cannot predict while it has `NEVER_NEGATIVE`."""
+    PREDICTOR_DIFFERS = "PredictorDiffers"
+    """The learner's create_predictor() gives other answers than its evaluation, so `metisfl predict` would not
+    reproduce the metrics."""
 
 
 NAMES = frozenset(fault.value for fault in Fault)

@@ -2987,6 +2987,7 @@ spec:
                   - TargetValuesDiffer
                   - DateMovedBack
                   - NegativeTargets
+                  - PredictorDiffers
                   type: string
                 maxItems: 64
                 type: array

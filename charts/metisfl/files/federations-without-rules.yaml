@@ -2808,6 +2808,7 @@ spec:
                   - TargetValuesDiffer
                   - DateMovedBack
                   - NegativeTargets
+                  - PredictorDiffers
                   type: string
                 maxItems: 64
                 type: array

@@ -78,6 +78,7 @@ HARMLESS = frozenset(_FROM_CODE_OR_SETTINGS | _FROM_MACHINE_OR_FILES | _FROM_WHA
 
 ABOUT_VALUES = frozenset(
     {
+        "PredictorDiffers",
         "NegativeTargets",
         "RowsLost",
         "AccuracyLeftOut",
