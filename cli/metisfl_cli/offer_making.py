@@ -17,6 +17,7 @@ from metisfl.project.file_rules import Reason
 from metisfl.project.records import looks_like_records
 from metisfl.sites.study_terms import Script, StudyTerms
 from metisfl.spec import Federation, load_federation, parse_federation
+from metisfl.spec.gradient_steps import planned_steps
 from metisfl.tls.pem import read_certificates
 from metisfl_driver.bundle import Bundle, read_bundle
 from metisfl_driver.local.folder.marker import RunIdentity
@@ -26,7 +27,7 @@ from metisfl_driver.submission.project import Project
 from metisfl_driver.submission.requirements_file import RequirementsFile
 from metisfl_site.offers import OfferError
 from metisfl_site.offers.description import read_descriptions
-from metisfl_site.offers.format.code import files_of, with_rule_values
+from metisfl_site.offers.format.code import files_of, with_gradient_steps, with_rule_values
 from metisfl_site.offers.format.inbox import Inbox
 from metisfl_site.offers.format.keys import SiteCard
 from metisfl_site.offers.format.offer import Offer, study_id
@@ -245,6 +246,9 @@ def make_offers(
         enrols_until = read_certificates(bundle.spec.tls.certificate.encode())[0].not_valid_after_utc
         if enrols_until <= now:
             raise OfferError(f"the bundle of {group.name} has expired; restart the run with --resume to renew it")
+        archive = code.archive_for(group.name)
+        if planned_steps(spec) and not group.evaluates_only:
+            archive = with_gradient_steps(archive)
         offers.append(
             Offer(
                 site=group.name,
@@ -252,7 +256,7 @@ def make_offers(
                 expires=min(expires, enrols_until),
                 terms=StudyTerms.of(source.federation, source.uid, group),
                 requirements=code.requirements,
-                archive=code.archive_for(group.name),
+                archive=archive,
                 bundle=bundle,
                 statement=statement_of(source.federation),
             )

@@ -14,6 +14,8 @@ site:
         policy:
           minExamples: 50
           maxTrainings: 500
+          # New projects for tables and images need this.
+          gradientSteps: true
           table: {maxColumns: 100, maxValues: 30}
           secureAggregation: {minContributors: 3}
           # Masks do not cover metrics.

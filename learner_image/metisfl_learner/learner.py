@@ -768,6 +768,11 @@ class Learner(ABC):
         arrays."""
         return False
 
+    @classmethod
+    def _may_take_gradient_steps(cls) -> bool:
+        """Return whether an instance could take gradient steps, as far as that is known without its model."""
+        return False
+
     @property
     def _takes_gradient_steps(self) -> bool:
         """Whether `train` follows `TrainingTask.gradient_step`."""

@@ -51,7 +51,8 @@ def check(
     are tried, too. If it trains on a GPU, its step is compared with the same step on the CPU. With
     spec.analyses, each of them runs on this learner's table alone.
 
-    With --sites, only your own rule runs, to tell which values it gives. If it cannot be imported, that stays open.
+    With --sites, only your own rule runs, to tell which values it gives. With training.gradientSteps, your class is
+    imported, to tell whether it can take them. If either cannot be imported, that stays open.
 
     \b
     Exit status:

@@ -19,6 +19,7 @@ from metisfl.federation.shared_steps import shared_step
 from metisfl.federation.terms import required_capabilities, training_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import Federation, FederationSpec
+from metisfl.spec.gradient_steps import CLASS_REMEDY, planned_steps, steps_refusal
 from metisfl.wire.capabilities import announced, refusal
 from metisfl.wire.layout import Buffer, Layout
 from metisfl_cli.trial.extensions import first_instruction
@@ -45,6 +46,12 @@ def prepare(federation: Federation, terms: Terms, parameters: Mapping[str, str])
         raise FatalError(ExitCode.REFUSED, message)
     context = local_context(terms, parameters)
     return execution.prepare(spec.learner.entrypoint, learner_class, context, terms.transport, checks_predictor=True)
+
+
+def check_gradient_steps(spec: FederationSpec, terms: Terms, learner: PreparedLearner) -> None:
+    """Raise FatalError if the controller would refuse the learner, because it cannot take the run's steps."""
+    if planned_steps(spec) and not (terms.evaluator or learner.description.takes_gradient_steps):
+        raise FatalError(ExitCode.REFUSED, steps_refusal(terms.learner_id, CLASS_REMEDY))
 
 
 def read_table(federation: Federation, terms: Terms, parameters: Mapping[str, str]) -> None:

@@ -123,6 +123,7 @@ def _try_first_learner(
     The generator returns the model's layout, the initial and the trained model, and the learner's placement.
     """
     learner, load_seconds = _timed(lambda: trial.prepare(federation, terms, parameters))
+    trial.check_gradient_steps(federation.spec, terms, learner)
     yield from _model_lines(learner)
     if (paid := trial.first_charge(federation, terms, learner)) is not None:
         yield from _privacy_lines(federation, paid.privacy)
@@ -164,6 +165,7 @@ def _try_first_learner(
 def _try_further_learner(federation: Federation, terms: Terms, parameters: Mapping[str, str]) -> Iterator[str]:
     """Try the learner of another group, and show only what depends on its data."""
     learner = trial.prepare(federation, terms, parameters)
+    trial.check_gradient_steps(federation.spec, terms, learner)
     yield from _size_lines(learner)
     initial = learner.pack("initial_weights()", learner.learner.initial_weights())
     metrics_before = trial.metrics_of(learner, federation.spec, initial)

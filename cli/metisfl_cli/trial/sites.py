@@ -10,12 +10,15 @@ from pathlib import Path
 from packaging.version import InvalidVersion, Version
 
 from metisfl import __version__
+from metisfl.extensions.loading import ExtensionError
 from metisfl.schemes import Scheme
 from metisfl.sites.study_terms import StudyTerms
+from metisfl.spec.gradient_steps import CLASS_REMEDY, planned_steps, steps_refusal
 from metisfl.spec.table import ColumnSpec, ColumnType, TableSpec, comparable
 from metisfl.text import listed
 from metisfl_cli.offer_making import OfferedCode, OfferedFederation, check_can_be_offered
 from metisfl_cli.trial.criteria import Withheld, withheld_metrics
+from metisfl_cli.trial.learner_class import may_take_gradient_steps
 from metisfl_driver.local.definition import Definition
 from metisfl_learner.tables.errors import TableError
 from metisfl_learner.tables.options import PREFIX, FileOptions
@@ -53,6 +56,8 @@ def verdicts(definition: Definition, folder: Path, include: Sequence[str] = ()) 
     if not groups:
         raise OfferError("the federation has no external group; give each site one with its name")
     code = _offered_code(definition, include)
+    has_steps = planned_steps(federation.spec) is not None
+    of_class = _verdict_on_class(definition) if has_steps else Verdict()
 
     by_site: dict[str, Verdict | None] = dict.fromkeys(group.name for group in groups)
     withholding_model = {}
@@ -65,7 +70,10 @@ def verdicts(definition: Definition, folder: Path, include: Sequence[str] = ()) 
         if description is None:
             continue
         terms = StudyTerms.of(federation, "check", group)
-        site_verdict = verdict(terms, code, description)
+        site_verdict = verdict(terms, code, description, gradient_steps=has_steps)
+        if terms.trains:
+            site_verdict.refusals += of_class.refusals
+            site_verdict.doubts += of_class.doubts
         by_site[group.name] = site_verdict
         site_verdict.withheld = [metric for metric in withheld if metric.site == group.name]
         dataset = datasets[group.name]
@@ -83,21 +91,37 @@ def verdicts(definition: Definition, folder: Path, include: Sequence[str] = ()) 
 def _offered_code(definition: Definition, include: Sequence[str]) -> OfferedCode:
     """Return the code that `metisfl offer` would send."""
     spec = definition.federation.spec
-    embedded = {name: text for name, text in definition.source.items() if isinstance(text, str)}
+    embedded = _embedded_files(definition)
     needs_no_code = spec.analyses and not spec.custom_analyses
     folder = None if embedded or needs_no_code else definition.beside
     source = OfferedFederation(definition.federation, uid="", bundles={}, embedded=embedded)
     return OfferedCode.of(source, folder, include)
 
 
-def verdict(terms: StudyTerms, code: OfferedCode, description: Description) -> Verdict:
-    """Compare a study with the description of one site."""
+def _embedded_files(definition: Definition) -> dict[str, str]:
+    return {name: text for name, text in definition.source.items() if isinstance(text, str)}
+
+
+def _verdict_on_class(definition: Definition) -> Verdict:
+    """Return what follows for each site that trains from the class of a study with gradient steps."""
+    entrypoint = definition.federation.spec.learner.entrypoint
+    try:
+        if may_take_gradient_steps(entrypoint, definition.beside, _embedded_files(definition)):
+            return Verdict()
+    except ExtensionError as error:
+        return Verdict(doubts=[f"the class could not be asked whether it takes gradient steps: {error}"])
+    return Verdict([steps_refusal(f"the class {entrypoint}", CLASS_REMEDY)])
+
+
+def verdict(terms: StudyTerms, code: OfferedCode, description: Description, *, gradient_steps: bool = False) -> Verdict:
+    """Compare a study with the description of one site. `gradient_steps` says whether the study takes them."""
     if refusal := description.spec.release_refusal(terms.environment, description.metadata.name):
         return Verdict([refusal])
     if (dataset := description.spec.datasets.get(terms.dataset)) is None:
         return Verdict([f"it has no data set {terms.dataset}, only: {listed(description.spec.datasets) or 'none'}"])
     rule_values = code.rule_values.get(description.metadata.name)
-    result = Verdict([f"policy {conflict}" for conflict in _policy_conflicts(terms, dataset, rule_values)])
+    policy_conflicts = _policy_conflicts(terms, dataset, rule_values, gradient_steps=gradient_steps)
+    result = Verdict([f"policy {conflict}" for conflict in policy_conflicts])
     if code.rule_problem:
         result.doubts.append(f"the rule could not be asked which values it gives: {code.rule_problem}")
     elif rule_values is not None:
@@ -123,8 +147,11 @@ def _is_older_than_ours(release: str) -> bool:
         return False
 
 
-def _policy_conflicts(terms: StudyTerms, dataset: DatasetDescription, rule_values: list[str] | None) -> Iterator[str]:
-    yield from conflicts(dataset.policy, terms, dict.fromkeys(dataset.own_parameters, ""), rule_values)
+def _policy_conflicts(
+    terms: StudyTerms, dataset: DatasetDescription, rule_values: list[str] | None, *, gradient_steps: bool
+) -> Iterator[str]:
+    own_parameters = dict.fromkeys(dataset.own_parameters, "")
+    yield from conflicts(dataset.policy, terms, own_parameters, rule_values, gradient_steps=gradient_steps)
     if terms.scheme.facts.encrypted and not dataset.has_model_key:
         yield "modelKey: models are encrypted, and the site has no model key"
 

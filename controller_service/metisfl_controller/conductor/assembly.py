@@ -24,7 +24,6 @@ from metisfl_controller.conductor.compilation import Compilation
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.conductor.ending import Ending
 from metisfl_controller.conductor.event_queue import EventQueue
-from metisfl_controller.conductor.gradient_steps import GradientSteps
 from metisfl_controller.conductor.handover import Handover
 from metisfl_controller.conductor.initial_model import InitialModelAdoption
 from metisfl_controller.conductor.instructions import Instructions, named_model_files
@@ -32,6 +31,7 @@ from metisfl_controller.conductor.learners.code_check import CodeCheck
 from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.conductor.learners.dispatcher import Dispatcher
 from metisfl_controller.conductor.learners.source_check import SourceCheck
+from metisfl_controller.conductor.learners.steps_check import StepsCheck
 from metisfl_controller.conductor.masked_metrics import MaskedMetrics
 from metisfl_controller.conductor.monitoring.active_time import ActiveTime
 from metisfl_controller.conductor.monitoring.long_work import LongWork
@@ -116,6 +116,7 @@ def assemble_conductor(
         waits_for_work=lambda: machine.plan.waits_for_work,
         stop=handover.stop,
         no_aggregators=why_no_aggregators(spec),
+        steps_refusal=lambda learner, remedy: steps_check.refusal(learner, remedy),
     )
 
     training, create_summation = training_and_summation(spec, connections, background, privacy)
@@ -130,6 +131,7 @@ def assemble_conductor(
         work=lambda version: committed.weights.work(version),
         progress=connections.progress,
     )
+    steps_check: StepsCheck = StepsCheck(machine, committed, events.put, background, log)
     long_work = LongWork(machine, connections, metrics)
 
     # The parts that turn uploads into a version.
@@ -147,7 +149,6 @@ def assemble_conductor(
     update_writer = None
     if keep := spec.aggregation.keep_updates:
         update_writer = UpdateWriter(KeptUpdates(committed.store.directory / "updates", keep, committed.allocate), log)
-    gradient_steps = GradientSteps(specs, registry, committed.warnings)
     compilation = Compilation(engine, specs, committed.transport, log)
     versions: Versions = Versions(
         engine=engine,
@@ -159,9 +160,7 @@ def assemble_conductor(
         clock=clock,
         log=log,
         # The summation needs `versions`, so it is created next, and looked up when the first rule is needed.
-        rule_of=lambda encoding: _create_rule(
-            specs.in_effect(), encoding, committed, summation, monitor, gradient_steps
-        ),
+        rule_of=lambda encoding: _create_rule(specs.in_effect(), encoding, committed, summation, monitor, machine),
         order_of=lambda rule: order_of(
             rule, lambda: machine.participants, deterministic=specs.in_effect().aggregation.deterministic
         ),
@@ -198,7 +197,6 @@ def assemble_conductor(
         privacy=privacy,
         requests=requests,
         instructions=instructions,
-        gradient_steps=gradient_steps,
         clock=clock,
     )
     initial_model = InitialModelAdoption(
@@ -232,7 +230,6 @@ def assemble_conductor(
         events=events,
         machine=machine,
         dispatcher=dispatcher,
-        gradient_steps=gradient_steps,
         validator=validator,
         versions=versions,
         summation=summation,
@@ -278,7 +275,7 @@ def _create_rule(
     committed: CommittedState,
     summation: Summation,
     monitor: Monitor,
-    gradient_steps: GradientSteps,
+    machine: Machine,
 ) -> Rule:
     """Create the rule that aggregates uploads with this encoding."""
     aggregation = effective_aggregation(spec).model_copy(update={"custom": _seeded_custom(spec)})
@@ -289,7 +286,7 @@ def _create_rule(
         directory=committed.store.directory,
         warn=monitor.warn_of_rule,
         named_models=partial(named_model_files, committed.store),
-        step_rate=(lambda: gradient_steps.rate) if spec.training.gradient_steps else None,
+        step_rate=(lambda: machine.step_rate) if spec.training.gradient_steps else None,
     )
     rule = summation.rule_of(context)
     # With protocol Asynchronous, each version is mixed with the previous one, so the rule needs that as its base.

@@ -25,16 +25,17 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import assert_never
 
+from metisfl.api.documents import LearnerState
 from metisfl.api.pods import PodsReport
 from metisfl.federation.terms import required_capabilities
 from metisfl.logs import ContextLogger
 from metisfl.spec import Federation
+from metisfl.spec.gradient_steps import exclusion_note, planned_steps
 from metisfl_controller.clock import Clock
 from metisfl_controller.conductor.background import Background
 from metisfl_controller.conductor.compilation import Compilation
 from metisfl_controller.conductor.ending import Ending
 from metisfl_controller.conductor.event_queue import EventQueue
-from metisfl_controller.conductor.gradient_steps import GradientSteps
 from metisfl_controller.conductor.handover import Handover
 from metisfl_controller.conductor.initial_model import InitialModelAdoption
 from metisfl_controller.conductor.learners.code_check import CodeCheck
@@ -85,8 +86,6 @@ class Conductor:
     """Decides what happens next. It does no I/O."""
     dispatcher: Dispatcher
     """Sends tasks to learners."""
-    gradient_steps: GradientSteps
-    """Decides whether a round is a gradient step."""
     validator: UploadValidator
     """Checks complete uploads, and reports them as events."""
     versions: Versions
@@ -198,7 +197,6 @@ class Conductor:
             # The steps of a round, in their order.
             case m.BeginRound(number):
                 assert self.machine.started_at is not None
-                self.gradient_steps.begin(number)
                 self.background.start(self.versions.begin(number, self.machine.started_at))
                 self.background.start(self.summation.begin())
             case m.Dispatch():
@@ -250,7 +248,6 @@ class Conductor:
         """Turn the round's sums into the next version, and report Committed or a failure to the state machine."""
         versions_in_use = self.machine.versions
         closed_at = command.closed_at or self.clock()
-        self.gradient_steps.finish(command.number)
         failure = await self.summation.before_finish(command)
         if failure is None:
             self.events.put(await self.versions.commit(command, versions_in_use, closed_at))
@@ -288,6 +285,9 @@ class Conductor:
         had_left = members.get(event.learner).has_left
         is_new = event.learner not in members.known
         was_invited = is_new and group_of(event.learner) in self._invited
+        learner = self.registry.learners.get(event.learner)
+        if was_invited and learner is not None and learner.departure == LearnerState.REFUSED:
+            return  # It stays invited. As a member, it would count for the quorum, and the others would wait for it.
         self.monitor.note_member(event)
         if was_invited or members.get(event.learner).has_left != had_left:
             # The machine needs this before the event.
@@ -364,6 +364,7 @@ class Conductor:
 
     def _put_latest_spec_into_effect(self) -> None:
         latest = self.specs.configuration
+        earlier_spec = self.specs.in_effect()
         # The plan also changes when a site leaves.
         if self.specs.federation is not latest.federation:
             self.log.info("the changed spec is now in effect", extra={"configuration": latest.digest})
@@ -376,12 +377,18 @@ class Conductor:
         self.background.start(self.committed.find_best())
         self.connections.require_capabilities(required_capabilities(spec))
         self.connections.renew_outdated()
+        if self.machine.gradient_steps and not planned_steps(earlier_spec):
+            self.connections.renew_all("learners must now be able to take gradient steps")
+        if (note := exclusion_note(spec)) and not exclusion_note(earlier_spec):
+            self.log.info("%s", note)
 
     # ---- starting and closing
 
     async def start(self) -> None:
         """Serve the newest version that an earlier controller committed, or prepare for the first one. Raises
         StateError."""
+        if note := exclusion_note(self.federation.spec):
+            self.log.info("%s", note)
         await self.compilation.wait_for_engine()
         await self.privacy.start(self.registry.sources, is_group=self.federation.spec.parent is not None)
         if self.tables.sums is not None:

@@ -26,6 +26,8 @@ from collections.abc import Callable, Collection, Mapping, Sequence, Set
 
 from metisfl.api.reasons import RunReason
 from metisfl.extensions.loading import ExtensionError
+from metisfl.spec.gradient_steps import scheduled_rate
+from metisfl.spec.training import GradientStepsSpec
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.learners import Learners, by_number
 from metisfl_controller.rounds.bookkeeping.participation import Participant
@@ -122,6 +124,7 @@ class Machine:
         self.paused = False
         """A user has paused the run, so no round begins."""
         self._stopped = False
+        self._trains_locally = resumed.trains_locally
         self._summing = m.Summing()
         self._budget_spent: Conclusion | None = None
         self._steps = {
@@ -144,6 +147,28 @@ class Machine:
     def round(self) -> RoundStatus | None:
         """The current round, until it is committed or abandoned."""
         return self._training.status
+
+    @property
+    def begun_rounds(self) -> int:
+        """The number of the latest round that has begun."""
+        is_open = self.phase in (Phase.TRAINING, Phase.CLOSING, Phase.COMMITTING)
+        return (self.version or 0) + is_open
+
+    @property
+    def gradient_steps(self) -> GradientStepsSpec | None:
+        """The steps that the run takes; None if all of its rounds train locally."""
+        return None if self._trains_locally else self.plan.gradient_steps
+
+    @property
+    def step_rate(self) -> float | None:
+        """The learning rate of the gradient step that creates the next version; None if that round trains locally.
+
+        It stays the same until the round is committed, because a plan only changes between rounds.
+        """
+        steps = self.gradient_steps
+        if steps is None or self.version is None or self.version < steps.local_rounds:
+            return None
+        return scheduled_rate(steps, self.version + 1, self.plan.max_rounds)
 
     @property
     def why_idle(self) -> str:
@@ -287,6 +312,8 @@ class Machine:
                 # Also during a round, which would otherwise wait for learners that were removed by scaling down.
                 self._training.update_members(plan.may_return, self._now)
                 self._relax(plan)
+            case m.LocalTrainingKept():
+                self._trains_locally = True
             case m.Paused(paused):
                 self.paused = paused
             case m.Stopped():

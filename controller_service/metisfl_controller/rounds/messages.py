@@ -198,6 +198,11 @@ class PlanChanged:
 
 
 @dataclass(frozen=True)
+class LocalTrainingKept:
+    """A run that has not begun its gradient steps will take none."""
+
+
+@dataclass(frozen=True)
 class PodsReported:
     """An operator watches the learners' pods, and tells which learners fail by their own fault."""
 
@@ -278,6 +283,7 @@ Event = (
     | Committed
     | AggregationFailed
     | PlanChanged
+    | LocalTrainingKept
     | PodsReported
     | RoundRequested
     | Paused

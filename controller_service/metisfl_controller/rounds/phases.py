@@ -58,6 +58,9 @@ class Resumed:
     counted: frozenset[TaskId] = frozenset()
     """Tasks whose results are in versions that tasks of protocol Asynchronous may still refer to."""
 
+    trains_locally: bool = False
+    """Whether the run's stored method is local training, although its plan has gradient steps."""
+
     @property
     def phase(self) -> Phase:
         if self.ended:

@@ -14,7 +14,7 @@ from metisfl.local_baseline import Criterion
 from metisfl.secure_aggregation.roster import alias_of
 from metisfl.spec import FederationSpec
 from metisfl.spec.best import baseline_criterion
-from metisfl.spec.gradient_steps import steps_of
+from metisfl.spec.gradient_steps import planned_steps, steps_of
 from metisfl.spec.initial_model import InitialModelSource
 from metisfl.spec.protocol import AsynchronousSpec, LateUpdates, SemiSynchronousSpec
 from metisfl.spec.termination import MetricSource, PlateauSpec, TargetMetricSpec
@@ -68,6 +68,9 @@ class Plan:
     over_select: int = 0
     late_updates: bool = False
     """Whether updates that miss their round count in the next."""
+
+    gradient_steps: GradientStepsSpec | None = None
+    """None if all rounds train locally."""
 
     pacing: Pacing | None = None
     """The settings of protocol SemiSynchronous; None for other protocols."""
@@ -216,6 +219,7 @@ class Plan:
             waits_for_deadline=bool(spec.selection.poisson and spec.selection.poisson.wait_for_deadline),
             over_select=synchronous.over_select,
             late_updates=synchronous.late_updates is LateUpdates.NEXT_ROUND,
+            gradient_steps=planned_steps(spec),
             pacing=pacing,
             buffering=buffering,
             merging=Merging.of(spec.topology.swarm_or_default),

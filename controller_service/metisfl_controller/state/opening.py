@@ -23,6 +23,7 @@ from metisfl.wire.model_files import is_of_mock_run
 from metisfl_controller.state.database import connect, create_missing_tables, transaction
 from metisfl_controller.state.inspection import RESTORE, check_file, check_history, is_damage
 from metisfl_controller.state.masked_sums import MaskedSums
+from metisfl_controller.state.method import Method, read_method, write_method
 from metisfl_controller.state.models import remove_unfinished
 from metisfl_controller.state.named_models import NamedModels
 from metisfl_controller.state.privacy import PrivacyTable, SharedCost, Spent
@@ -83,6 +84,7 @@ class OpenedState:
     shared_cost: SharedCost
     changed_fields: Sequence[str] = ()
     has_earlier_defaults: bool = False
+    method: Method = Method.AS_SPECIFIED
     earlier_uids: Sequence[str] = ()
 
 
@@ -207,6 +209,9 @@ def _record_fixed_fields(state: OpenedState, federation: Federation, *, adopted:
     if federation.spec.protocol.type is ProtocolType.ASYNCHRONOUS and not state.has_earlier_defaults:
         values = {**values, **earlier_defaults.CURRENT_DEFAULTS}
     fixed_fields.write_fixed_values(database, values)
+    if federation.spec.training.gradient_steps:
+        state.method = read_method(database, stored)
+        write_method(database, state.method)
 
 
 def _adopt(state: OpenedState, start: Start) -> None:

@@ -92,8 +92,6 @@ class Learner:
     """Whether its site counts a regression's outcomes in the cells of its terms, and in the deciles of its risks."""
     unmasked_cells: bool = False
     """Whether its site also sends those counts without masks."""
-    only_trains_locally: bool = False
-    """Whether it has been ready to train, but not to take gradient steps."""
     wants_model: bool = False
     """Whether it has asked for the published model."""
     model_sent: bool = False
@@ -248,7 +246,7 @@ class Registry:
 
     def join(self, group: str, ordinal: int, framework: str, now: float) -> Learner:
         """Give this learner a new lease, which ends an earlier one. Raises JoinRefusedError."""
-        learner_id = self._checked_learner_id(group, ordinal)
+        learner_id = self.checked_learner_id(group, ordinal)
         evaluator = group in self.evaluators
         try:
             # Evaluators get the whole data set, because they measure on all of its held-out examples.
@@ -284,13 +282,13 @@ class Registry:
 
     def refuse(self, group: str, ordinal: int, why: str) -> NoReturn:
         """Raise JoinRefusedError. If the learner belongs to the federation, the reason is also kept for display."""
-        learner_id = self._checked_learner_id(group, ordinal)
+        learner_id = self.checked_learner_id(group, ordinal)
         self.refusals[learner_id] = why
         if learner_id in self.learners:
             self.learners[learner_id].message = why
         raise JoinRefusedError(why)
 
-    def _checked_learner_id(self, group: str, ordinal: int) -> str:
+    def checked_learner_id(self, group: str, ordinal: int) -> str:
         """Return the id of a group's learner. Raises JoinRefusedError if the federation has no such learner."""
         if group not in self.sizes:
             raise JoinRefusedError(f"there is no learner group '{group[:63]}'; the groups are {', '.join(self.sizes)}")

@@ -42,6 +42,7 @@ from metisfl_controller.state.history_writing import delete_metrics, insert_metr
 from metisfl_controller.state.inspection import RESTORE
 from metisfl_controller.state.learner_code import LearnerCode, write_learner_code
 from metisfl_controller.state.members import Member, keep_first_groups, write_members
+from metisfl_controller.state.method import Method, write_method
 from metisfl_controller.state.models import Allocate, read_model, write_model
 from metisfl_controller.state.opening import Start, open_state
 from metisfl_controller.state.panels import read_panels, write_panel
@@ -124,6 +125,8 @@ class Store:
         """Permitted changes of fixed fields since the last start."""
         self.has_earlier_defaults = opened.has_earlier_defaults
         """Whether the run keeps the defaults of an earlier release: see `metisfl.federation.earlier_defaults`."""
+        self.method = opened.method
+        """Whether the run takes the gradient steps of its spec."""
         self.earlier_uids = list(opened.earlier_uids)
         """The federations whose state this one has adopted, newest first."""
         self.spent_before = opened.spent_before
@@ -416,6 +419,10 @@ class Store:
     def record_first_groups(self, names: Sequence[str]) -> frozenset[str]:
         with transaction(self._database):
             return keep_first_groups(self._database, names)
+
+    def keep_local_training(self) -> None:
+        with transaction(self._database):
+            write_method(self._database, Method.LOCAL)
 
     def record_data_sizes(self, sizes: Mapping[str, ReportedSize]) -> None:
         with transaction(self._database):

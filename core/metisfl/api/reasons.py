@@ -42,6 +42,8 @@ class RunReason(StrEnum):
     """No learner could provide the initial model, or the one in spec.initialModel cannot be used."""
     SOURCES_DIFFER = "SourcesDiffer"
     """Learners that divide one file or folder have found different data there."""
+    GRADIENT_STEPS_REFUSED = "GradientStepsRefused"
+    """Before the first round, a learner's policy, class or aggregator has ruled out training.gradientSteps."""
     MODEL_EVALUATED = "ModelEvaluated"
     """All groups are evaluators, and they have evaluated spec.initialModel."""
     EVALUATORS_FAILED = "EvaluatorsFailed"

@@ -7,6 +7,7 @@ from datetime import datetime, timedelta
 from metisfl.api import BestVersion, FederationDocument, KernelProgress, LearnerDocument
 from metisfl.api.documents import LearnerState
 from metisfl.spec import Federation
+from metisfl.spec.gradient_steps import steps_of
 from metisfl.spec.selection import SelectionType
 from metisfl.spec.termination import MetricSource
 from metisfl.spec.transport import CodecName, CompressionType, TransportSpec
@@ -120,7 +121,7 @@ def goal(federation: Federation) -> str:
     if plateau := termination.plateau:
         name = _metric_name(plateau.source, plateau.metric)
         margin = f" by more than {plateau.min_delta}" if float(plateau.min_delta) else ""
-        steps = spec.training.gradient_steps
+        steps = steps_of(spec)
         start = f" after version {steps.local_rounds}" if steps and steps.local_rounds else ""
         parts.append(f"until {name} has not improved{margin} for {plural(plateau.rounds, 'version')}{start}")
     return ", ".join(parts)

@@ -6,7 +6,7 @@ import re
 
 from metisfl.spec import FederationSpec
 from metisfl.spec.fields import SIGNED_DECIMAL_PATTERN
-from metisfl.spec.gradient_steps import steps_of
+from metisfl.spec.gradient_steps import exclusion_note, steps_of
 from metisfl.spec.protocol import ProtocolType
 from metisfl.text import listed, plural
 from metisfl.training_names import field_named
@@ -49,4 +49,6 @@ def training_line(spec: FederationSpec) -> str:
         parts.append(f"unless the learner's code has its own: {defaults}")
     if steps := steps_of(spec):
         parts.append(f"from round {steps.local_rounds + 1}, one gradient step per round instead")
+    elif note := exclusion_note(spec):
+        parts.append(note)
     return f"training: {'; '.join(filter(None, parts))}"

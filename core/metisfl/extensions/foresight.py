@@ -9,9 +9,10 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import Any
 
 from metisfl.extensions.instructions import instruction_for, instructs
 from metisfl.extensions.loading import AGGREGATION, ExtensionError, load
@@ -29,36 +30,18 @@ def first_values(spec: FederationSpec, folder: Path, embedded: Mapping[str, str]
     """
     if (custom := spec.aggregation.custom) is None:
         return {}
-    with TemporaryDirectory() as source, TemporaryDirectory() as exchange:
-        answer = Path(exchange, "answer.json")
-        for name, text in embedded.items():
-            Path(source, name).write_text(text, encoding="utf-8")
-        question = {
-            "rule": custom.model_dump_json(),
-            "groups": [group.name for group in spec.learner_groups if group.external],
-            "folders": [source, str(folder.absolute())],
-            "answer": str(answer),
-        }
-        command = [sys.executable, "-B", "-P", "-m", __name__]
-        try:
-            subprocess.run(
-                command,
-                input=json.dumps(question).encode(),
-                stdout=subprocess.DEVNULL,
-                stderr=subprocess.DEVNULL,
-                timeout=LONG_WORK_SECONDS,
-                check=False,
-            )
-            names: dict[str, list[str]] | str = json.loads(answer.read_bytes())
-        except (subprocess.TimeoutExpired, OSError, ValueError) as error:
-            raise ExtensionError(f"{custom.entrypoint} has not answered") from error
+    groups = [group.name for group in spec.learner_groups if group.external]
+    question = {"rule": custom.model_dump_json(), "groups": groups}
+    names: dict[str, list[str]] | str = ask_child(__name__, custom.entrypoint, question, folder, embedded)
     if isinstance(names, str):
         raise ExtensionError(names)
     return names
 
 
-def _names_by_group(custom: CustomAggregationSpec, groups: list[str]) -> dict[str, list[str]] | str:
+def _names_by_group(question: Mapping[str, Any]) -> dict[str, list[str]] | str:
     """Return what `first_values` does, or the reason why the rule cannot be asked."""
+    custom = CustomAggregationSpec.model_validate_json(question["rule"])
+    groups = question["groups"]
     try:
         rule = load(AGGREGATION, custom)
         if not instructs(rule):
@@ -69,14 +52,39 @@ def _names_by_group(custom: CustomAggregationSpec, groups: list[str]) -> dict[st
     return {group: [value.name for value in instruction.values] for group, instruction in instructions.items()}
 
 
-def main() -> None:
+def ask_child(
+    module: str, entrypoint: str, question: Mapping[str, Any], folder: Path, embedded: Mapping[str, str]
+) -> Any:
+    """Run a module that calls `answer_parent` in a child process, which can import `entrypoint`, and return its answer.
+
+    Raises ExtensionError if there is none.
+    """
+    with TemporaryDirectory() as source, TemporaryDirectory() as exchange:
+        answer = Path(exchange, "answer.json")
+        for name, text in embedded.items():
+            Path(source, name).write_text(text, encoding="utf-8")
+        place = {"entrypoint": entrypoint, "folders": [source, str(folder.absolute())], "answer": str(answer)}
+        try:
+            subprocess.run(
+                [sys.executable, "-B", "-P", "-m", module],
+                input=json.dumps({**question, **place}).encode(),
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.DEVNULL,
+                timeout=LONG_WORK_SECONDS,
+                check=False,
+            )
+            return json.loads(answer.read_bytes())
+        except (subprocess.TimeoutExpired, OSError, ValueError) as error:
+            raise ExtensionError(f"{entrypoint} has not answered") from error
+
+
+def answer_parent(answer: Callable[[Mapping[str, Any]], object]) -> None:
+    """In the process of `ask_child`, answer its question, which also has the key `entrypoint`."""
     question = json.load(sys.stdin)
-    custom = CustomAggregationSpec.model_validate_json(question["rule"])
     sys.path[:0] = question["folders"]
-    put_standard_library_first(custom.entrypoint)
-    names = _names_by_group(custom, question["groups"])
-    Path(question["answer"]).write_text(json.dumps(names), encoding="utf-8")
+    put_standard_library_first(question["entrypoint"])
+    Path(question["answer"]).write_text(json.dumps(answer(question)), encoding="utf-8")
 
 
 if __name__ == "__main__":
-    main()
+    answer_parent(_names_by_group)

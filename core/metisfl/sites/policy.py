@@ -179,8 +179,8 @@ class PolicySpec(SpecModel):
 
     gradient_steps: bool | None = None
     """Whether a study with `training.gradientSteps` gets the gradient of all training examples, with a little noise,
-    instead of a locally trained model. That gives a better model if the sites differ. Without this field, all sites of
-    the study train locally."""
+    instead of a locally trained model. That gives a better model if the sites differ. Without this field, the site
+    cannot take part in such a study."""
 
     received_values: _ValueNames | None = None
     """Names of the values that the federation's own rule may give to the learner's code, where `*` stands for any

@@ -1,7 +1,8 @@
 """When `training.gradientSteps` applies, and the rate of each step. Pure.
 
 A setting that does not fit the steps is not refused, because `metisfl new` writes the field, and users add such
-settings later. The learners then train locally in all rounds.
+settings later. The learners then train locally in all rounds. A site that cannot take the steps is refused instead: all
+learners of a round must do the same, and one site must not decide that everybody gets a worse model.
 """
 
 from __future__ import annotations
@@ -15,6 +16,9 @@ from metisfl.spec.selection import SelectionType
 from metisfl.spec.server_optimizer import ServerOptimizerType
 from metisfl.spec.training import GradientStepsSpec
 from metisfl.spec.transport import CodecName
+
+POLICY_REMEDY = "set gradientSteps: true in the site's policy"
+CLASS_REMEDY = "use a TorchLearner without its own train(), personal tensors or 16-bit parameters"
 
 _WARM_UP_STEPS = 3
 _FALLING_SHARE = 1 / 3
@@ -52,6 +56,29 @@ def steps_of(spec: FederationSpec) -> GradientStepsSpec | None:
     """Return `training.gradientSteps`, unless another setting rules them out."""
     steps = spec.training.gradient_steps
     return steps if steps and not excluding_setting(spec) else None
+
+
+def planned_steps(spec: FederationSpec) -> GradientStepsSpec | None:
+    """Return `training.gradientSteps` if the run is going to take a step, so that its learners must be able to."""
+    steps = steps_of(spec)
+    if steps is None or not spec.kind.facts.has_rounds:
+        return None
+    return steps if spec.termination.max_rounds > steps.local_rounds else None
+
+
+def exclusion_note(spec: FederationSpec) -> str | None:
+    """Return the sentence that says which setting rules out the spec's gradient steps; None if none does."""
+    if spec.training.gradient_steps and (setting := excluding_setting(spec)):
+        return f"all rounds train locally, because gradientSteps cannot be combined with {setting}"
+    return None
+
+
+def steps_refusal(who: str, remedy: str) -> str:
+    """Return the message for a learner that cannot take the steps. `remedy` says how it could."""
+    return (
+        f"{who} cannot take the study's gradient steps: {remedy}. Or start the study without training.gradientSteps, "
+        "which can give a worse model if the sites differ"
+    )
 
 
 def scheduled_rate(steps: GradientStepsSpec, round: int, max_rounds: int) -> float:

@@ -16,8 +16,8 @@ class GradientStepsSpec(SpecModel):
     """Makes the model hardly depend on how the examples are divided among the sites. After some rounds of local
     training, each learner sends the gradient of all its examples, with a little noise, and the controller takes one
     step of the optimiser SOAP (arXiv 2409.11321) with their mean. The noise is not differential privacy. The steps need
-    TorchLearner, and a site's policy must allow them. If a learner or another setting rules them out, all rounds train
-    locally, with a warning."""
+    TorchLearner, and a site's policy must allow them. A learner that cannot take them is refused. If another setting
+    rules them out, all rounds train locally."""
 
     local_rounds: Annotated[int, Field(ge=0, le=1_000_000)] = 10
     """Number of rounds of local training before the first step. termination.plateau counts only later versions."""

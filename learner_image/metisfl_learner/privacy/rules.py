@@ -281,7 +281,10 @@ class PolicyRules:
 
     def check_gradient_step(self) -> None:
         if not self.spec.gradient_steps:
-            raise PolicyError("gradientSteps", "the learner may only train locally")
+            # Imported only here, because learners without a policy start faster without pydantic.
+            from metisfl.spec.gradient_steps import POLICY_REMEDY, steps_refusal
+
+            raise PolicyError("gradientSteps", steps_refusal("the site", POLICY_REMEDY))
 
     def check_received_values(self, values: Iterable[pb.Value]) -> None:
         if (name := _first_unlisted(values, self.spec.received_values)) is not None:

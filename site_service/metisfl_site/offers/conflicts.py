@@ -22,12 +22,17 @@ from metisfl_site.record_text import left_of
 
 
 def conflicts(
-    policy: PolicySpec, study: StudyTerms, own_parameters: Mapping[str, str], rule_values: Sequence[str] | None = None
+    policy: PolicySpec,
+    study: StudyTerms,
+    own_parameters: Mapping[str, str],
+    rule_values: Sequence[str] | None = None,
+    *,
+    gradient_steps: bool = False,
 ) -> list[str]:
     """Return the reasons for which a learner with this policy would refuse the study, when it joins or later.
 
-    `rule_values` has the names of the values that the study's rule is known to give. The size of the site's data and
-    the limits that it has already used are not considered.
+    `rule_values` has the names of the values that the study's rule is known to give. `gradient_steps` says whether the
+    study takes them. The size of the site's data and the limits that it has already used are not considered.
     """
     reasons = []
     # A check ends at its first conflict, so the fields of the policy are also applied one by one.
@@ -35,6 +40,8 @@ def conflicts(
     for part in (policy, *(_single_field_policy(policy, name) for name in sorted(policy.model_fields_set))):
         checks += _checks(PolicyRules(part, own_parameters), study, whole=part is policy)
     checks += [partial(PolicyRules(policy).check_received_values, [pb.Value(name=name)]) for name in rule_values or ()]
+    if gradient_steps and study.trains:
+        checks.append(PolicyRules(policy).check_gradient_step)
     for check in checks:
         try:
             check()

@@ -82,7 +82,9 @@ def policy_conflicts(
     # The learner's rules import NumPy and gRPC, which most commands of a site do not need.
     from metisfl_site.offers import conflicts as rules
 
-    reasons = rules.conflicts(policy, offer.terms, parameters, offer.rule_values)
+    # A study that has started under release 0.10.0 may train locally for this site, which only its controller knows.
+    needs_steps = offer.has_gradient_steps and not started
+    reasons = rules.conflicts(policy, offer.terms, parameters, offer.rule_values, gradient_steps=needs_steps)
     if not started:
         try:
             reasons.extend(rules.beyond_record(policy, offer.terms, record))

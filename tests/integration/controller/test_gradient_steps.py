@@ -1,7 +1,10 @@
 """Gradient steps with a real controller and real sessions, at sites whose pooled optimum is known."""
 
 import asyncio
+import json
+import sqlite3
 import threading
+from contextlib import asynccontextmanager, closing
 
 import numpy as np
 import pytest
@@ -9,8 +12,10 @@ import torch
 from safetensors.numpy import load
 from torch import nn
 
+from metisfl.wire.rpc import AGGREGATOR
 from metisfl_learner import TaskCancelled
 from metisfl_learner.adapters.torch import TorchLearner
+from metisfl_learner.exits import FatalError
 from metisfl_learner.user_code.worker import Worker
 from tests.support.encrypted import get, until
 from tests.support.in_process import controller, federation, learn
@@ -74,22 +79,160 @@ async def test_steps_reach_the_pooled_optimum_which_local_training_misses(privac
     assert steps == list(range(3, 61))
 
 
-@pytest.mark.parametrize(
-    ("obstacle", "named"),
-    [
-        (lambda _: {"first": OwnLoop}, "site-0 cannot take them"),
-        (lambda folder: {"gate": policy(folder)}, "site-0 cannot take them"),
-        (lambda _: {"transport": {"codec": "Float16"}}, "codec Float16"),
-    ],
-    ids=["own loop", "policy", "setting"],
-)
-async def test_after_an_obstacle_the_model_is_that_of_local_training_with_one_warning(obstacle, named, tmp_path):
-    expected, _ = await run(tmp_path / "local", 4, training={}, **obstacle(tmp_path / "a"))
-    found, status = await run(tmp_path / "steps", 4, **obstacle(tmp_path / "b"))
+async def test_with_a_setting_that_rules_out_the_steps_all_train_locally_without_a_warning(tmp_path):
+    settings = {"first": OwnLoop, "transport": {"codec": "Float16"}}
+    expected, _ = await run(tmp_path / "local", 4, training={}, **settings)
+    found, status = await run(tmp_path / "steps", 4, **settings)
     np.testing.assert_array_equal(found, expected)
-    [warning] = status["warnings"]
-    assert warning["reason"] == "SettingIgnored"
-    assert named in warning["message"]
+    assert status["warnings"] == []
+
+
+async def test_a_run_that_ends_before_its_first_step_refuses_nobody(tmp_path):
+    _, status = await run(tmp_path, 2, first=OwnLoop)
+    assert status["state"] == "Complete"
+
+
+OBSTACLES = pytest.mark.parametrize(
+    ("learner", "options", "remedy"),
+    [
+        (OwnLoop, lambda _: {}, "without its own train"),
+        (Site, lambda folder: {"gate": policy(folder)}, "gradientSteps: true"),
+        (Site, lambda _: {"framework": AGGREGATOR}, "without --aggregate"),
+    ],
+    ids=["class", "policy", "aggregator"],
+)
+
+
+@OBSTACLES
+async def test_a_site_without_steps_ends_the_study_before_its_first_round(learner, options, remedy, tmp_path):
+    async with controller(tmp_path, federation(3, 4, training=TRAINING | STEPS)) as addresses:
+        with pytest.raises(FatalError, match=f"site-0 cannot take .*{remedy}.* without training.gradientSteps"):
+            await learn(addresses["grpc"], 0, learner, tmp_path, **options(tmp_path / "site"))
+        await until(addresses, lambda status: status["state"] == "Failed")
+        status = (await get(addresses, "federation")).json()
+    assert (status["reason"], status["committedRounds"]) == ("GradientStepsRefused", 0)
+    assert status["message"].count(remedy) == 1
+
+
+@asynccontextmanager
+async def running(addresses, folder, learners):
+    """Run the learners, each a group and a class, and yield their tasks."""
+    worker = Worker()
+    tasks = [
+        asyncio.create_task(learn(addresses["grpc"], 0, learner, folder / group, group=group, worker=worker))
+        for group, learner in learners.items()
+    ]
+    try:
+        yield tasks
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)
+
+
+def endless(groups, local_rounds):
+    groups = [{"name": name, "external": True, "maxLearners": 1} for name in groups]
+    training = TRAINING | {"gradientSteps": {"localRounds": local_rounds}}
+    return federation(1, 100_000, learnerGroups=groups, training=training)
+
+
+async def further_rounds(addresses, count):
+    before = (await get(addresses, "federation")).json()["committedRounds"]
+    await until(addresses, lambda status: status["committedRounds"] >= before + count)
+
+
+def watched(rounds):
+    """Return a class that notes for each round whether it is a step."""
+
+    class Watched(Site):
+        def evaluate_before_training(self, weights, task):
+            rounds[task.round] = task.gradient_step
+            return super().evaluate_before_training(weights, task)
+
+    return Watched
+
+
+@OBSTACLES
+async def test_such_a_site_that_comes_later_is_refused_and_the_others_go_on(learner, options, remedy, tmp_path):
+    rounds = {}
+    async with controller(tmp_path, endless("a", 1)) as addresses, running(addresses, tmp_path, {"a": Site}):
+        await further_rounds(addresses, 2)
+
+    async with (
+        controller(tmp_path, endless("ab", 1)) as addresses,
+        running(addresses, tmp_path, {"a": watched(rounds)}),
+    ):
+        with pytest.raises(FatalError, match=remedy):
+            await learn(addresses["grpc"], 0, learner, tmp_path, group="b", **options(tmp_path / "site"))
+        await further_rounds(addresses, 3)
+        status = (await get(addresses, "federation")).json()
+    assert set(rounds.values()) == {True}
+    assert [each["state"] for each in status["learners"] if each["group"] == "b"] == ["Refused"]
+
+
+async def test_an_evaluator_needs_no_steps(tmp_path):
+    groups = [{"name": "site"}, {"name": "judge", "role": "Evaluator"}]
+    async with controller(tmp_path, federation(1, 4, training=TRAINING | STEPS, learnerGroups=groups)) as addresses:
+        async with running(addresses, tmp_path, {"judge": OwnLoop}) as (judge,):
+            await until(addresses, lambda status: any(each["testExamples"] for each in status["evaluators"]))
+            await learn(addresses["grpc"], 0, Site, tmp_path)
+            await judge
+        assert (await get(addresses, "federation")).json()["state"] == "Complete"
+
+
+async def begun_under_0_10(folder, warning=""):
+    """Store two local rounds of sites a and b, in a run that has not ended, as release 0.10.0 does."""
+    document = endless("ab", 2)
+    document["spec"]["termination"]["maxRounds"] = 2
+    async with controller(folder, document) as addresses, running(addresses, folder, {"a": Site, "b": Site}) as sites:
+        await asyncio.gather(*sites)
+    with closing(sqlite3.connect(folder / "state" / "history.sqlite")) as history, history:
+        history.execute("UPDATE federation SET state = '', completed_at = NULL, published_version = NULL")
+        history.execute("DELETE FROM fixed_fields WHERE path = 'training.method'")
+        if warning:
+            history.execute(
+                "INSERT INTO warnings (reason, learner, message, rounds, last_round) VALUES (?, '', ?, 1, 3)",
+                ("SettingIgnored", warning),
+            )
+
+
+async def steps_without_site_b(folder):
+    """Return which methods the rounds have after a restart without site b."""
+    rounds = {}
+    async with controller(folder, endless("a", 2)) as addresses, running(addresses, folder, {"a": watched(rounds)}):
+        await further_rounds(addresses, 2)
+    return set(rounds.values())
+
+
+async def test_a_run_of_0_10_that_trains_locally_goes_on_so_without_that_site(tmp_path):
+    warning = (
+        "the learners train locally instead of taking training.gradientSteps, which can give a worse model if the "
+        "sites differ; b-0 cannot take them: a learner needs gradientSteps: true in its site's policy"
+    )
+    await begun_under_0_10(tmp_path, warning)
+    assert await steps_without_site_b(tmp_path) == {False}
+    assert await steps_without_site_b(tmp_path) == {False}
+
+
+@pytest.mark.parametrize(("site_b", "takes_steps"), [(Site, True), (OwnLoop, False)])
+async def test_a_run_of_0_10_before_its_first_step_keeps_its_sites_and_stores_its_method(site_b, takes_steps, tmp_path):
+    await begun_under_0_10(tmp_path)
+    rounds = {}
+    learners = {"a": watched(rounds), "b": site_b}
+    async with controller(tmp_path, endless("ab", 2)) as addresses, running(addresses, tmp_path, learners):
+        await further_rounds(addresses, 2)
+    assert set(rounds.values()) == await steps_without_site_b(tmp_path) == {takes_steps}
+
+
+async def test_an_edit_that_adds_steps_refuses_a_connected_site_without_them(tmp_path):
+    document = endless("a", 0)
+    document["spec"]["training"]["proximalMu"] = "0.1"
+    async with controller(tmp_path, document) as addresses, running(addresses, tmp_path, {"a": OwnLoop}) as (site,):
+        await further_rounds(addresses, 1)
+        (tmp_path / "edited.json").write_text(json.dumps(endless("a", 0)))
+        (tmp_path / "edited.json").replace(tmp_path / "federation.json")
+        with pytest.raises(FatalError, match="a-0 cannot take the study's gradient steps"):
+            await site
 
 
 async def test_the_local_baseline_trains_locally(tmp_path):

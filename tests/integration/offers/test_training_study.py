@@ -18,7 +18,7 @@ from tests.support.standing_coordinator import NEEDS_LINUX, ServedConsortium
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(**NEEDS_LINUX)]
 
 SITES = [f"site-{letter}" for letter in "abcde"]
-POLICY = {"metrics": [], "maskedMetrics": ["loss", "auc"], "secureAggregation": {}}
+POLICY = {"metrics": [], "maskedMetrics": ["loss", "auc"], "secureAggregation": {}, "gradientSteps": True}
 ROUNDS = 14
 
 OBSERVED = """
@@ -35,11 +35,11 @@ class Observed(MyLearner):
         table = context.table(context.parameters["data"], held_out=0.2, divide=True)
         np.savez("held-out.npz", x=table.test.x, y=table.test.y, features=table.features, classes=table.classes)
 
-    def train(self, weights, task):
+    def train_without_copy(self, weights, task):
         while Path("HOLDS", str(task.round)).exists():
             task.report(0.0)
             time.sleep(0.05)
-        return super().train(weights, task)
+        return super().train_without_copy(weights, task)
 """
 
 

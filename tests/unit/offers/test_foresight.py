@@ -40,6 +40,18 @@ class Rule(Aggregation):
     def aggregate(self, model, updates):
         return model
 """
+STEPS = {"training": {"gradientSteps": {"localRounds": 1}}}
+NO_PERMISSION = "gradientSteps: the site cannot take the study's gradient steps: set gradientSteps: true"
+TORCH_CLASSES = """
+from metisfl_learner.adapters.torch import TorchLearner
+
+class Plain(TorchLearner):
+    pass
+
+class OwnLoop(TorchLearner):
+    def train(self, weights, task):
+        return super().train(weights, task)
+"""
 STAGE = {"name": "stage", "type": "Category", "values": ["I", "II", "III"]}
 
 
@@ -146,6 +158,44 @@ def test_an_author_sees_which_site_would_refuse_the_values_of_a_rule(staged, mon
     printed = check(1)
     assert "policy receivedValues: the federation's rule may not give the value 'rate'" in printed
     assert not (stage.project / "__pycache__").exists()
+
+
+@pytest.mark.parametrize(
+    ("entrypoint", "policy", "status", "told"),
+    [
+        ("classes:Plain", {"gradientSteps": True}, 0, f"{SITE}: no conflict found\n"),
+        ("classes:OwnLoop", {"gradientSteps": True}, 1, "the class classes:OwnLoop cannot take the study's gradient"),
+        ("lacking:Class", {"gradientSteps": True}, 0, "not certain: the class could not be asked whether it takes"),
+        ("lacking:Class", {}, 1, f"policy {NO_PERMISSION}"),
+    ],
+)
+def test_an_author_sees_what_rules_out_gradient_steps(staged, monkeypatch, entrypoint, policy, status, told):
+    stage = staged()
+    set_dataset(stage, policy=policy)
+    monkeypatch.setattr(description, "read_in_child", lambda *_: "no table")
+    stage.command("describe")
+    card = stage.root / "cards" / f"{SITE}.description.yaml"
+    shutil.copy(stage.folder.root / card.name, card)
+    if entrypoint.startswith("classes"):
+        (stage.project / "classes.py").write_text(TORCH_CLASSES)
+    (stage.project / "lacking.py").write_text("")
+    document = stage.federation("study", learner={"entrypoint": entrypoint, "dataset": "values"}, **STEPS)
+    (stage.project / "study.yaml").write_text(yaml.safe_dump(document))
+    assert told in stage.metisfl("check", "study.yaml", "--sites", card.parent, status=status)
+
+
+def test_a_steward_sees_that_a_study_needs_gradient_steps_and_cannot_approve_it_without(staged, monkeypatch):
+    stage = staged()
+    monkeypatch.setattr(review, "policy_conflicts", POLICY_CONFLICTS)
+    offer = stage.receive("one", **STEPS).offer
+    assert NO_PERMISSION in stage.command("show", "one")
+    assert NO_PERMISSION in stage.command("approve", "one", offer.short_digest, status=1)
+    assert review.conflicts(stage.folder, stage.folder.settings(), offer, started=True) == []
+
+    stage.receive("local", transport={"codec": "Float16"}, **STEPS)
+    assert NO_PERMISSION not in stage.command("show", "local")
+    set_dataset(stage, policy={"gradientSteps": True})
+    stage.command("approve", "one", offer.short_digest)
 
 
 @pytest.mark.parametrize(

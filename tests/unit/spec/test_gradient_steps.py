@@ -2,6 +2,7 @@
 
 import pytest
 
+from metisfl.display.training import training_line
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec import parse_federation
 from metisfl.spec.gradient_steps import excluding_setting, scheduled_rate
@@ -43,7 +44,9 @@ def with_steps(training=None, **spec):
     ],
 )
 def test_a_setting_that_rules_out_the_steps_is_accepted_and_named(settings, named):
-    assert named in excluding_setting(with_steps(**settings).spec)
+    spec = with_steps(**settings).spec
+    assert named in training_line(spec).partition("all rounds train locally, because gradientSteps")[2]
+    assert Plan.of(spec).gradient_steps is None
 
 
 @pytest.mark.parametrize(

@@ -10,6 +10,7 @@ from metisfl.api.documents import LearnerActivity, LearnerState
 from metisfl.exits import POLICY_REFUSAL
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.spec.gradient_steps import CLASS_REMEDY, POLICY_REMEDY
 from metisfl.time_limits import LONG_WORK_SECONDS
 from metisfl.wire.capabilities import Need, refusal
 from metisfl.wire.input_names import NO_NAMES, InputNames
@@ -59,6 +60,8 @@ _WRAPPERS_REMEDY = (
 )
 _OTHER_LAYOUT = "this learner's model has another layout than the federation's: "
 """Learners recognise these words."""
+_STEPS_REMEDY = f"{POLICY_REMEDY} if it has one, and {CLASS_REMEDY}"
+"""A learner does not say which of the two keeps it from taking gradient steps."""
 _TORCH_FRAMEWORKS = ("torch", "lightning", "transformers", "script")
 _ROLES_REMEDY = "if you have changed `send` or which parameters are frozen, undo that or start a new run"
 
@@ -98,6 +101,8 @@ class Connections:
     progress: Progress = field(default_factory=Progress)
     no_aggregators: str | None = None
     """Why learners cannot be aggregators."""
+    steps_refusal: Callable[[str, str], str | None] = lambda learner, remedy: None
+    """Returns why a learner that cannot take gradient steps is refused, if it is: see `StepsCheck`."""
     hides_activity: bool = False
     """Learners that train are shown as idle, because who takes part in a round is secret."""
     declared: tuple[Layout, UnsentTensors] | None = None
@@ -131,8 +136,12 @@ class Connections:
         if request.framework == AGGREGATOR and self.no_aggregators is not None:
             self.registry.refuse(request.group, request.ordinal, self.no_aggregators)
 
-        needs = () if request.group in self.registry.evaluators else self.needs
+        trains = request.group not in self.registry.evaluators
+        needs = self.needs if trains else ()
         message = refusal(needs, request.capabilities) or key_refusal(request, self.committed, self.registry)
+        if not message and trains and request.framework == AGGREGATOR:
+            learner_id = self.registry.checked_learner_id(request.group, request.ordinal)
+            message = self.steps_refusal(learner_id, "join without --aggregate")
         if message:
             self.registry.refuse(request.group, request.ordinal, message)
 
@@ -157,11 +166,14 @@ class Connections:
         outbox: asyncio.Queue[pb.Task | Exception] | None = None,
     ) -> TaskStream:
         """Open the task stream of a learner that is ready. Raises StreamRefusedError if its model does not match the
-        federation's, or is too large for this controller."""
+        federation's or is too large for this controller, or if it cannot take the run's gradient steps."""
         learner.layout = layout
         learner.unsent = unsent
         learner.input_names = names
-        if message := self._mismatch(learner) or self.committed.memory.shortage(layout):
+        message = self._mismatch(learner) or self.committed.memory.shortage(layout)
+        if not (message or learner.evaluator or ready.takes_gradient_steps):
+            message = self.steps_refusal(learner.id, _STEPS_REMEDY)
+        if message:
             learner.departure = LearnerState.REFUSED
             self._mark_lost(learner, message)
             raise StreamRefusedError(message)
@@ -170,7 +182,6 @@ class Connections:
 
         learner.train_examples = ready.train_examples
         learner.test_examples = ready.test_examples
-        learner.only_trains_locally = not (learner.evaluator or ready.takes_gradient_steps)
         learner.ready = learner.has_been_ready = True
         learner.message = ""
         learner.unresponsive = False

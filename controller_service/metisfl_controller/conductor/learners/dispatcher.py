@@ -6,7 +6,6 @@ from dataclasses import dataclass
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_controller.clock import Clock
-from metisfl_controller.conductor.gradient_steps import GradientSteps
 from metisfl_controller.conductor.instructions import Instructions
 from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.conductor.learners.member_examples import member_examples
@@ -33,7 +32,6 @@ class Dispatcher:
     privacy: PrivacyAccount
     requests: RoundRequests
     instructions: Instructions
-    gradient_steps: GradientSteps
     clock: Clock
 
     def send_task(self, command: m.Dispatch) -> None:
@@ -43,7 +41,7 @@ class Dispatcher:
         message.uncommitted.extend(self.validator.uncommitted(task.learner))
         if task.kind is Kind.TRAIN:
             message.uncertain_settings.extend(uncertain_settings(self.specs.configuration.federation))
-            message.gradient_step = self.gradient_steps.rate is not None
+            message.gradient_step = self.machine.step_rate is not None
             self._add_privacy_plan(message, task)
         if command.evaluate:
             self.privacy.evaluates(task.base_version, task.learner)

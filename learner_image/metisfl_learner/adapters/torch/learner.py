@@ -293,6 +293,10 @@ class TorchLearner(ModuleLearner):
             epochs=self._train.passes(task),
         )
 
+    @classmethod
+    def _may_take_gradient_steps(cls) -> bool:
+        return cls.train is cls._own_train
+
     @property
     def _takes_gradient_steps(self) -> bool:
         # The gradient travels as a small change of the weights, which 16 bits would round away.

@@ -26,6 +26,7 @@ _MAX_NAME_BYTES = 200
 _MAX_NOTED_NAMES = 100  # A comment has room for 64 kB.
 _NAMES = TypeAdapter(list[str])
 _RULE_NOTE = b"metisfl-rule-values "
+_STEPS_NOTE = b"metisfl-gradient-steps"
 
 
 def files_of(archive: bytes) -> dict[str, bytes]:
@@ -42,25 +43,46 @@ def files_of(archive: bytes) -> dict[str, bytes]:
 
 
 def with_rule_values(archive: bytes, names: Sequence[str]) -> bytes:
-    """Return the archive with a note that the study's rule defines `instruct`, and gives these values in round 1.
-
-    The note is the archive's comment, because sites refuse an offer with an unknown field. It is not
-    part of the digest and permits nothing: the learner checks each value that arrives against the site's policy.
-    """
-    noted = io.BytesIO(archive)
-    with zipfile.ZipFile(noted, "a") as opened:
-        opened.comment = _RULE_NOTE + json.dumps(names[:_MAX_NOTED_NAMES]).encode()
-    return noted.getvalue()
+    """Return the archive with a note that the study's rule defines `instruct`, and gives these values in round 1."""
+    return _with_note(archive, _RULE_NOTE + json.dumps(names[:_MAX_NOTED_NAMES]).encode())
 
 
 def rule_values_of(archive: bytes) -> list[str] | None:
     """Return the names that `with_rule_values` has noted, or None without a valid note."""
+    note = _note_of(archive)
+    try:
+        return _NAMES.validate_json(note.removeprefix(_RULE_NOTE)) if note.startswith(_RULE_NOTE) else None
+    except ValueError:
+        return None
+
+
+def with_gradient_steps(archive: bytes) -> bytes:
+    """Return the archive with a note that the site has to take gradient steps. Such a study has no rule of its own."""
+    return _with_note(archive, _STEPS_NOTE)
+
+
+def has_gradient_steps(archive: bytes) -> bool:
+    return _note_of(archive) == _STEPS_NOTE
+
+
+def _with_note(archive: bytes, note: bytes) -> bytes:
+    """Return the archive with a note that lets a site foresee what its policy will refuse.
+
+    The note is the archive's comment, because sites refuse an offer with an unknown field. It is not
+    part of the digest and permits nothing: the learner checks each task against the site's policy.
+    """
+    noted = io.BytesIO(archive)
+    with zipfile.ZipFile(noted, "a") as opened:
+        opened.comment = note
+    return noted.getvalue()
+
+
+def _note_of(archive: bytes) -> bytes:
     try:
         with zipfile.ZipFile(io.BytesIO(archive)) as opened:
-            note = opened.comment
-        return _NAMES.validate_json(note.removeprefix(_RULE_NOTE)) if note.startswith(_RULE_NOTE) else None
+            return opened.comment
     except (zipfile.BadZipFile, ValueError):
-        return None
+        return b""
 
 
 def unpack(files: Mapping[str, bytes], folder: Path) -> None:

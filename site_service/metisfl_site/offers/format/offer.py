@@ -29,7 +29,7 @@ from metisfl.text import plural
 from metisfl.user_code.script_command import ENTRYPOINT as SCRIPT
 from metisfl_driver.bundle import Bundle
 from metisfl_site.offers import OfferError
-from metisfl_site.offers.format.code import files_of, rule_values_of
+from metisfl_site.offers.format.code import files_of, has_gradient_steps, rule_values_of
 from metisfl_site.offers.format.statement import Statement
 
 MAX_BYTES = 4_000_000
@@ -117,6 +117,11 @@ class Offer(SpecModel):
     def rule_values(self) -> list[str] | None:
         """The names of the values that the study's rule gives in round 1; None unless it is known to instruct sites."""
         return rule_values_of(self.archive)
+
+    @property
+    def has_gradient_steps(self) -> bool:
+        """Whether the study says that this site has to take gradient steps."""
+        return has_gradient_steps(self.archive)
 
     @property
     def is_built_in(self) -> bool:

@@ -201,6 +201,12 @@ def test_mistakes_are_named(learner: str, told: str, folder: Path) -> None:
     assert told in result.output
 
 
+def test_a_learner_that_cannot_take_the_gradient_steps_fails(folder: Path) -> None:
+    result = check(changed(folder, "batchSize: 8", "gradientSteps: {localRounds: 1}, batchSize: 8"))
+    assert result.exit_code == 1
+    assert "site-0 cannot take the study's gradient steps: use a TorchLearner" in result.output
+
+
 @pytest.mark.parametrize("learner", ["PersonalLayer", "PersonalState"])
 def test_personal_values_may_change_the_metrics(learner: str, folder: Path) -> None:
     result = check(changed(folder, "lines:Line", f"lines:{learner}"))
