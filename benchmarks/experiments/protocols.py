@@ -113,6 +113,7 @@ def simulate(data: DataSet, slowdown: int, **spec: Any) -> list[Version]:
         np.savez(file, inputs=inputs, labels=data.labels, sites=data.sites)
         spec["learner"] = {"entrypoint": f"{__spec__.name}:Site", "parameters": {"file": str(file)}}
         spec["learnerGroups"] = [{"name": name, "replicas": replicas} for name, replicas in groups.items()]
+        spec["accept"] = ["ModelDiverged"]
         head = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "unequal"}}
         output = Path(folder, "out")
         metisfl.simulate(

@@ -44,7 +44,8 @@ def run(
     """
     runs = []
     for seed in seeds:
-        document = _federation(sites, rounds, {"training.seed": seed, **settings})
+        # Experiments also measure methods that diverge.
+        document = _federation(sites, rounds, {"training.seed": seed, "accept": ["ModelDiverged"], **settings})
         with TemporaryDirectory(prefix="metisfl-experiment-") as folder:
             runs.append(asyncio.run(_serve(document, learner, sites, Path(folder))))
     return runs

@@ -92,5 +92,5 @@ def main() -> None:
     The same project in a cluster:
       metisfl submit heart --watch                         # train in pods
       metisfl describe heart                               # explain a problem
-      metisfl model get heart --version result             # fetch the model
+      metisfl model get heart                              # fetch the model
     """

@@ -4,6 +4,10 @@ from __future__ import annotations
 
 from typing import TypeVar
 
+ONLY_UNTRAINED = (
+    "there is no result yet, because no round was committed; the untrained version 0 can be asked for by its number"
+)
+
 T = TypeVar("T")
 
 

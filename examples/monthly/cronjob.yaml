@@ -53,7 +53,7 @@ data:
 
     file = Path(tempfile.mkdtemp(), "federation.yaml")
     file.write_text(Path(__file__).with_name("federation.yaml").read_text().replace("NAME", name))
-    start = {"initialModel.from": "Federation", "initialModel.federation": last, "initialModel.version": "Result"}
+    start = {"initialModel.from": "Federation", "initialModel.federation": last}
     metisfl.submit(file, overrides=start if last else {})
     # The Job fails if the federation fails.
     sys.exit(subprocess.call(["metisfl", "watch", name]))

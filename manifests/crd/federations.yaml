@@ -784,8 +784,8 @@ spec:
                     - Final
                     - Result
                     type: string
-                    description: 'Which model of the earlier federation is taken. Result: its best version if it keeps one,
-                      and otherwise the final one. Final, the default: its final version, which may have overfitted.'
+                    description: 'Which model of the earlier federation is taken. Result, the default: its best version if
+                      it keeps one, and otherwise the final one. Final: its final version, which may have overfitted.'
                 type: object
                 default:
                   from: FirstLearner
@@ -2799,10 +2799,9 @@ spec:
                     - Best
                     - All
                     type: string
-                    default: Final
-                    description: 'Final: only the final model, at the end. Best: also the best version (evaluation.best),
-                      at the end. All: also each committed version, except those that are deleted from the volume before they
-                      are copied.'
+                    description: 'What is copied besides the run''s result, which is always copied at the end. Final: the
+                      final version. Best: the final and the best version (evaluation.best). All: each committed version,
+                      except those that are deleted from the volume before they are copied.'
                   secretRef:
                     properties:
                       name:
@@ -3093,8 +3092,8 @@ spec:
             - rule: '!(has(self.evaluation.best) && self.evaluation.best.source == ''Evaluators'') || (self.learnerGroups.exists(g,
                 has(g.role) && g.role == ''Evaluator''))'
               message: source Evaluators in evaluation.best requires a learner group with role Evaluator
-            - rule: '!(has(self.output) && self.output.versions == ''Best'') || has(self.evaluation.best) || has(self.termination.targetMetric)
-                || has(self.termination.plateau)'
+            - rule: '!(has(self.output) && has(self.output.versions) && self.output.versions == ''Best'') || has(self.evaluation.best)
+                || has(self.termination.targetMetric) || has(self.termination.plateau)'
               message: output.versions Best requires evaluation.best, termination.plateau or termination.targetMetric
             - rule: '(self.learnerGroups.all(g, has(g.role) && g.role == ''Evaluator'') ? self.learnerGroups.map(g, has(g.maxLearners)
                 ? g.maxLearners : has(g.replicas) ? g.replicas : 1).sum() : self.learnerGroups.map(g, has(g.role) && g.role

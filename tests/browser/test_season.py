@@ -160,8 +160,7 @@ def test_everything_describes_the_result(study, browser):  # noqa: F811
     assert study.warnings().keys() == {"CodeChanged", "ExamplesLeftOut"}
     assert f"west-0 ({LEAVES_IN - 1} of {LAST_GOOD} rounds" in study.warnings()["ExamplesLeftOut"]
     fetched = study.root / "fetched.safetensors"
-    assert f"result is version {LAST_GOOD}" in metisfl("model", "get", study.output, "-o", fetched).stderr
-    assert metisfl("model", "get", study.output, "-o", fetched, "--version", "result").stderr == ""
+    assert metisfl("model", "get", study.output, "-o", fetched).stderr == ""
     assert fetched.read_bytes() == file.read_bytes()
     by_site = json.loads(metisfl("status", study.output, "--sites", "--json").stdout)
     assert {each["version"] for each in by_site} == {LAST_GOOD}

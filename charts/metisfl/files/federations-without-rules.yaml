@@ -756,8 +756,8 @@ spec:
                     - Final
                     - Result
                     type: string
-                    description: 'Which model of the earlier federation is taken. Result: its best version if it keeps one,
-                      and otherwise the final one. Final, the default: its final version, which may have overfitted.'
+                    description: 'Which model of the earlier federation is taken. Result, the default: its best version if
+                      it keeps one, and otherwise the final one. Final: its final version, which may have overfitted.'
                 type: object
                 default:
                   from: FirstLearner
@@ -2620,10 +2620,9 @@ spec:
                     - Best
                     - All
                     type: string
-                    default: Final
-                    description: 'Final: only the final model, at the end. Best: also the best version (evaluation.best),
-                      at the end. All: also each committed version, except those that are deleted from the volume before they
-                      are copied.'
+                    description: 'What is copied besides the run''s result, which is always copied at the end. Final: the
+                      final version. Best: the final and the best version (evaluation.best). All: each committed version,
+                      except those that are deleted from the volume before they are copied.'
                   secretRef:
                     properties:
                       name:

@@ -94,8 +94,8 @@ def _print_installation_and_exit(context: click.Context, _: click.Parameter, mod
     "--output",
     metavar="DIR",
     type=click.Path(path_type=Path, file_okay=False),
-    help="When the federation is complete, store its final model as DIR/model.safetensors, and its best version, "
-    "if it keeps one, as DIR/best.safetensors. That is then the result.",
+    help="When the federation is complete, store its result as DIR/model.safetensors. If it keeps a best version, "
+    "DIR also gets best.safetensors and final.safetensors.",
 )
 @click.option(
     "--decline", is_flag=True, hidden=True, help="Only tell the controller that this site does not take part."

@@ -17,18 +17,17 @@ if TYPE_CHECKING:
     from metisfl.wire.model_choice import WantedVersion
 
 
-def parse_version(_context: click.Context, _option: click.Parameter, text: str | None) -> WantedVersion:
+_VERSION_NAMES: dict[str, WantedVersion] = {"result": "result", "final": "final", "best": "best"}
+
+
+def parse_version(_context: click.Context, _option: click.Parameter, text: str) -> WantedVersion:
     """Parse the value of an option that chooses a model version. This is a Click callback."""
-    if text is None:
-        return "final"
-    if text.lower() == "best":
-        return "best"
-    if text.lower() == "result":
-        return "result"
+    if text.lower() in _VERSION_NAMES:
+        return _VERSION_NAMES[text.lower()]
     try:
         return int(click.IntRange(min=0)(text))
     except click.BadParameter:
-        raise click.BadParameter(f"{text!r} is neither a number from 0 nor 'best' or 'result'") from None
+        raise click.BadParameter(f"{text!r} is neither a number from 0 nor 'result', 'final' or 'best'") from None
 
 
 @click.group(cls=LazyGroup, table={"export": "model_export"})
@@ -51,10 +50,12 @@ def model() -> None:
 @click.option(
     "--version",
     "model_version",
-    metavar="N|result|best",
+    metavar="N|result|final|best",
+    default="result",
+    show_default=True,
     callback=parse_version,
-    help="Version to download. The result is the best version if the run keeps one, and otherwise the final one.  "
-    "[default: the final one, otherwise the newest]",
+    help="Version to download. The result is the best version if the run keeps one, and otherwise the final one. "
+    "Until the run has ended, the newest version counts as the final one.",
 )
 @model_option
 @key_option("The model key, to decrypt the model of a federation whose models are encrypted.")
@@ -67,7 +68,7 @@ def get(
     model: str | None,
     key_file: Path | None,
 ) -> None:
-    """Save the model of the run in FOLDER, in the archive FILE, or of Federation NAME, as a safetensors file.
+    """Save the result of the run in FOLDER, in the archive FILE, or of Federation NAME, as a safetensors file.
 
     The download goes through the Kubernetes API server, so you need no other access to the cluster. You need permission
     to get Federations and Secrets, and to use pods/portforward or services/proxy. A controller that was removed after
@@ -75,12 +76,12 @@ def get(
 
     \b
     Examples:
-      metisfl model get ./trained --version result
-      metisfl model get digits --version result
+      metisfl model get ./trained
+      metisfl model get digits
       metisfl model get digits -n hospital -o digits.safetensors --version 7
       metisfl model get digits --key model.key
     """
-    from metisfl.display.formatting import not_the_result, size
+    from metisfl.display.formatting import size
     from metisfl.encryption.errors import EncryptionError
     from metisfl.encryption.files import is_encrypted
     from metisfl.host.downloads import DownloadError
@@ -89,7 +90,7 @@ def get(
     key = None if key_file is None else _read_key_unless_target(output, key_file)
     try:
         with opened_run(name, namespace, kube_context) as run:
-            version, result = run.save_model(WantedModel(model_version, model), output, key)
+            version = run.save_model(WantedModel(model_version, model), output, key)
         file_bytes = output.stat().st_size
         encrypted = is_encrypted(output)
     except (DownloadError, EncryptionError) as error:
@@ -97,8 +98,6 @@ def get(
     except OSError as error:
         raise click.ClickException(f"{output} cannot be written: {error.strerror or error}") from error
     click.echo(f"{output}: {size(file_bytes)}")
-    if model_version == "final" and version is not None and result is not None and version != result:
-        click.echo(not_the_result(version, result), err=True)
     if encrypted:
         command = shlex.join(["metisfl", "model", "decrypt", str(output), "--key", "FILE"])
         click.echo(f"the model is encrypted; to read it, run: {command}", err=True)

@@ -55,7 +55,7 @@ _PREDICTION = {
     "--version",
     type=click.Choice(["result", "final", "best"]),
     help="Which version of a run to export. The result is the best version if the run keeps one, and "
-    "otherwise the final one.  [default: result, or final if FILE is given without --format onnx]",
+    "otherwise the final one.  [default: result]",
 )
 @model_option
 @click.option(
@@ -98,7 +98,7 @@ def export(context: click.Context, /, files: tuple[Path, ...], **options: Any) -
     Examples:
       metisfl model export trained
       metisfl model export study.tar --format onnx -o served
-      metisfl model export federation.yaml trained --version result --merge -o fine-tuned
+      metisfl model export federation.yaml trained --merge -o fine-tuned
     """
     require("learner", "threadpoolctl")
     from metisfl.display.formatting import size
@@ -113,7 +113,7 @@ def export(context: click.Context, /, files: tuple[Path, ...], **options: Any) -
     if federation is not None and federation.spec.learner.command:
         raise click.UsageError(
             "a script has no export, because only it knows its model's format. Save the model after its loop or after "
-            "trainer.train(), where it is the final one. Or load MODEL into the script's model, without wrappers: "
+            "trainer.train(), where it is the result. Or load MODEL into the script's model, without wrappers: "
             "model.load_state_dict(safetensors.torch.load_file(MODEL))"
         )
 
@@ -130,7 +130,7 @@ def export(context: click.Context, /, files: tuple[Path, ...], **options: Any) -
     except PredictionError as error:
         advice = ""
         if isinstance(error.__cause__, NotImplementedError) and not request.is_onnx:
-            command = f"metisfl model export federation.yaml {shlex.quote(str(request.run))} --version result"
+            command = f"metisfl model export federation.yaml {shlex.quote(str(request.run))}"
             advice = f"\nWithout a predictor, an export needs the project and some of its data: {command}"
         raise click.ClickException(f"{error}{advice}") from error
 
@@ -186,22 +186,20 @@ def _open_version(context: click.Context, request: _Request, federation: Federat
 
     from metisfl.wire.model_choice import ModelChoiceError, WantedModel
     from metisfl.wire.model_files import chosen_model
-    from metisfl_cli.run_folders.exported_version import chosen_file, version_lines
+    from metisfl_cli.run_folders.exported_version import chosen_file, version_line
     from metisfl_driver.prediction import PredictionError
     from metisfl_driver.prediction.confined import confinement_of
     from metisfl_driver.prediction.stored import is_unfinished, open_result
 
     run = request.run
-    version = request.version or ("result" if federation is None or request.is_onnx else "final")
+    version = request.version or "result"
     try:
         if run.is_dir() and (run / "results.json").exists():
             raise click.UsageError(_ANALYSES)
         is_archive = not run.is_dir() and tarfile.is_tarfile(run)
         is_so_far = is_unfinished(run)
         model = request.model
-        if is_so_far:
-            version = request.version or "result"
-        elif not is_archive:
+        if not (is_so_far or is_archive):
             run = chosen_model(run, chosen_file(run, version if run.is_dir() else request.version), model)
             model = None
         result = context.with_resource(open_result(run, request.file, request.key, WantedModel(version, model)))
@@ -218,7 +216,7 @@ def _open_version(context: click.Context, request: _Request, federation: Federat
             f"or, if you trust the code, export from a copy of the folder without {confinement.name}"
         )
     result.provenance.note_other_python(_notify)
-    click.echo(f"exporting {result.name}" if is_archive or is_so_far else "\n".join(version_lines(run)))
+    click.echo(f"exporting {result.name}" if is_archive or is_so_far else version_line(run))
     return result
 
 
@@ -342,7 +340,10 @@ def _add_preparation(request: _Request, result: StoredResult, folder: Path, read
     table = Preparation.model_validate_json(preparation).table
     if table.text is not None:
         return _add_card(request.output, folder, table)
-    return _how_to_predict(request.output, files, preparation, {**reading, **request.parameters})
+    instructions = _how_to_predict(request.output, files, preparation, {**reading, **request.parameters})
+    if not request.is_onnx and "README.md" not in files:  # Whoever gets the folder has not seen this command's output.
+        (folder / "README.md").write_text(f"# A model of a table\n{instructions}\n", encoding="utf-8")
+    return instructions
 
 
 def _add_card(output: Path, folder: Path, table: TableSpec) -> str:

@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from metisfl.display.formatting import best_text
-from metisfl.wire.model_files import find_version
+from metisfl.wire.model_files import final_file, find_version
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.results.record import SummaryError, read_record
 
@@ -28,27 +28,21 @@ def chosen_file(model: Path, version: str | None) -> Path:
         except FileNotFoundError as error:
             raise click.UsageError(str(error)) from error
     if version != "best":
-        return folder.model
+        return final_file(model)
     if not folder.best.exists():
         raise click.UsageError(f"{model} has no best version; a run keeps one if spec.evaluation.best is set")
     return folder.best
 
 
-def version_lines(file: Path) -> list[str]:
-    """Return lines that say which version `file` holds, and that point to the run's result if that is another."""
+def version_line(file: Path) -> str:
+    """Return a line that says which version `file` holds."""
     folder = RunFolder(file.parent)
     try:
         document = read_record(folder.summary).document
     except SummaryError:  # The file is not in the folder of a run.
-        return [f"exporting {file}"]
-    best = document.best
-    last = document.global_model
-    if file == folder.best and best is not None:
-        return [f"exporting {file}, the best version ({best_text(best)})"]
-    if file != folder.model or last is None:
-        return [f"exporting {file}"]
-    lines = [f"exporting {file}, the last version (version {last.version})"]
-    if best is not None and document.result_version != last.version:
-        option = f"{folder.root} --version result"
-        lines.append(f"the run's result is a better version ({best_text(best)}); to export it, use {option}")
-    return lines
+        return f"exporting {file}"
+    if file == folder.best and document.best is not None:
+        return f"exporting {file}, the best version ({best_text(document.best)})"
+    if file == final_file(folder.root) and document.global_model is not None:
+        return f"exporting {file}, the last version (version {document.global_model.version})"
+    return f"exporting {file}"

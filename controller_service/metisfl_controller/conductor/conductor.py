@@ -261,7 +261,7 @@ class Conductor:
 
     async def _record_metrics(self, command: m.RecordMetrics) -> None:
         """Store the metrics of a version, and show them in the gauges and the log."""
-        self.monitor.evaluated(command, self.machine.plan.target)
+        self.monitor.evaluated(command)
         update_learner_metrics(self.metrics, command.reports)
         await self.committed.record_metrics(command)
         if criterion := self.federation.spec.evaluation.best:

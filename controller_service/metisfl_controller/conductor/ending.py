@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from metisfl.api import FederationState
 from metisfl.api.reasons import RunReason
+from metisfl.api.warnings import FINAL_REASONS, WarningReason
+from metisfl.faults import Fault, stop_message
 from metisfl.logs import ContextLogger
 from metisfl.result import choose_result
 from metisfl.spec.termination import MetricSource
@@ -14,6 +16,7 @@ from metisfl_controller.clock import Clock
 from metisfl_controller.conductor.handover import Handover
 from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.conductor.monitoring.active_time import ActiveTime
+from metisfl_controller.conductor.monitoring.final_version.review import FinalReview
 from metisfl_controller.conductor.monitoring.long_work import LongWork
 from metisfl_controller.conductor.monitoring.monitor import Monitor
 from metisfl_controller.conductor.specs import Specs
@@ -75,8 +78,12 @@ class Ending:
         self.long_work.update_warnings()
         outcome = await self._outcome(command)
         await self.committed.find_best(outcome)
-        if command.complete:
-            await self.committed.warn_if_best_is_missing()
+        spec = self.specs.in_effect()
+        if spec.kind.facts.has_rounds:
+            if command.complete:
+                await self.committed.warn_if_best_is_missing()
+            if spec.parent is None:  # A group's versions are judged by its parent.
+                outcome = await self._reviewed(outcome)
         await self.monitor.before_end(self.machine.plan, outcome.published_version)
         await self.active_time.before_end(command.reason)
 
@@ -87,10 +94,36 @@ class Ending:
         )
         self.is_delivering = False
 
-        self.log.info("%s: %s", outcome.state, outcome.message, extra={"reason": command.reason})
+        self.log.info("%s: %s", outcome.state, outcome.message, extra={"reason": outcome.reason})
         self.connections.send_all(self.handover.stop)
         if self.tables.sums is not None:
             self.tables.sums.end()
+
+    async def _reviewed(self, outcome: Outcome) -> Outcome:
+        """Return the outcome, which is turned into a failure if the run's result is untrained or has diverged."""
+        committed = self.committed
+        is_complete = outcome.state == FederationState.COMPLETE
+        best = committed.best.version if committed.best else None
+        result = choose_result(
+            last=outcome.published_version, best=best, has_personal_tensors=committed.has_personal_tensors
+        )
+        for reason in FINAL_REASONS:  # They describe an earlier end.
+            committed.warnings.withdraw(reason, "")
+        if is_complete and await committed.in_store(lambda: committed.store.history.is_untrained(result)):
+            message = f"{outcome.message}; no round was committed, so there is no trained model"
+            return replace(outcome, state=FederationState.FAILED, message=message)
+
+        divergence = await FinalReview(self.machine.plan, committed).review(result) if result else ""
+        if not divergence:
+            return outcome
+        if not is_complete:
+            committed.warnings.add(WarningReason.LOSS_HAS_RISEN, divergence)
+            return outcome
+        if Fault.MODEL_DIVERGED in (self.specs.configuration.federation.spec.accept or ()):
+            committed.warnings.add(Fault.MODEL_DIVERGED, divergence)
+            return outcome
+        message = stop_message(Fault.MODEL_DIVERGED, divergence)
+        return replace(outcome, state=FederationState.FAILED, reason=RunReason.MODEL_DIVERGED, message=message)
 
     async def _outcome(self, command: m.End) -> Outcome:
         """Return the run's outcome, with the version to publish and the message for users.

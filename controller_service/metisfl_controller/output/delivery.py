@@ -277,10 +277,11 @@ class Delivery:
         """
         store = self._committed.store
         outcome = self._committed.outcome
+        result = self._committed.result
         best = self._committed.best
 
         def find_missing() -> list[StoredVersion]:
-            versions = wanted(store.history.stored(), outcome, target.output.versions, best)
+            versions = wanted(store.history.stored(), outcome, target.output.versions, result, best)
             return [
                 stored for stored in versions if stored.version not in target.delivered and store.path(stored).exists()
             ]
@@ -356,14 +357,21 @@ def _write_seconds(nbytes: int) -> float:
 
 
 def wanted(
-    stored: Sequence[StoredVersion], outcome: Outcome | None, which: OutputVersions, best: BestVersion | None = None
+    stored: Sequence[StoredVersion],
+    outcome: Outcome | None,
+    which: OutputVersions | None,
+    result: StoredVersion | None,
+    best: BestVersion | None = None,
 ) -> list[StoredVersion]:
-    """Return the stored versions that belong at the destination: the published one first, then the others by age."""
-    published_number = outcome.published_version if outcome is not None else None
-    published = [stored_version for stored_version in stored if stored_version.version == published_number]
-    others = [stored_version for stored_version in stored if stored_version.version != published_number]
+    """Return the stored versions that belong at the destination, beginning with the result of a run that has ended."""
+    numbers = []
+    if outcome is not None and outcome.published_version is not None and result is not None:
+        numbers.append(result.version)
+        if which is not None:
+            numbers.append(outcome.published_version)
+        if which is OutputVersions.BEST and best is not None:
+            numbers.append(best.version)
+    by_number = {version.version: version for version in stored}
     if which is OutputVersions.ALL:
-        return published + others
-    if which is OutputVersions.BEST and outcome is not None and best is not None:
-        return published + [stored_version for stored_version in others if stored_version.version == best.version]
-    return published
+        numbers += by_number
+    return [by_number[number] for number in dict.fromkeys(numbers) if number in by_number]

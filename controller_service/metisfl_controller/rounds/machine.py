@@ -101,6 +101,7 @@ class Machine:
             sites=Sites(plan, resumed.learners),
             progress=progress or Progress(),
         )
+        self._learners.accept = plan.accept
         self._gathering = Gathering(self._learners, plan)
         self._initial = InitialModelRequest(self._learners)
         self._training = training_of(training, plan, self._learners, self._commands.append, resumed)
@@ -394,6 +395,7 @@ class Machine:
         self._next_plan = None
         self._gathering.plan = plan
         self._learners.selector.policy = plan.selection
+        self._learners.accept = plan.accept
         self.termination.adopt(plan)
         self._training.adopt(plan)
         self._commands.append(m.PlanAdopted())

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 from metisfl.api.reasons import RunReason
 from metisfl.api.warnings import WarningReason
+from metisfl.faults import Fault
 from metisfl.spec.termination import MetricSource
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.requests import Request
@@ -455,7 +456,7 @@ class RecordMetrics:
 class Warn:
     """Add an entry to the federation's list of warnings. An empty message withdraws one that is no longer true."""
 
-    reason: WarningReason
+    reason: WarningReason | Fault
     message: str
     learner: str = ""
     round: int = 0

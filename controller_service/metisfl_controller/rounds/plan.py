@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 from decimal import Decimal
 from functools import cached_property
 
+from metisfl.faults import Fault
 from metisfl.local_baseline import Criterion
 from metisfl.secure_aggregation.roster import alias_of
 from metisfl.spec import FederationSpec
@@ -132,6 +133,11 @@ class Plan:
     initial_model_is_given: bool = False
     """Whether version 0 does not come from a learner."""
 
+    required_metrics: Mapping[MetricSource, Mapping[str, str]] = field(default_factory=dict)
+    """The metrics that each source must report, by the path of the setting that depends on them."""
+
+    accept: frozenset[Fault] = frozenset()
+
     on_request: bool = False
     """Whether rounds begin only when an aggregator asks for them, see `requests`."""
 
@@ -206,6 +212,9 @@ class Plan:
         prefers_all_sites = isinstance(protocol, AsynchronousSpec) or spec.masks_metrics
         protects_metrics = bool(private_evaluations) or spec.masks_metrics
         learners_choose = spec.best is not None and spec.best.source is MetricSource.LEARNERS
+        initial_model_is_given = spec.initial_model.from_ is not InitialModelSource.FIRST_LEARNER
+        # Masks and noise can hide a metric for some versions, and a group's versions are judged by its parent.
+        shows_metrics = not protects_metrics and spec.parent is None and not spec.evaluates_only
         plan = cls(
             expected_learners=len(awaited_learners),
             min_learners=max(spec.selection.min_learners or quorum, min_updates),
@@ -231,12 +240,14 @@ class Plan:
             evaluators=tuple(f"{group.name}-{i}" for group in spec.evaluator_groups for i in range(group.pods)),
             evaluator_wait=spec.evaluation.evaluator_wait_seconds,
             criteria=spec.criteria(MetricSource.LEARNERS),
+            required_metrics={source: spec.criteria(source) for source in MetricSource if shows_metrics},
+            accept=frozenset(spec.accept or ()),
             masks_metrics=spec.masks_metrics,
             voted_on=baseline_criterion(spec.best) if spec.masks_metrics and learners_choose else None,
             keeps_best=spec.best is not None,
             evaluates_earlier_results=spec.best is not None and spec.parent is None and not protects_metrics,
             works_between_rounds=spec.protocol.outlives_versions or bool(synchronous.overlap),
-            initial_model_is_given=spec.initial_model.from_ is not InitialModelSource.FIRST_LEARNER,
+            initial_model_is_given=initial_model_is_given,
             weigh=WEIGHTINGS[spec.aggregation.weighting],
             selection=selection,
             group_sizes={group.name: int(min(group.size, room(group.name))) for group in spec.training_groups},
@@ -248,7 +259,7 @@ class Plan:
             invited=invited,
             max_duration=termination.max_duration_seconds,
             max_active=termination.max_active_seconds,
-            target=_target(termination.target_metric),
+            target=_target(termination.target_metric, initial_model_is_given=initial_model_is_given),
             plateau=_plateau(termination.plateau, steps_of(spec)),
             too_few_learners=termination.too_few_learners_seconds,
         )
@@ -408,7 +419,7 @@ def _participants_per_round(spec: FederationSpec, selection: Selection, everybod
     return len(selection.select(everybody, round=1))
 
 
-def _target(spec: TargetMetricSpec | None) -> Target | None:
+def _target(spec: TargetMetricSpec | None, *, initial_model_is_given: bool) -> Target | None:
     if spec is None:
         return None
     return Target(
@@ -417,6 +428,7 @@ def _target(spec: TargetMetricSpec | None) -> Target | None:
         at_most=_number(spec.at_most),
         patience=spec.patience,
         source=spec.source,
+        counts_version_0=initial_model_is_given,
     )
 
 

@@ -32,6 +32,7 @@ from metisfl.api import (
 from metisfl.api.changes import EVENT_HEADERS
 from metisfl.api.documents import MAX_ACTIVITIES
 from metisfl.host.downloads import RESULT_HEADER, SHA256_HEADER, VERSION_HEADER
+from metisfl.result import ONLY_UNTRAINED
 from metisfl.wire.model_choice import ModelChoiceError, WantedModel, WantedVersion, choose_model
 from metisfl_controller.conductor.view import ConductorView
 from metisfl_controller.server.events import MAX_VIEWERS, Events, Position
@@ -250,4 +251,6 @@ async def _find(view: ConductorView, text: str) -> StoredVersion:
     if number is None or number not in stored:
         numbers = ", ".join(map(str, sorted(stored)))
         raise HTTPException(404, f"version {number} is not stored; stored versions: {numbers}")
+    if version == "result" and await view.read(lambda history: history.is_untrained(number)):
+        raise HTTPException(404, ONLY_UNTRAINED)
     return stored[number]

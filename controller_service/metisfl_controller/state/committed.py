@@ -495,7 +495,9 @@ class CommittedState:
     def _warn_of_unreported_metric(self, criterion: BestSpec) -> None:
         message = f"there is no best version: {criterion.source.lower()} have not reported {criterion.metric}"
         reported = self._reported_metrics(criterion.source)
-        if reported and criterion.metric not in reported:
+        if criterion.metric in reported:
+            message += " for a trained version"
+        elif reported:
             message += f"; reported metrics: {', '.join(sorted(reported))}"
         self.warnings.add(WarningReason.BEST_VERSION_MISSING, message)
 

@@ -59,6 +59,10 @@ class HistoryReader:
         newest: int | None = self._database.execute("SELECT max(version) FROM versions").fetchone()[0]
         return newest
 
+    def is_untrained(self, version: int | None) -> bool:
+        """Return whether a version is known to have a learner's initial weights."""
+        return self._database.execute("SELECT 1 FROM untrained WHERE version = ?", (version,)).fetchone() is not None
+
     # ---- metrics
 
     def metrics(self, source: MetricSource = MetricSource.LEARNERS) -> dict[int, dict[str, Mean]]:
@@ -93,12 +97,14 @@ class HistoryReader:
         """Return the comparable version with the best conclusive value of a metric, and the earliest of equal ones.
 
         With `stored`, only versions whose file is kept count. Returns None if no version has that metric. Votes decide
-        where masked totals cannot. `last` is the last version of a run that has ended.
+        where masked totals cannot. `last` is the last version of a run that has ended. Initial weights never count.
         """
         by_metric = self._best_by_metric(by, stored=stored)
-        if by.source is not MetricSource.LEARNERS or not (votes := self.votes()):
+        votes = [vote for vote in self.votes() if vote.version or not self.is_untrained(0)]
+        if by.source is not MetricSource.LEARNERS or not votes:
             if by_metric is not None and self._passes_over(by, by_metric.version, last):
-                return by_metric.model_copy(update={"remark": _PASSED_OVER})
+                remark = "; ".join(filter(None, [by_metric.remark, _PASSED_OVER]))
+                return by_metric.model_copy(update={"remark": remark})
             return by_metric
         with_totals = {version for version, _ in self._ranking(by, stored=False)}
         best = best_with_votes(by_metric, with_totals, votes, baseline_criterion(by))
@@ -114,8 +120,19 @@ class HistoryReader:
         comparable = self.comparable(by.source)
         for version, value in ranking:
             if version in comparable:
-                return BestVersion(version=version, metric=by.metric, source=by.source, value=value)
+                is_beaten = 0 in comparable and self._is_beaten_by_untrained(by, value)
+                remark = f"the untrained version 0 has a better {by.metric}" if is_beaten else None
+                return BestVersion(version=version, metric=by.metric, source=by.source, value=value, remark=remark)
         return None
+
+    def _is_beaten_by_untrained(self, by: BestSpec, value: float) -> bool:
+        untrained = self._database.execute(
+            "SELECT value FROM untrained JOIN evaluations USING (version) WHERE source = ? AND name = ? AND conclusive",
+            (by.source, by.metric),
+        ).fetchone()
+        if untrained is None:
+            return False
+        return bool(untrained[0] > value if by.goal is Goal.MAXIMISE else untrained[0] < value)
 
     def _passes_over(self, by: BestSpec, best: int, last: int | None) -> bool:
         """Return whether a version after the `best` one was not compared with it, because evaluations are missing."""
@@ -188,7 +205,8 @@ class HistoryReader:
         sign = -1 if by.goal is Goal.MAXIMISE else 1
         return self._database.execute(
             "SELECT version, value FROM versions CROSS JOIN evaluations USING (version) "
-            "WHERE stored >= ? AND source = ? AND name = ? AND conclusive ORDER BY value * ?, version",
+            "WHERE stored >= ? AND source = ? AND name = ? AND conclusive AND version NOT IN untrained "
+            "ORDER BY value * ?, version",
             (stored, by.source, by.metric, sign),
         ).fetchall()
 

@@ -150,6 +150,12 @@ CREATE TABLE IF NOT EXISTS dropped_rows (
   rows_without_target INTEGER
 );
 
+-- This has version 0 if that has a learner's initial weights, which are never the best version. Runs that began up to
+-- release 0.10.0 have no row, and keep their result.
+CREATE TABLE IF NOT EXISTS untrained (
+  version INTEGER PRIMARY KEY CHECK (version = 0)
+);
+
 -- This has a row once a learner has reported personal tensors, which the global model lacks.
 CREATE TABLE IF NOT EXISTS personal_tensors (
   id INTEGER PRIMARY KEY CHECK (id = 1)

@@ -26,7 +26,7 @@ from metisfl.spec.termination import MetricSource
 from metisfl.wire.input_names import NO_NAMES, InputNames
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
 from metisfl.wire.limits import GLOBAL_MODEL
-from metisfl.wire.model_files import version_metadata
+from metisfl.wire.model_files import ModelOrigin, version_metadata
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
 from metisfl_controller.rounds.training.masked.messages import MaskedSum
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean, totals
@@ -292,6 +292,9 @@ class Store:
             self._database.execute("UPDATE federation SET layout = ?", (layout.to_proto().SerializeToString(),))
             self._versions.insert_unsent(unsent)
             self._versions.insert(stored)
+            self._database.execute("DELETE FROM untrained")
+            if origin == ModelOrigin.UNTRAINED:
+                self._database.execute("INSERT INTO untrained (version) VALUES (0)")
         return stored
 
     def record_unsent(self, layout: Layout, unsent: UnsentTensors) -> None:

@@ -9,7 +9,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
-from metisfl.api.warnings import WarningReason
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.cpus import available_cpus
 
@@ -69,12 +68,9 @@ class LoopLimit:
 
 
 async def watch_loop(conductor: Conductor, *, has_processes: bool) -> None:
-    """Export the CPU time of this event loop until cancelled, and warn once if it limits the rounds."""
+    """Export the CPU time of this event loop until cancelled, and log once if it limits the rounds."""
     metrics = conductor.metrics
-    warnings = conductor.committed.warnings
-    if has_processes:
-        warnings.withdraw(WarningReason.EVENT_LOOP_BUSY, "")
-    # The warnings of a group go to its parent, which cannot set the field for an external site.
+    # The parent of a group cannot set the field for an external site.
     may_advise = sys.platform == "linux" and not has_processes and conductor.federation.spec.parent is None
     cpus = available_cpus()
     limit = LoopLimit()
@@ -98,10 +94,9 @@ async def watch_loop(conductor: Conductor, *, has_processes: bool) -> None:
         idle_cores = min(cpus - process / seconds, machine_idle / seconds)
         if may_advise and (share := limit.add(Sample(seconds, loop, idle_cores, int(transferred), versions > 0))):
             may_advise = False
-            warnings.add(
-                WarningReason.EVENT_LOOP_BUSY,
+            conductor.log.info(
                 f"for {share:.0%} of the time, transfers waited for the controller's event loop while cores were idle; "
-                f"set spec.controller.transferProcesses to {min(16, max(2, cpus // 2))} for shorter rounds",
+                f"set spec.controller.transferProcesses to {min(16, max(2, cpus // 2))} for shorter rounds"
             )
 
 

@@ -13,7 +13,7 @@ from typing import Any, BinaryIO
 
 from metisfl.api.access import token_headers
 from metisfl.archive.manifest import HISTORY
-from metisfl.host.downloads import RESULT_HEADER, SHA256_HEADER, VERSION_HEADER, DownloadError
+from metisfl.host.downloads import SHA256_HEADER, VERSION_HEADER, DownloadError
 from metisfl.host.urls import redacted
 from metisfl.logs import ContextLogger
 from metisfl.spec.initial_model import InitialModelSource, InitialModelSpec, InitialVersion
@@ -58,8 +58,8 @@ async def open_given_model(
     """Open the spec's initial model for reading, after verifying its checksum if the spec has one.
 
     A downloaded file uses space in `folder` until it is closed. `mock` says that the federation runs on invented rows,
-    and so may start from a model of such rows. `warn` gets a message if the model is an earlier run's final version,
-    and not its result. Raises GivenModelError, and OSError if there is not enough space.
+    and so may start from a model of such rows. `warn` gets a message if the model comes from an earlier run, but is
+    not its result. Raises GivenModelError, and OSError if there is not enough space.
     """
     file = await _fetch(spec, earlier, folder, log, warn)
     if not mock and await asyncio.to_thread(is_of_mock_run, file):
@@ -84,22 +84,18 @@ async def _fetch(
         if await asyncio.to_thread(named_files, path):  # Files of release 0.9.0 do not say so themselves.
             warn(f"spec.initialModel {GLOBAL_BESIDE_NAMED}")
         elif result_file := await asyncio.to_thread(_other_result_beside, path):
-            warn(
-                f"spec.initialModel is the final version of a run whose result is {result_file}; name that file or, "
-                "with from: Federation, set initialModel.version to Result"
-            )
+            warn(f"spec.initialModel is the final version of a run whose result is {result_file}; name that file")
         return file
     if spec.from_ is InitialModelSource.URL:
-        file, _ = await _download(spec.url or "", {}, os.environ, spec.sha256, folder, log)
-        return file
+        return await _download(spec.url or "", {}, os.environ, spec.sha256, folder, log)
     if earlier is None:
         raise GivenModelError(f"federation '{spec.federation}' can only be found in a cluster and by `metisfl run`")
-    wanted = "result" if spec.version is InitialVersion.RESULT else "latest"
+    wanted = "latest" if spec.version is InitialVersion.FINAL else "result"
     url = f"{earlier.address}/v1/models/{wanted}"
     try:
         token = await asyncio.to_thread(earlier.token.read_text) if earlier.token else None
         # Without a proxy, which could not reach a Service of the cluster, and would see the token.
-        file, headers = await _download(url, token_headers(token), {}, None, folder, log, trained=True)
+        return await _download(url, token_headers(token), {}, None, folder, log, trained=True)
     except FileNotFoundError as error:
         raise GivenModelError(f"there is no federation '{spec.federation}' in this namespace") from error
     except GivenModelError as error:
@@ -107,17 +103,10 @@ async def _fetch(
             f"{error}. Federation '{spec.federation}' must have a trained model, and its controller must still run. "
             "If it has named models, fetch one with `metisfl model get --model`, and name that file"
         ) from error
-    version = headers.get(VERSION_HEADER)
-    if (result := headers.get(RESULT_HEADER, version)) != version:
-        warn(
-            f"spec.initialModel is the final version {version} of federation '{spec.federation}', whose result is "
-            f"version {result}; to start from that, set initialModel.version to Result"
-        )
-    return file
 
 
 def _other_result_beside(file: Path) -> Path | None:
-    """Return the result of a run if `file` is the final version in that run's folder, and differs from the result."""
+    """Return the result of a run if `file` looks like it, but is the final version, as up to release 0.10.0."""
     if file.name != "model.safetensors":
         return None
     result = find_version(file.parent)
@@ -154,11 +143,11 @@ async def _download(
     log: ContextLogger,
     *,
     trained: bool = False,
-) -> tuple[BinaryIO, Mapping[str, str]]:
+) -> BinaryIO:
     """Download a model, and verify it against `sha256` or else the checksum that the server announces.
 
-    Returns the file and the headers of the response. With `trained`, version 0 of a federation is refused, unless
-    that federation was given it. Raises GivenModelError.
+    With `trained`, version 0 of a federation is refused, unless that federation was given it. Raises
+    GivenModelError.
     """
     # Imported here, because most federations start from a learner's model, and httpx takes long to import.
     from metisfl_controller.transfers.resumed_download import download
@@ -177,7 +166,7 @@ async def _download(
     except BaseException:
         file.close()
         raise
-    return file, response_headers
+    return file
 
 
 def _digest(file: BinaryIO) -> str:

@@ -88,6 +88,7 @@ class RunDocument(_Document):
     seconds: float
     created_at: datetime
     versions: dict[str, str] = Field(description="Versions of the software that affects a run's results and speed")
+    has_final_file: bool = Field(default=False, description="Whether the run's folder has final.safetensors")
     baseline: TrivialBaseline | None = None
 
 

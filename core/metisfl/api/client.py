@@ -23,7 +23,7 @@ from metisfl.host.downloads import SHA256_HEADER, save
 
 T = TypeVar("T")
 R = TypeVar("R", bound=Response)
-Version: TypeAlias = int | Literal["best"]
+Version: TypeAlias = int | Literal["best", "result"]
 
 _JSON = {"Content-Type": "application/json"}
 

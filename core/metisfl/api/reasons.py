@@ -61,6 +61,11 @@ class RunReason(StrEnum):
     AGGREGATION_FAILED = "AggregationFailed"
     """The updates of a round could not be aggregated."""
     SELECTION_FAILED = "SelectionFailed"
-    """The class in selection.custom raised an exception, or returned an unusable result."""
+    """The class in selection.custom raised an exception or returned an unusable result, or learners do not report the
+    metric that spec.selection depends on."""
+    TERMINATION_METRIC_MISSING = "TerminationMetricMissing"
+    """A metric that spec.termination or evaluation.best depends on is not reported."""
+    MODEL_DIVERGED = "ModelDiverged"
+    """The loss of the run's result is not finite, or more than twice the first loss."""
     SECURE_AGGREGATION_FAILED = "SecureAggregationFailed"
     """The sum of a round's masked updates could not be unmasked."""

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from enum import StrEnum
 
+from metisfl.faults import Fault
+
 
 class WarningReason(StrEnum):
     """The reasons of all built-in warnings. `hack/api-docs` lists them in docs/reference/warnings.md.
@@ -40,15 +42,13 @@ class WarningReason(StrEnum):
     less than a quarter of the weight that aggregation.weighting gives it. Learners that were removed, or that the
     selection has passed over, do not count. This warning does not occur if participants are secret, or in a simulation
     whose clients take turns to connect."""
-    MODEL_DIVERGED = "ModelDiverged"
-    """The loss indicates that the final model is unusable. One of four conditions holds. (1) The final loss is NaN or
-    infinite. (2) It is more than twice the first loss. (3) It is above 90 % of the first loss, and is also more than
-    four times the lowest loss. If the training loss has risen too, 1.5 times the lowest loss is enough. (4) The
-    training loss has grown tenfold, and the held-out loss has fallen by less than 10 %. If different learners evaluate
-    each version, as with partial participation, a limit of ten times the first loss replaces (2) and (3). The check
-    uses the metric `loss`, or the only metric whose name ends with `loss` or `loss_epoch`, or else the training loss of
-    the first and last round. A run is not checked if it reports no loss, as with private metrics, or several of which
-    none is named `loss`."""
+    LOSS_HAS_RISEN = "LossHasRisen"
+    """The run's result may be unusable, but the evidence is too weak for the fault ModelDiverged. Its loss is above
+    90 % of the first loss, and also more than four times the lowest loss; if the training loss has risen too, 1.5 times
+    is enough. Or the training loss has grown tenfold, and the held-out loss has fallen by less than 10 %. Or the loss
+    has doubled only in training, or only for the learners or the evaluators. The checks use the metric `loss`, or the
+    only metric whose name ends with `loss` or `loss_epoch`. A run is not checked if it reports no loss, as with private
+    metrics, or several of which none is named `loss`."""
     UPDATE_REFUSED = "UpdateRefused"
     """The controller, or in a swarm the learner that merges, could not use a learner's update."""
     EVALUATION_FAILED = "EvaluationFailed"
@@ -150,7 +150,8 @@ class WarningReason(StrEnum):
     SPLIT_BY_POSITION = "SplitByPosition"
     """An earlier release began the run and held out rows by their position, so the tables must not change."""
     INITIAL_MODEL_NOT_RESULT = "InitialModelNotResult"
-    """spec.initialModel takes the final version of an earlier run, whose result is another, better version."""
+    """spec.initialModel is the global model of a run with named models. Or it is model.safetensors in the folder of a
+    release up to 0.10.0, which has the final version, and that run's result is another one."""
     SCALING_CHANGED = "ScalingChanged"
     """The model in spec.initialModel was trained with different derived columns, or with a scaling that cannot be
     kept: spec.table asks for another kind, or a column's values have changed greatly, as with another unit."""
@@ -421,5 +422,5 @@ class WarningReason(StrEnum):
     simulated training time."""
 
 
-FINAL_REASONS = (WarningReason.MODEL_DIVERGED, WarningReason.EXAMPLES_LEFT_OUT)
-"""The warnings about the final version. They no longer apply when a run is continued."""
+FINAL_REASONS = (Fault.MODEL_DIVERGED, WarningReason.LOSS_HAS_RISEN, WarningReason.EXAMPLES_LEFT_OUT)
+"""The warnings about a run's result. They no longer apply when a run is continued."""

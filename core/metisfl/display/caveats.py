@@ -138,19 +138,17 @@ def result_facts(
     named_models: Sequence[str],
     *,
     if_earlier: str | None,
-    advice: str = "",
 ) -> list[tuple[str, str]]:
     """Return the labels and texts with which `metisfl status` describes a result, in a folder or in a cluster.
 
-    `if_earlier` follows the number of the version. It is None if the result is the last version. `advice` says how
-    to get it.
+    `if_earlier` follows the number of the version. It is None if the result is the last version.
     """
     facts = []
     texts = {caveat.kind: caveat.text for caveat in caveats}
     if choice := texts.pop(CaveatKind.CHOICE, None):
-        facts.append(("result", f"version {version}{advice}: {choice}"))
+        facts.append(("result", f"version {version}: {choice}"))
     elif if_earlier is not None and CaveatKind.UNTRAINED not in texts:
-        facts.append(("result", f"version {version}{if_earlier}{advice}"))
+        facts.append(("result", f"version {version}{if_earlier}"))
     if named_models and (text := texts.pop(CaveatKind.NAMED_MODELS, None)):
         facts.append(("models", f"{listed(named_models)}; {text}"))
     return facts + [("note", text) for text in texts.values()]

@@ -97,11 +97,6 @@ def best_text(best: BestVersion) -> str:
     return f"version {best.version}, {value}" + (f": {best.remark}" if best.remark else "")
 
 
-def not_the_result(version: int, result: int) -> str:
-    """Tell a user that a command has given another version than the run's result, and how to get the result."""
-    return f"this is version {version}, but the run's result is version {result}; to get it, use --version result"
-
-
 def goal(federation: Federation) -> str:
     """Describe when the federation ends, as in `at most 10 rounds, until accuracy ≥ 0.9`."""
     spec = federation.spec

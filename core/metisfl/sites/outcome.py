@@ -20,10 +20,13 @@ line.
 """
 
 MODEL_FILE = "model.safetensors"
-"""The final model, in the folder of `metisfl join --output`."""
+"""The run's result, in the folder of `metisfl join --output`. Up to release 0.10.0, it was the final version."""
 
 BEST_FILE = "best.safetensors"
 """The best version, in the same folder, if the federation keeps one."""
+
+FINAL_FILE = "final.safetensors"
+"""The final version, in a folder that has a best one."""
 
 COMPARISON_FILE = "comparison.json"
 """The result's metrics on the site's own examples beside those of its local baseline, in the same folder."""

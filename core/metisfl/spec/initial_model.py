@@ -54,8 +54,8 @@ class InitialModelSpec(SpecModel):
     federation's last run in the folder metisfl-runs."""
 
     version: InitialVersion | None = None
-    """Which model of the earlier federation is taken. Result: its best version if it keeps one, and otherwise the final
-    one. Final, the default: its final version, which may have overfitted."""
+    """Which model of the earlier federation is taken. Result, the default: its best version if it keeps one, and
+    otherwise the final one. Final: its final version, which may have overfitted."""
 
 
 _PATH = ("spec", "initialModel")

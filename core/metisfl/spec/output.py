@@ -39,9 +39,10 @@ class OutputSpec(SpecModel):
     that is named after the federation. Put credentials in the Secret, not in the URL. The network link to the store
     must carry at least 64 KiB/s."""
 
-    versions: OutputVersions = OutputVersions.FINAL
-    """Final: only the final model, at the end. Best: also the best version (evaluation.best), at the end. All:
-    also each committed version, except those that are deleted from the volume before they are copied."""
+    versions: OutputVersions | None = None
+    """What is copied besides the run's result, which is always copied at the end. Final: the final version. Best: the
+    final and the best version (evaluation.best). All: each committed version, except those that are deleted from the
+    volume before they are copied."""
 
     secret_ref: SecretRef | None = None
     """Secret with the credentials. Without it, the controller uses the credentials that its pod gets by other means. S3

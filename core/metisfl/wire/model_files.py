@@ -99,6 +99,7 @@ def named_files(file: Path) -> dict[str, Path]:
 
 def find_version(path: Path) -> Path:
     """Return what `find_model` returns for the global model."""
+    # In the folders of releases up to 0.10.0, only the file of the best version has the result.
     best = path / "best.safetensors"
     result = choose_result(
         last=path / "model.safetensors",
@@ -109,6 +110,13 @@ def find_version(path: Path) -> Path:
         if file.is_file():
             return file
     raise FileNotFoundError(f"{path} is neither a model file nor the output folder of a run that has saved a model")
+
+
+def final_file(folder: Path) -> Path:
+    """Return the file of the final version in the folder of a run or a site. It only has a name of its own beside a
+    best version, and only after release 0.10.0."""
+    final = folder / "final.safetensors"
+    return final if final.is_file() else folder / "model.safetensors"
 
 
 def _has_personal_tensors(folder: Path) -> bool:

@@ -191,15 +191,11 @@ def _result_facts(federation: Json) -> list[tuple[str, str]]:
     """Return the caveats and the metrics of the run's result, and the data behind it."""
     result = result_of(federation)
     last_model = federation.get("status", {}).get("globalModel") or {}
-    if_earlier, advice = None, ""
+    if_earlier = None
     if "version" in result and result["version"] != last_model.get("version"):
-        if_earlier = " so far"
-        if holds(federation, "Complete"):
-            if_earlier, advice = ", the best one", ", which `metisfl model get` fetches with --version result"
+        if_earlier = ", the best one" if holds(federation, "Complete") else " so far"
     caveats = [Caveat.model_validate(caveat) for caveat in result.get("caveats", [])]
-    facts = result_facts(
-        result.get("version"), caveats, result.get("namedModels", ()), if_earlier=if_earlier, advice=advice
-    )
+    facts = result_facts(result.get("version"), caveats, result.get("namedModels", ()), if_earlier=if_earlier)
     for entry in result.get("metrics", []):
         facts.append((entry["name"], ", ".join(filter(None, [_value_with_error(entry), entry.get("coverage")]))))
     for entry in result.get("evaluatorMetrics", []):

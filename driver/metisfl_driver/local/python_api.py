@@ -20,6 +20,7 @@ from metisfl.project.copying import copy_code
 from metisfl.spec import FederationFile, SpecError
 from metisfl.user_code.kept_code import CodeHistory
 from metisfl.variables import ControllerVariable, LearnerVariable
+from metisfl.wire.model_files import final_file
 from metisfl_driver.display.choice import display_for
 from metisfl_driver.local.definition import Definition, DefinitionError
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
@@ -124,6 +125,10 @@ def earlier_outcome(definition: Definition, folder: RunFolder) -> Outcome | None
         if digests[-1:] == [copy_code(spec, [definition.beside, *program_paths()]).code.sha256]:
             files = {name: getattr(folder, name) for name in ("model", "results", "report")}
             files["best_model"] = folder.best
+            if document.best:
+                files["final_model"] = final_file(folder.root)
+            if record.has_earlier_result and not folder.final.exists():  # Release 0.10.0 has saved these models.
+                files["model"] = folder.best
             existing = {name: file for name, file in files.items() if file.exists()}
             ending = (document.reason, document.message, document.committed_rounds, record.seconds)
             return Outcome(True, True, *ending, document=document, record=record, warnings=record.warnings, **existing)
@@ -142,7 +147,8 @@ def result_of(outcome: Outcome, folder: RunFolder, summary: str) -> RunResult:
         rounds=outcome.rounds,
         seconds=outcome.seconds,
         folder=folder.root,
-        model_file=folder.model,
+        model_file=outcome.model or folder.model,
+        final_model_file=outcome.final_model,
         report=folder.report,
         summary=summary,
         warnings=list(outcome.warnings),

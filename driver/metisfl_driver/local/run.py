@@ -201,6 +201,7 @@ def conclude(
         record=record,
         model=folder.model if folder.model in saved else None,
         best_model=folder.best if folder.best in saved else None,
+        final_model=folder.final if folder.final in saved else None,
         results=None if record.analyses is None else folder.results,
         report=folder.report,
     )

@@ -351,7 +351,7 @@ class Session:
             time.sleep(self._limits.poll / 50)
 
     def collect(self) -> RunRecord | None:
-        """Read all documents of the controller, and save the newest and the best model.
+        """Read all documents of the controller, and save the models.
 
         Returns None if the controller does not respond. Raises DiskError.
         """

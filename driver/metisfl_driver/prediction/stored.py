@@ -23,7 +23,15 @@ from metisfl.encryption.files import is_encrypted
 from metisfl.encryption.keys import ModelKey, ModelKeyError
 from metisfl.host.downloads import DownloadError
 from metisfl.result import is_untrained
-from metisfl.sites.outcome import BEST_FILE, CODE_FILE, CONFINEMENT_FILE, MODEL_FILE, OUTCOME_FILE, PYTHON_FILE
+from metisfl.sites.outcome import (
+    BEST_FILE,
+    CODE_FILE,
+    CONFINEMENT_FILE,
+    FINAL_FILE,
+    MODEL_FILE,
+    OUTCOME_FILE,
+    PYTHON_FILE,
+)
 from metisfl.spec import SpecError, load_federation
 from metisfl.user_code.kept_code import CodeCopy, CodeFiles, CodeHistory
 from metisfl.wire.model_choice import RESULT, ModelChoiceError, WantedModel
@@ -84,8 +92,10 @@ class Provenance:
         # A file that includes frozen or personal tensors does not state its version.
         if version is None and known.record is not None:
             document = known.record.document
-            described = document.best if file.name == folder.best.name else document.global_model
+            described = document.best if file.name == BEST_FILE else document.global_model
             version = described.version if described else None
+            if file.name == MODEL_FILE and folder.final.exists():
+                version = document.result_version
         models = known.record.models if known.record else ()
         metrics = next((model.metrics for model in models if model.version == version and not model.named_models), ())
         values = {metric.name: metric.value for metric in metrics}
@@ -294,7 +304,7 @@ def _save_version(
     """Save a version in a file that lasts until `stack` is closed. Returns the file, and what is known about it."""
     model = Path(stack.enter_context(TemporaryDirectory(prefix="metisfl-"))) / "result.safetensors"
     key = ModelKey.read(key_file) if key_file else None
-    version, _ = run.save_from(store, wanted, model, key)
+    version = run.save_from(store, wanted, model, key)
     if is_encrypted(model):
         raise PredictionError(f"the models in {run} are encrypted; name the model key with --key")
     # The metrics of a version with named models describe no single one of them.
@@ -312,12 +322,12 @@ def _folder_around(file: Path) -> RunFolder | None:
     """Return the folder of the run that has written a model's file, or None if the file was put there by others."""
     if file.parent.parent.name == NAMED_FOLDER:
         return _folder_around(file.parents[2] / file.name)
-    has_code = file.name in (MODEL_FILE, BEST_FILE, PERSONAL_FILE) and file.with_name(CODE_FILE).is_file()
+    has_code = file.name in (MODEL_FILE, BEST_FILE, FINAL_FILE, PERSONAL_FILE) and file.with_name(CODE_FILE).is_file()
     if has_code and not _is_learners_own(file.parent):
         return RunFolder.existing(file.parent)
     for root in file.parents[:4]:
         folder = RunFolder.existing(root)
-        is_own = file in (folder.model, folder.best) or file.parent == folder.versions
+        is_own = file in (folder.model, folder.best, folder.final) or file.parent == folder.versions
         is_personal = file.name == PERSONAL_FILE and file.is_relative_to(folder.learner_states)
         if (is_own or is_personal) and (folder.summary.is_file() or RunIdentity.of(root)):
             return folder

@@ -167,21 +167,9 @@ class ClusterRun(Run):
             return parse_federation(self.status_json()).spec.scheme.facts.encrypted
         return False
 
-    def save_model(self, wanted: WantedModel, target: Path, key: ModelKey | None) -> tuple[int | None, int | None]:
-        version, model = wanted
-        result = None
-        if version == "result":
-            with_controller(self.cluster, self.name)
-            result = controller.progress(self.cluster, self.name).result_version
-            return controller.fetch_model(self.cluster, self.name, result, target, key, model), result
-
-        saved = controller.fetch_model(
-            self.cluster, self.name, None if version == "final" else version, target, key, model
-        )
-        if version == "final":
-            with suppress(ClusterError):  # The download has succeeded, and only a remark depends on this.
-                result = controller.progress(self.cluster, self.name).result_version
-        return saved, result
+    def save_model(self, wanted: WantedModel, target: Path, key: ModelKey | None) -> int | None:
+        version = None if wanted.version == "final" else wanted.version
+        return controller.fetch_model(self.cluster, self.name, version, target, key, wanted.name)
 
     def save_archive(self, target: Path) -> tuple[Manifest, str]:
         try:

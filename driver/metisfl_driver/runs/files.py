@@ -81,9 +81,10 @@ class ArchiveRun(StoredRun):
                 self._code = stored_code(self._state / HISTORY)
         return self._code
 
-    def save_model(self, wanted: WantedModel, target: Path, key: ModelKey | None) -> tuple[int, int]:
+    def save_model(self, wanted: WantedModel, target: Path, key: ModelKey | None) -> int:
         if wanted.version in ("result", "best") and self.code().latest is None:
-            raise RunAccessError(f"{self} has no copy of its settings, which say what is best; name a version's number")
+            advice = "choose a version with --version final, or by its number"
+            raise RunAccessError(f"{self} has no copy of its settings, which say what is best; {advice}")
         return super().save_model(wanted, target, key)
 
     @contextmanager

@@ -29,7 +29,7 @@ from metisfl.spec import Federation, SpecError, load_federation
 from metisfl.spec.best import baseline_criterion
 from metisfl.text import listed
 from metisfl.user_code.kept_code import CodeHistory
-from metisfl.wire.model_files import read_version
+from metisfl.wire.model_files import final_file, read_version
 from metisfl_controller.state.database import temporary_copy
 from metisfl_controller.state.history import HistoryReader
 from metisfl_controller.state.records import StateError
@@ -304,7 +304,7 @@ class FolderRun(StoredRun):
             return True
         record = self.record()
         try:
-            saved = record.document.committed_rounds if record else read_version(self.folder.model)
+            saved = record.document.committed_rounds if record else read_version(final_file(self.folder.root))
             with closing(temporary_copy(self.folder.root)) as history:
                 return saved != HistoryReader(history).newest_number()
         except (OSError, sqlite3.Error, ValueError) as error:

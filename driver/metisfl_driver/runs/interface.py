@@ -97,8 +97,8 @@ class Run:
     def encrypts_models(self) -> bool:
         raise self._lacks("running federation")
 
-    def save_model(self, wanted: WantedModel, target: Path, key: ModelKey | None) -> tuple[int | None, int | None]:
-        """Save a model with all of its tensors. Returns its version and that of the run's result, if they are known.
+    def save_model(self, wanted: WantedModel, target: Path, key: ModelKey | None) -> int | None:
+        """Save a model with all of its tensors. Returns its version, if that is known.
 
         Also raises DownloadError, EncryptionError and OSError.
         """

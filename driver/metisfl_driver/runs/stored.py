@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from metisfl.encryption.downloads import decrypting
 from metisfl.encryption.keys import ModelKey
 from metisfl.host.downloads import save
-from metisfl.result import choose_result
+from metisfl.result import ONLY_UNTRAINED, choose_result
 from metisfl.wire.model_choice import ModelChoiceError, WantedModel, choose_model
 from metisfl.wire.tensor_files import PIECE_BYTES
 from metisfl_driver.runs import RunAccessError
@@ -30,11 +30,11 @@ class StoredRun(Run):
     def _why_no_model(self) -> str:
         return f"{self} has no model"
 
-    def save_model(self, wanted: WantedModel, target: Path, key: ModelKey | None) -> tuple[int, int]:
+    def save_model(self, wanted: WantedModel, target: Path, key: ModelKey | None) -> int:
         with self.store() as store:
             return self.save_from(store, wanted, target, key)
 
-    def save_from(self, store: Store, wanted: WantedModel, target: Path, key: ModelKey | None) -> tuple[int, int]:
+    def save_from(self, store: Store, wanted: WantedModel, target: Path, key: ModelKey | None) -> int:
         """Do what `save_model` does, with a store that is open."""
         stored = {entry.version: entry for entry in store.history.stored()}
         if not stored:
@@ -47,6 +47,8 @@ class StoredRun(Run):
         version = wanted.number(final=last, best=best, result=result)
         if version is None:
             raise RunAccessError("there is no best version: spec.evaluation.best must name a reported metric")
+        if wanted.version == "result" and store.history.is_untrained(version):
+            raise RunAccessError(f"{self}: {ONLY_UNTRAINED}")
         if version not in stored:
             raise RunAccessError(f"version {version} is not stored; there are {', '.join(map(str, stored))}")
 
@@ -61,4 +63,4 @@ class StoredRun(Run):
         ):
             pieces = iter(partial(file.read, PIECE_BYTES), b"")
             save(pieces, destination, chosen.published.sha256)
-        return version, result
+        return version

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import warnings
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
@@ -19,7 +20,7 @@ from metisfl.encryption.keys import ModelKey, ModelKeyError
 from metisfl.host.downloads import DownloadError
 from metisfl.host.files import write_text
 from metisfl.spec import SpecError
-from metisfl.wire.model_choice import WantedModel
+from metisfl.wire.model_choice import ModelId, WantedModel
 from metisfl_driver.cluster import federations, formatting
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json
 from metisfl_driver.cluster.logs import read_log, readable
@@ -177,8 +178,13 @@ class SubmittedFederation:
         run = ClusterRun(self._cluster, self.name)
         record = run.record()
         versions = folder.models_to_save(record.document, record.models)
+        downloaded: dict[ModelId, Path] = {}
         for file, model in versions.items():
-            run.save_model(WantedModel(*model), file, key)
+            if model in downloaded:
+                shutil.copy(downloaded[model], file)
+            else:
+                run.save_model(WantedModel(*model), file, key)
+                downloaded[model] = file
         if folder.model in versions:
             if is_encrypted(folder.model):
                 warnings.warn(f"{folder.model} is encrypted; to read it, call wait(key='model.key')", stacklevel=3)

@@ -220,9 +220,7 @@ def _output_factory(settings: Settings, ledger: Ledger, log: logs.ContextLogger)
         folder = settings.state_dir / PUBLISHED_FOLDER
     if folder is None:
         return None
-    # An aggregator does not know whether the scripts on its machine ask for the result.
-    with_best = settings.output_dir is not None or settings.group_model is not None
-    return partial(ModelOutput, folder, settings.model_key, ledger, log, settings.group_model, with_best=with_best)
+    return partial(ModelOutput, folder, settings.model_key, ledger, log, settings.group_model)
 
 
 def _code(settings: Settings) -> Code:

@@ -2,7 +2,7 @@
 
 The folder through which the script and the learner exchange models is in the learner's state directory. It needs room
 for three copies of the trained tensors, one copy of the frozen tensors (those that training never changes), and the
-final model, and with `version="result"` for the best one.
+final model. If the federation keeps a best version, it also needs room for two copies of that.
 """
 
 # The script and the learner are separate processes. The learner process (the class `ScriptLearner`) starts the script
@@ -40,7 +40,7 @@ def rounds(
     not_trainable: Collection[str] = (),
     keep: Iterable[Any] | None = None,
     input_names: Mapping[str, Iterable[Any]] | None = None,
-    version: Version = "final",
+    version: Version = "result",
 ) -> Iterator[Epoch]:
     """Use this function in place of `range(epochs)` in a training loop. In each round, the function loads the global
     model into `model`, lets the loop's body run `training.epochs` times, and sends the trained weights to the
@@ -71,7 +71,7 @@ def rounds(
     - `input_names`: lists of names that must be equal at all sites, as in `Learner.input_names`. The script finds the
       same classes and vocabulary as a `TorchLearner`. Your lists are added to these, and replace those of the same
       kind. Pass `{}` to declare no names at all, or `{"classes": []}` to leave out one kind.
-    - `version`: "final", or "result" for the run's result, which is the best version if the federation keeps one. The
+    - `version`: "result" for the run's result, which is the best version if the federation keeps one, or "final". The
       objects in `keep` are those of the last round in both cases.
 
     Each rank saves the objects in `keep` after each round. If a round crashes, diverges, is cancelled or is repeated,
@@ -115,7 +115,7 @@ def federate(
     keep: bool = True,
     send: str | Collection[str] = "trainable",
     input_names: Mapping[str, Iterable[Any]] | None = None,
-    version: Version = "final",
+    version: Version = "result",
 ) -> None:
     """Connect a trainer to the federation, so that a single call of `trainer.train()` (Transformers or TRL) or
     `trainer.fit()` (Lightning) runs all rounds. The trainer's optimiser, schedule and data order continue from round to

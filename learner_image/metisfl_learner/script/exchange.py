@@ -125,7 +125,7 @@ class LoopSettings:
     all_trainable: bool = False
     earlier_layout: bool = False
     gives_result: bool = False
-    """Whether the learner can end the loop with the run's result instead of the final version."""
+    """Scripts of release 0.10.0 only ask for the run's result if this is set."""
     states: str = ""
     """The folder of the script's kept states; empty if it cannot keep any."""
     initial_state: str = ""

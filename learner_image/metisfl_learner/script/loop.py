@@ -147,7 +147,7 @@ class Loop:
         evaluate: Evaluate | None,
         kept: Kept | None,
         names: ScriptNames,
-        version: Version = "final",
+        version: Version = "result",
         *,
         watches_checkpoints: bool = False,
     ) -> None:
@@ -237,8 +237,6 @@ class Loop:
     def _check_version(self) -> None:
         if self._version not in get_args(Version):
             raise ValueError('version must be "final" or "result"')
-        if self._version == "result" and not self._settings.gives_result:
-            raise ValueError("the learner's release cannot give version=\"result\"; install the script's release there")
 
     def _serve(self, model: ScriptModel) -> Iterator[Epoch]:
         """Answer the learner's requests until the last one, and yield the epochs of its training requests."""

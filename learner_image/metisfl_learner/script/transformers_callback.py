@@ -35,7 +35,7 @@ class Rounds(TrainerCallback):
         keep: bool = True,
         send: Any = "trainable",
         input_names: GivenNames = None,
-        version: Version = "final",
+        version: Version = "result",
     ) -> None:
         self._input_names = input_names
         self._version = version
@@ -235,8 +235,7 @@ def _require_supported(trainer: Any) -> None:
         )
     if trainer.args.load_best_model_at_end:
         raise ValueError(
-            "load_best_model_at_end would replace the final model; use evaluation.best in the spec, "
-            'and pass version="result" to federate'
+            "load_best_model_at_end would replace the run's result; use evaluation.best in the spec instead"
         )
     if trainer.args.auto_find_batch_size:
         raise ValueError("auto_find_batch_size starts training again in the middle of a round; set the batch size")

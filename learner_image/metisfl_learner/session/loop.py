@@ -223,7 +223,6 @@ class Session:
         if self.output is not None:
             # If this is interrupted, the controller sends STOP again on the next stream.
             runner.cancel_all()
-            self.output.with_best |= runner.wants_result
             await self.output.receive(self._client, lease.id, stop.task)
         if stop.task.HasField("result") and (terms := self._terms) is not None:
             uids = (terms.federation_uid, *terms.earlier_uids)

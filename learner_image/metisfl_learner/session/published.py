@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import shutil
 import tempfile
 from pathlib import Path
 from typing import BinaryIO
@@ -16,7 +17,7 @@ from metisfl.encryption.keys import ModelKey
 from metisfl.host.files import remove_left_overs, replacing
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.sites.outcome import BEST_FILE, COMPARISON_FILE, MODEL_FILE
+from metisfl.sites.outcome import BEST_FILE, COMPARISON_FILE, FINAL_FILE, MODEL_FILE
 from metisfl.wire.model_files import PERSONAL_FILE
 from metisfl_learner.connection.client import GrpcClient, StreamClosedError
 from metisfl_learner.connection.transfers import FrozenDownload, TransferError
@@ -41,10 +42,9 @@ class _Download(FrozenDownload):
 
 
 class ModelOutput:
-    """Downloads the final model and stores it in `folder`, the one of `metisfl join --output`.
+    """Downloads the run's result and its final version, and stores them in `folder`, that of `metisfl join --output`.
 
-    `key` is the model key, if models are encrypted. With `with_best`, the best version is stored too, if the federation
-    keeps one.
+    `key` is the model key, if models are encrypted.
 
     `link` is a path that a site's aggregator shares with its learners, whose controller does not have the final model.
     The aggregator links its file there before it ends the group. The site removes the link when it starts.
@@ -57,8 +57,6 @@ class ModelOutput:
         ledger: Ledger,
         log: ContextLogger,
         link: Path | None = None,
-        *,
-        with_best: bool = True,
     ) -> None:
         """Create the folder and check that it can be written, so that FatalError is raised now and not when the
         federation ends.
@@ -66,7 +64,7 @@ class ModelOutput:
         self.folder = folder
         self._file = folder / MODEL_FILE
         self._best_file = folder / BEST_FILE
-        self.with_best = with_best
+        self._final_file = folder / FINAL_FILE
         self.personal_file = folder / PERSONAL_FILE
         self._link = link
         self._key = key
@@ -81,15 +79,13 @@ class ModelOutput:
         """The file, once it has the final model."""
         self.version: int | None = None
         """The version of that model; None if the site's aggregator has received it."""
-        self.earlier_result: int | None = None
-        """The version that is the run's result, if that is not the final one."""
         self.result = ""
         """A message that says what has become of the model, once the federation has ended."""
         try:
             folder.mkdir(parents=True, exist_ok=True)
             tempfile.TemporaryFile(dir=folder).close()
-            remove_left_overs(self._file)
-            remove_left_overs(self._best_file)
+            for file in (self._file, self._best_file, self._final_file):
+                remove_left_overs(file)
         except OSError as error:
             raise self._unwritable(error) from error
 
@@ -112,27 +108,33 @@ class ModelOutput:
             self._log.warning("%s", self.result)
             return
 
+        has_best = stop.HasField("best")
+        final_file = self._final_file if has_best else self._file
         try:
-            await self._fetch(client, lease_id, stop.published, self._file)
+            await self._fetch(client, lease_id, stop.best if has_best else stop.published, self._file)
             (self.folder / COMPARISON_FILE).unlink(missing_ok=True)  # It is about the model that was replaced.
+            if has_best:
+                await asyncio.to_thread(self._copy_as_best)
+                await self._fetch(client, lease_id, stop.published, final_file)
+            else:
+                # These files of an earlier end would be preferred to the model.
+                self._best_file.unlink(missing_ok=True)
+                self._final_file.unlink(missing_ok=True)
             if self._link is not None:
                 self._link.unlink(missing_ok=True)
-                self._link.symlink_to(self._file.absolute())
-            if self.with_best and stop.HasField("best"):
-                await self._fetch(client, lease_id, stop.best, self._best_file)
-            else:
-                # `metisfl.find_model` would prefer the best version of an earlier study to this model.
-                self._best_file.unlink(missing_ok=True)
+                self._link.symlink_to(final_file.absolute())
         except OSError as error:
             raise self._unwritable(error) from error
 
-        self.stored = self._file
+        self.stored = final_file
         self.version = stop.published.version
         self.result = "; ".join(result for _, result in self._fetched.values())
-        if stop.HasField("best") and stop.best.version != self.version:
-            self.earlier_result = stop.best.version
-            where = f"in {self._best_file}" if self.with_best else "which the coordinator has"
-            self.result += f"; the run's result is version {self.earlier_result}, {where}"
+        if has_best and stop.best.version != self.version:
+            self.result += f"; the run's result is version {stop.best.version}"
+
+    def _copy_as_best(self) -> None:
+        with self._file.open("rb") as result, replacing(self._best_file) as best:
+            shutil.copyfileobj(result, best)
 
     async def _fetch(self, client: GrpcClient, lease_id: str, published: pb.PublishedModel, file: Path) -> None:
         """Download a version into a file, unless an earlier attempt has done so. Also raises OSError."""

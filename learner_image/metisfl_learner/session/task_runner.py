@@ -129,12 +129,6 @@ class TaskRunner:
         """Whether the learner has personal tensors now. It may only get them during a training."""
         return self._prepared.learner.has_personal_weights is True
 
-    @property
-    def wants_result(self) -> bool:
-        """Whether the learner is a script that asks for the run's result."""
-        learner = self._prepared.learner
-        return isinstance(learner, ScriptLearner) and learner.wants_result
-
     def ready(self, lease_id: str) -> pb.LearnerMessage:
         """Return the first message of a new Tasks stream. From now on, results are sent as soon as they are
         finished."""
@@ -270,11 +264,6 @@ class TaskRunner:
         if learner.wants_result and not self.has_personal_tensors:
             # Behind an aggregator, the stored file is a link into the aggregator's folder.
             file = find_model(file.resolve().parent)
-        elif output.earlier_result is not None:
-            self._log.warning(
-                'the script gets the final version, but the result is version %d; to get that, pass version="result"',
-                output.earlier_result,
-            )
         try:
             async with self._finishing("giving the script the final model"):
                 await self._worker.run(self._prepared.own_state.restore)

@@ -55,7 +55,8 @@ class SweepResult:
     """The output folders of all runs."""
 
     failed: dict[Path, str]
-    """The folders of the runs that have failed, with the reasons."""
+    """The folders of the runs that have failed, with the reasons. That a model has diverged is a finding, which the
+    table notes, and is not listed here."""
 
     summary: str
     """What `metisfl sweep` prints at the end."""
@@ -139,9 +140,10 @@ class _Sweep:
         manifest.labels = {run.name: run.labels for run in self._runs}
         existing = [run for run in manifest.results(self._root) if (self._root / run.name).exists()]
         outdated = {run.name for run in existing if manifest.digests.get(run.name) != digests[run.name]}
-        # The cause of a failure, such as a missing package, may be gone.
-        failed = {run.name for run in existing if run.failure and run.record and run.record.final}
-        complete = {run.name for run in existing if not run.failure} - outdated
+        # The cause of a failure, such as a missing package, may be gone. A run that has diverged would do so again.
+        diverged = {run.name for run in existing if run.has_diverged}
+        failed = {run.name for run in existing if run.failure and run.record and run.record.final} - diverged
+        complete = {run.name for run in existing if not run.failure or run.name in diverged} - outdated
         pending = [run for run in self._runs if run.name not in complete]
         self._announce(pending, len(outdated))
         server = self._checked_server(pending) if pending else None
@@ -231,7 +233,7 @@ class _Sweep:
         return SweepResult(
             table=as_data_frame({column: [row[column] for row in rows] for column in rows[0]}),
             runs=[self._root / run.name for run in results],
-            failed={self._root / run.name: run.failure for run in results if run.failure},
+            failed={self._root / run.name: run.failure for run in results if run.failure and not run.has_diverged},
             summary="\n".join(lines),
         )
 

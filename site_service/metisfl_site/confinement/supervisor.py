@@ -26,6 +26,7 @@ from metisfl.sites.outcome import (
     CODE_FILE,
     COMPARISON_FILE,
     CONFINEMENT_FILE,
+    FINAL_FILE,
     MODEL_FILE,
     OUTCOME_FILE,
     JoinOutcome,
@@ -332,11 +333,11 @@ def _finish(status: int, state_dir: Path, output: Path | None, on_model: Callabl
         try:
             if os.path.lexists(published / MODEL_FILE) and output != published:
                 on_model(published)
-                for name in (BEST_FILE, COMPARISON_FILE):
+                for name in (BEST_FILE, FINAL_FILE, COMPARISON_FILE):
                     (output / name).unlink(missing_ok=True)  # It belongs to the model that is replaced.
             elif os.path.lexists(published / CODE_FILE) and output != published and not has_model(output):
                 on_model(published)
-            for name in (MODEL_FILE, BEST_FILE, PERSONAL_FILE, COMPARISON_FILE):
+            for name in (MODEL_FILE, BEST_FILE, FINAL_FILE, PERSONAL_FILE, COMPARISON_FILE):
                 _deliver(state_dir, output / name)
         except OSError as error:
             problem = f"the model cannot be moved from {published} to {output}: {error}"

@@ -33,7 +33,7 @@ def test_no_month_is_worse_than_the_one_before(restricted_lab, tmp_path, monkeyp
         (project / "federation.yaml").write_text(yaml.safe_dump(document))
         lab.metisfl("submit", "study")
         reported = {each["name"]: float(each["value"]) for each in lab.until_complete(month)["result"]["metrics"]}
-        lab.metisfl("model", "get", month, "--version", "result", "-o", str(result))
+        lab.metisfl("model", "get", month, "-o", str(result))
 
         loss = held_out_loss(result, project, file)
         assert loss == pytest.approx(reported["loss"], abs=1e-3)
@@ -42,4 +42,4 @@ def test_no_month_is_worse_than_the_one_before(restricted_lab, tmp_path, monkeyp
             print(f"{month}: {loss:.4f}, and the earlier result has {before:.4f}")
             assert loss <= before + 1e-5
         earlier = result
-        document["spec"]["initialModel"] = {"from": "Federation", "federation": month, "version": "Result"}
+        document["spec"]["initialModel"] = {"from": "Federation", "federation": month}

@@ -140,7 +140,8 @@ def test_every_row_is_used_once_and_the_model_is_that_of_a_plain_loop(restricted
     x, y = examples("judge")
     loss = pytest.approx(torch.nn.functional.cross_entropy(model(x), y).item(), rel=1e-3)
     assert {each["name"]: float(each["value"]) for each in result["evaluatorMetrics"]}["loss"] == loss
-    assert f"the run's result is version {result['version']}" in lab.metisfl("model", "get", "study")
+    lab.metisfl("model", "get", "study", "-o", str(tmp_path / "default.safetensors"))
+    assert (tmp_path / "default.safetensors").read_bytes() == (tmp_path / "result.safetensors").read_bytes()
 
     # The plain loop has confirmed the contributors of the rounds.
     made_by = Counter(name for each in rounds[: result["version"]] for name in each.contributors)

@@ -77,7 +77,8 @@ def check_best_version(record: Record) -> None:
             "SELECT version, value, examples FROM evaluations WHERE name IN ('score', 'accuracy') "
             "AND source = 'Learners' AND conclusive ORDER BY version"
         )
-        scores = {version: value for version, value, _ in rows}
+        is_given = record.plan.has("initial_model")
+        scores = {version: value for version, value, _ in rows if version or is_given}
         examples = {version: count for version, _, count in rows}
         if record.plan.row["selection"] == "All" and len(set(examples.values())) > 1:
             # Learners were absent. The best version must beat those with its examples since the last learner's arrival.
@@ -88,6 +89,8 @@ def check_best_version(record: Record) -> None:
         assert (best["version"], best["value"]) == (expected, scores[expected]), f"{best} is not the best of {scores}"
         wrong = model.differing(record.best, model.complete(record.plan, record.versions[expected]))
         assert not wrong, f"best.safetensors has wrong tensors: {wrong}"
+        if not record.summary["document"]["hasPersonalTensors"]:
+            assert not model.differing(record.result, record.best), "model.safetensors is not the best version"
 
 
 def check_training_metrics(record: Record) -> None:

@@ -35,7 +35,8 @@ class Record:
     def __init__(self, plan: Plan, folder: Path) -> None:
         self.plan, self.journal, self._output = plan, Journal(folder), folder / "out"
         self.summary = json.loads((self._output / "summary.json").read_text())
-        self.published = load_file(self._output / "model.safetensors")
+        self.result = load_file(self._output / "model.safetensors")
+        self.published = load_file(final) if (final := self._output / "final.safetensors").exists() else self.result
         self.best = load_file(best) if (best := self._output / "best.safetensors").exists() else None
         self.trainings = self.journal.read("trained")
         self.uploads = self.journal.read("upload")

@@ -13,14 +13,12 @@ import pytest
 import safetensors.numpy
 
 from metisfl.archive import unpack
-from metisfl.wire.model_files import is_untrained_model
 from metisfl_controller.conductor.learner_calls import LearnerCalls
 from metisfl_learner import Evaluation
 from metisfl_learner.pooling import PooledMetrics
 from tests.support.controller_rest import get
 from tests.support.in_process import controller, federation, learn
 from tests.support.steppers import Stepper, stepper
-from tests.support.waiting import HANG_SECONDS
 
 # The model's values are the number of its version.
 OVERFITS = stepper(evaluate=lambda _, weights: Evaluation(10, {"loss": abs(float(weights["w"][0]) - 2)}))
@@ -59,10 +57,7 @@ async def test_it_is_kept_through_a_restart_and_in_archives(tmp_path, made):
     found = await run(tmp_path, made)
     assert found["best"] == {"version": 2, "metric": "loss", "source": "Learners", "value": 0}
     assert found["globalModel"]["version"] == 6
-    # The loss ends at twice its first value, which is within the wider limit for asynchronous runs.
-    is_asynchronous = "asynchronous" in made["spec"].get("protocol", {})
-    assert [each["reason"] for each in found["warnings"]] == ([] if is_asynchronous else ["ModelDiverged"])
-    assert all("use the run's result, which is version 2" in each["message"] for each in found["warnings"])
+    assert (found["state"], found["warnings"]) == ("Complete", [])
     async with controller(tmp_path, made) as addresses:
         assert (await get(addresses, "/v1/federation")).json()["best"] == found["best"]
         best, archive = await asyncio.gather(get(addresses, "/v1/models/best"), get(addresses, "/v1/archive"))
@@ -138,22 +133,43 @@ async def test_with_personal_tensors_the_final_version_is_the_result_also_after_
     assert found["result"]["version"] == model["w"][0] == 4
 
 
-async def test_it_is_delivered_with_the_published_version(tmp_path):
-    await run(
-        tmp_path, document(evaluation={"best": LOSS}, output={"url": f"file://{tmp_path}/out", "versions": "Best"})
-    )
+@pytest.mark.parametrize(
+    ("setting", "versions"), [({}, [2]), ({"versions": "Final"}, [2, 6]), ({"versions": "Best"}, [2, 6])]
+)
+async def test_the_result_is_always_delivered(tmp_path, setting, versions):
+    await run(tmp_path, document(evaluation={"best": LOSS}, output={"url": f"file://{tmp_path}/out", **setting}))
     (folder,) = (tmp_path / "out").iterdir()
-    assert {file.name for file in folder.iterdir()} == {"lineage.json", "v000002.safetensors", "v000006.safetensors"}
+    assert sorted(safetensors.numpy.load_file(file)["w"][0] for file in folder.glob("*.safetensors")) == versions
     lineage = json.loads((folder / "lineage.json").read_text())
     assert (lineage["best"]["version"], lineage["published"], lineage["result"]) == (2, 6, 2)
 
 
-async def test_a_metric_that_nobody_reports_gives_a_warning(tmp_path):
-    found = await run(tmp_path, document(1, evaluation={"best": {**LOSS, "metric": "los"}}))
-    assert found["best"] is None
-    assert [each["message"] for each in found["warnings"]] == [
-        "there is no best version: learners have not reported los; reported metrics: loss"
-    ]
+async def test_a_metric_that_nobody_reports_stops_the_run_until_that_is_accepted(tmp_path):
+    misspelt = {"best": {**LOSS, "metric": "los"}}
+    found = await run(tmp_path, document(3, evaluation=misspelt))
+    assert (found["state"], found["reason"], found["committedRounds"]) == ("Failed", "TerminationMetricMissing", 1)
+    assert "evaluation.best depends on los, which learners do not report; choose one of loss" in found["message"]
+
+    reopen(tmp_path)
+    found = await run(tmp_path, document(3, evaluation=misspelt, accept=["TerminationMetricMissing"]))
+    assert (found["state"], found["best"], found["result"]["version"]) == ("Complete", None, 3)
+    assert {each["reason"] for each in found["warnings"]} == {"BestVersionMissing", "TerminationMetricMissing"}
+
+
+async def test_a_result_whose_loss_has_doubled_fails_until_that_is_accepted(tmp_path):
+    found = await run(tmp_path, document(7))
+    assert (found["state"], found["reason"], found["warnings"]) == ("Failed", "ModelDiverged", [])
+    assert "add ModelDiverged to the list spec.accept" in found["message"]
+
+    reopen(tmp_path)
+    found = await run(tmp_path, document(7, accept=["ModelDiverged"]))
+    assert (found["state"], found["result"]["version"]) == ("Complete", 7)
+    assert [each["kind"] for each in found["caveats"]] == ["AcceptedFaults"]
+
+
+async def test_a_last_version_whose_loss_has_doubled_does_not_spoil_the_result(tmp_path):
+    found = await run(tmp_path, document(9, evaluation={"best": LOSS}))
+    assert (found["state"], found["result"]["version"], found["warnings"]) == ("Complete", 2, [])
 
 
 async def test_a_best_version_that_was_deleted_before_it_was_asked_for_gives_a_warning(tmp_path):
@@ -162,17 +178,6 @@ async def test_a_best_version_that_was_deleted_before_it_was_asked_for_gives_a_w
     found = await run(tmp_path, document(6, evaluation={"best": LOSS}))
     assert found["best"]["version"] == 4
     assert "version 2 had the best loss, 0, but is no longer stored" in found["warnings"][0]["message"]
-
-
-async def test_a_metric_that_nobody_reports_is_named_while_the_run_goes_on(tmp_path):
-    async with controller(tmp_path, document(100_000, evaluation={"best": {**LOSS, "metric": "los"}})) as addresses:
-        learner = asyncio.create_task(learn(addresses["grpc"], 0, OVERFITS, tmp_path))
-        async with asyncio.timeout(HANG_SECONDS):
-            while not (warnings := (await get(addresses, "/v1/federation")).json()["warnings"]):
-                assert not learner.done()
-    learner.cancel()
-    await asyncio.wait([learner])
-    assert [each["reason"] for each in warnings] == ["BestVersionMissing"]
 
 
 def with_optimum(optimum, examples):
@@ -248,11 +253,31 @@ async def test_evaluators_with_new_examples_evaluate_the_earlier_result_again(tm
         reopen(tmp_path)
 
 
-async def test_an_untrained_result_is_marked_and_not_recommended(tmp_path):
-    async with controller(tmp_path, document(3, evaluation={"best": LOSS})) as addresses:
+@pytest.mark.parametrize(("is_given", "expected"), [(False, 1), (True, 0)])
+async def test_version_0_is_only_the_result_if_it_was_given(tmp_path, is_given, expected):
+    file = tmp_path / "given.safetensors"
+    safetensors.numpy.save_file({"w": np.zeros(4, np.float32)}, file)
+    initial = {"from": "File", "file": str(file)} if is_given else {}
+    async with controller(tmp_path, document(3, evaluation={"best": LOSS}, initialModel=initial)) as addresses:
         await learn(addresses["grpc"], 0, with_optimum(0, 2), tmp_path)
         found = (await get(addresses, "/v1/federation")).json()
-        (tmp_path / "result").write_bytes((await get(addresses, "/v1/models/result")).content)
-    assert found["result"]["untrained"]
-    assert is_untrained_model(tmp_path / "result")
-    assert "no version is better than the untrained one" in found["warnings"][0]["message"]
+        model = safetensors.numpy.load((await get(addresses, "/v1/models/result")).content)
+    assert (found["state"], found["result"]["version"], model["w"][0]) == ("Complete", expected, expected)
+    (caveat,) = found["caveats"]
+    assert ("is the initial model" if is_given else "the untrained version 0 has a better loss") in caveat["text"]
+
+
+@pytest.mark.parametrize("patience", [1, 2])
+async def test_initial_weights_do_not_reach_a_target(tmp_path, patience):
+    found = await run(tmp_path, document(6, {"targetMetric": {"name": "loss", "atMost": "9", "patience": patience}}))
+    assert (found["reason"], found["result"]["version"]) == ("TargetMetricReached", patience)
+    assert found["message"].endswith("; so did the untrained version 0")
+
+
+async def test_a_run_that_ends_without_a_round_fails_and_has_no_result(training):
+    async with training(termination={"maxDurationSeconds": 1}) as (table, (player,), _):
+        await player.task("DISCARD")
+        await player.evaluate(await player.task("EVALUATE"), accuracy=0.5)
+        status = await table.until_status(lambda status: status["state"] == "Failed")
+        assert "there is no trained model" in status["message"]
+        assert [(await table.get(f"/v1/models/{name}")).status_code for name in ("result", 0)] == [404, 200]

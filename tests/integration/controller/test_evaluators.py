@@ -80,19 +80,21 @@ async def test_the_version_that_evaluators_found_good_enough_is_published(served
         await judge.enter()
         await learner.enter()
         await learner.delivers(await learner.task("INITIALISE"))
+        await judge.evaluate(await judge.task("EVALUATE"), accuracy=0.1)
+        await learner.delivers(await learner.task("TRAIN"))
         task = await judge.task("EVALUATE")
         train = await learner.task("TRAIN")
         await learner.evaluate(train, accuracy=0.25)
         await learner.delivers(train)
         await learner.task("TRAIN")
-        # Version 1 is there, and version 0 turns out to be good enough.
+        # Version 2 is there, and version 1 turns out to be good enough.
         await judge.evaluate(task, accuracy=0.95)
         await learner.task("DISCARD")
         await learner.task("STOP")
         status = await table.status()
-        assert (status["reason"], status["globalModel"]["version"]) == ("TargetMetricReached", 0)
-        assert status["message"] == "version 0 reached evaluators' accuracy ≥ 0.9: 0.95"
-        assert (await table.get("/v1/models/latest")).headers["X-Metisfl-Version"] == "0"
+        assert (status["reason"], status["globalModel"]["version"]) == ("TargetMetricReached", 1)
+        assert status["message"] == "version 1 reached evaluators' accuracy ≥ 0.9: 0.95"
+        assert (await table.get("/v1/models/latest")).headers["X-Metisfl-Version"] == "1"
 
 
 @pytest.mark.parametrize(("source", "warned"), [("Evaluators", ["judge-0"]), ("Learners", [])])

@@ -101,9 +101,23 @@ async def test_earlier_failures_and_the_selection_leave_no_examples_out(tmp_path
     assert "ExamplesLeftOut" not in warnings
 
 
-@pytest.mark.parametrize("held_out", ["loss", "error"])
-@pytest.mark.parametrize(("rate", "reasons"), [("0.3", []), ("1.5", ["ModelDiverged"])])
-async def test_gradient_descent_warns_if_its_steps_are_too_large(tmp_path, held_out, rate, reasons):
+async def verdict(folder, sites, **spec):
+    """The state of a run of two rounds, the reasons of its warnings, and all messages."""
+    status, _, _ = await run(folder, federation(len(sites), 2, **spec), sites)
+    messages = [status["message"], *(each["message"] for each in status["warnings"])]
+    return status["state"], [each["reason"] for each in status["warnings"]], " ".join(messages)
+
+
+@pytest.mark.parametrize(
+    ("held_out", "rate", "expected"),
+    [
+        ("loss", "0.3", ("Complete", [])),
+        ("error", "0.3", ("Complete", [])),
+        ("loss", "1.5", ("Failed", [])),
+        ("error", "1.5", ("Complete", ["LossHasRisen"])),
+    ],
+)
+async def test_gradient_descent_diverges_if_its_steps_are_too_large(tmp_path, held_out, rate, expected):
     class Quadratic(Small):
         def train(self, weights, task):
             error = weights["w"] - 1
@@ -113,19 +127,19 @@ async def test_gradient_descent_warns_if_its_steps_are_too_large(tmp_path, held_
         def evaluate(self, weights):
             return Evaluation(1, {held_out: float((weights["w"][0] - 1) ** 2)})
 
-    _, warnings = await outcome(tmp_path, [Quadratic] * 2, training={"learningRate": rate})
-    assert list(warnings) == reasons
+    state, reasons, _ = await verdict(tmp_path, [Quadratic] * 2, training={"learningRate": rate})
+    assert (state, reasons) == expected
 
 
 @pytest.mark.parametrize(
-    ("held_out", "training", "diagnosis"),
+    ("held_out", "training", "state", "diagnosis"),
     [
-        ((2.3, 0.7, 2.3), (1.7, 7e33), "to 7e+33, so the final model is probably unusable"),
-        ((2.3, 0.7, np.nan), (1.7, 0.9), "no learner has reported a finite loss for version 2"),
-        ((0.79, 0.09, 0.72), (0.2, 0.001), "the model has overfitted"),
+        ((2.3, 0.7, 2.3), (1.7, 7e33), "Complete", "to 7e+33, so the model is probably unusable"),
+        ((2.3, 0.7, np.nan), (1.7, 0.9), "Failed", "no learner has reported a finite loss for version 2"),
+        ((0.79, 0.09, 0.72), (0.2, 0.001), "Complete", "the model has overfitted"),
     ],
 )
-async def test_the_warning_says_what_has_happened_to_the_loss(tmp_path, held_out, training, diagnosis):
+async def test_the_run_says_what_has_happened_to_the_loss(tmp_path, held_out, training, state, diagnosis):
     class Replay(Small):
         def train(self, weights, task):
             return TrainingResult({"w": weights["w"] + 1}, 50, metrics={"train_loss": training[task.round - 1]})
@@ -133,8 +147,8 @@ async def test_the_warning_says_what_has_happened_to_the_loss(tmp_path, held_out
         def evaluate(self, weights):
             return Evaluation(1, {"accuracy": 0.5, "loss": held_out[round(weights["w"][0])]})
 
-    _, warnings = await outcome(tmp_path, [Replay] * 2)
-    assert diagnosis in warnings["ModelDiverged"]
+    found, _, messages = await verdict(tmp_path, [Replay] * 2)
+    assert (found, diagnosis in messages) == (state, True)
 
 
 @pytest.mark.parametrize(

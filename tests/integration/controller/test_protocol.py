@@ -670,11 +670,13 @@ async def test_a_round_without_quorum_fails_and_says_who_is_missing(training: An
 async def test_too_few_learners_after_the_target_is_reached_still_completes(training: Any) -> None:
     spec = {"termination": {"maxRounds": 50, "targetMetric": {"name": "accuracy", "atLeast": "0.9"}}}
     async with training("a-0", "a-1", **spec) as (table, players, tasks):
-        for player, task, accuracy in zip(players, tasks, (0.85, 1.0), strict=True):
-            await player.evaluate(task, accuracy=accuracy)
+        for player, task in zip(players, tasks, strict=True):
+            await player.delivers(task)
+        for player, accuracy in zip(players, (0.85, 1.0), strict=True):
+            await player.evaluate(await player.task("TRAIN"), accuracy=accuracy)
         for player in players:
-            assert (await player.task("DISCARD")).model_version == 0
-            assert "version 0 reached accuracy ≥ 0.9" in (await player.task("STOP")).reason
+            await player.task("DISCARD")
+            assert "version 1 reached accuracy ≥ 0.9" in (await player.task("STOP")).reason
         status = await table.status()
-        assert (status["reason"], status["globalModel"]["version"]) == ("TargetMetricReached", 0)
-        assert (await table.get("/v1/models")).json()[0]["published"]
+        assert (status["reason"], status["globalModel"]["version"]) == ("TargetMetricReached", 1)
+        assert (await table.get("/v1/models")).json()[1]["published"]

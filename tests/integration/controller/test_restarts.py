@@ -169,6 +169,7 @@ async def test_killed_between_the_metrics_that_meet_the_target_and_the_outcome(
         player = table.player("a-0")
         await player.enter()
         await player.delivers(await player.task("INITIALISE"))
+        await player.delivers(await player.task("TRAIN"))
         await player.evaluate(await player.task("TRAIN"), accuracy=0.9)
         await player.task("DISCARD")
         await player.task("STOP")
@@ -177,7 +178,7 @@ async def test_killed_between_the_metrics_that_meet_the_target_and_the_outcome(
         database.execute(
             "UPDATE federation SET state = '', reason = '', message = '', completed_at = NULL, published_version = NULL"
         )
-        assert database.execute("SELECT version, name, value FROM evaluations").fetchall() == [(0, "accuracy", 0.9)]
+        assert database.execute("SELECT version, name, value FROM evaluations").fetchall() == [(1, "accuracy", 0.9)]
     async with served(**spec) as table:
         player = table.player("a-0")
         await player.enter()
@@ -187,7 +188,7 @@ async def test_killed_between_the_metrics_that_meet_the_target_and_the_outcome(
         await player.task("DISCARD")
         await player.task("STOP")
         status = await table.status()
-        assert (status["reason"], status["globalModel"]["version"]) == ("TargetMetricReached", 0)
+        assert (status["reason"], status["globalModel"]["version"]) == ("TargetMetricReached", 1)
 
 
 async def test_what_was_trained_after_a_backup_does_not_count_when_it_is_restored(

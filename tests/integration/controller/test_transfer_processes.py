@@ -193,12 +193,15 @@ async def test_deterministic_runs_give_the_same_bytes(training: Any, tmp_path: P
     assert digests[0] == digests[1]
 
 
-async def test_a_loop_that_limits_the_rounds_is_reported_once(training: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_loop_that_limits_the_rounds_is_logged_once(
+    training: Any, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
     samples: list[advice.Sample] = []
+    caplog.set_level("INFO")
     monkeypatch.setattr(advice, "SAMPLE_SECONDS", 0.01)
     monkeypatch.setattr(advice.LoopLimit, "add", lambda _, sample: samples.append(sample) or 0.5)
     async with training() as (table, _, _):
-        (warning,) = (await table.until_status(lambda status: status["warnings"]))["warnings"]
-    assert (warning["reason"], len(samples)) == ("EventLoopBusy", 1)
-    assert "for 50% of the time" in warning["message"]
-    assert "set spec.controller.transferProcesses to " in warning["message"]
+        status = await table.until_status(lambda _: samples)
+    assert (status["warnings"], len(samples)) == ([], 1)
+    assert "for 50% of the time" in caplog.text
+    assert "set spec.controller.transferProcesses to " in caplog.text

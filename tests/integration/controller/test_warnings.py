@@ -100,14 +100,6 @@ async def test_a_change_counts_even_if_the_download_rounds_it_away(tmp_path, ste
     assert list(map(identity, found)) == expected
 
 
-@pytest.mark.parametrize("patience", [1, 2])
-async def test_a_target_that_version_0_meets_is_reported(tmp_path, patience):
-    warnings = await run(
-        tmp_path, sites(), termination={"targetMetric": {"name": "last", "atLeast": "1", "patience": patience}}
-    )
-    assert list(map(identity, warnings)) == [("TargetReachedUntrained", "", 0)]
-
-
 async def test_clipping_is_reported_and_the_number_of_values_stays_at_the_site(tmp_path, caplog):
     warnings = await run(tmp_path, sites(steps=(100, 100, 1)), **MASKS)
     assert list(map(identity, warnings)) == [("ValuesClipped", "site-0", 2), ("ValuesClipped", "site-1", 2)]
@@ -171,12 +163,6 @@ async def test_a_metric_that_one_site_does_not_report_is_a_warning(tmp_path):
             return Evaluation(5, {"loss": 1.0} | ({"f1": 0.5} if self.context.partition.index else {}))
 
     assert list(map(identity, await run(tmp_path, Silent))) == [("MetricLeftOut", "site-0", 2)]
-
-
-async def test_a_misspelt_metric_of_the_termination_is_a_warning(tmp_path):
-    termination = {"maxRounds": 1, "targetMetric": {"name": "lats", "atLeast": "5"}}
-    warnings = await run(tmp_path, sites(), termination=termination)
-    assert [each["reason"] for each in warnings] == ["BestVersionMissing", "TerminationMetricMissing"]
 
 
 async def test_a_metric_of_the_termination_that_is_reported_later_leaves_no_warning(tmp_path):

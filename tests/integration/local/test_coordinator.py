@@ -70,7 +70,9 @@ def test_every_site_stores_the_coordinators_model(study: Study, spec: dict, code
         assert process.wait(HANG_SECONDS) == 0, study.log(site)
         stored = {file.name: sha256(file) for file in (study.root / site / "results").glob("*.safetensors")}
         # A target metric also selects the best version, which is then the last one.
-        files = ["model.safetensors", "best.safetensors"] if spec is LOSSY else ["model.safetensors"]
+        files = (
+            ["model.safetensors", "best.safetensors", "final.safetensors"] if spec is LOSSY else ["model.safetensors"]
+        )
         assert stored == dict.fromkeys(files, sha256(expected))
         assert study.ledger(site, "published")[0]["sha256"] == sha256(expected)
         assert study.read(f"{site}/state/outcome.json")["outcome"] == "Complete"
@@ -82,8 +84,8 @@ def test_a_site_also_stores_the_best_version(study: Study) -> None:
     site = study.join("a")
     all_succeed([run, site], study.log)
     stored = {file.name: sha256(file) for file in (study.root / "a" / "results").glob("*.safetensors")}
-    assert stored == {name: sha256(study.output / name) for name in ("model.safetensors", "best.safetensors")}
-    assert len(set(stored.values())) == 2
+    assert stored == {file.name: sha256(file) for file in study.output.glob("*.safetensors")}
+    assert stored["model.safetensors"] == stored["best.safetensors"] != stored["final.safetensors"]
 
 
 def test_other_code_is_a_warning_and_the_model_can_be_withheld(study: Study) -> None:

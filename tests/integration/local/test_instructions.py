@@ -197,10 +197,10 @@ def test_each_site_ends_with_its_own_model_of_the_result(tmp_path, monkeypatch, 
     for version in (result, result.best):
         with pytest.raises(ValueError, match="choose one of site-0, site-1"):
             _ = version.model
-    assert "  global   out/best.safetensors\n" in result.summary
+    assert "  global   out/model.safetensors\n" in result.summary
     for site, step in enumerate((1, 2)):
         assert metisfl.read_model(metisfl.find_model("out", f"site-{site}"))["weight"] == 2 * step
-        assert metisfl.read_model(f"out/named-models/site-{site}/model.safetensors")["weight"] == 4 * step
+        assert metisfl.read_model(f"out/named-models/site-{site}/final.safetensors")["weight"] == 4 * step
         if "command" in learner:
             assert (tmp_path / f"site-{site}.txt").read_text() == str(2.0 * step)
 

@@ -172,7 +172,7 @@ def test_no_month_is_worse_than_the_one_before(tmp_path: Path, resumes: bool) ->
         if number and resumes:
             options += ["--resume", "--set", f"termination.plateau.rounds={10 + number}"]
         elif number:
-            options += ["--set", "initialModel={from: Federation, federation: mine, version: Result}"]
+            options += ["--set", "initialModel={from: Federation, federation: mine}"]
         summary = json.loads(run(tmp_path, "-m", "metisfl", "run", "mine", "--json", *options))
         assert summary["warnings"] == []
         loss = held_out_loss(output, project, file)

@@ -28,7 +28,7 @@ if fault == "frozen":
     model["base"].flags.writeable = False
 size = int(script.context().parameters.get("batch", 0)) or None
 evaluate = lambda: {"first": model["mean"][0]}  # noqa: E731
-options = {"batch_size": size, **({"version": "result"} if fault == "result" else {})}
+options = {"batch_size": size, **({"version": "final"} if fault == "final" else {})}
 for epoch in script.rounds(model, examples=10 * site, test_examples=5, evaluate=evaluate, alone=3, **options):
     model["mean"] += site
     epoch.report({"index": epoch}, steps=-(-10 * site // (size or 10)))

@@ -109,7 +109,7 @@ def test_a_run_fails_if_its_script_fails_after_the_loop_and_resuming_repeats_tha
         ("TargetMetricReached", {"targetMetric": {"name": "first", "atLeast": "2"}}),
     ],
 )
-def test_a_metric_ends_the_loop_with_the_published_model(study, reason, condition):
+def test_a_metric_ends_the_loop_with_the_result(study, reason, condition):
     run = study.run("a", learner=LEARNER, termination={"maxRounds": 50, **condition})
     site = study.join("a", "--", sys.executable, SCRIPT)
     assert [each.wait(HANG_SECONDS) for each in (run, site)] == [0, 0], study.log("a")
@@ -119,19 +119,18 @@ def test_a_metric_ends_the_loop_with_the_published_model(study, reason, conditio
 
 
 @pytest.mark.slow
-def test_a_script_ends_with_the_result_if_it_asks_for_it(study):
-    """The value of the model grows with each round, so the initial version is the best one."""
+def test_a_script_ends_with_the_result_unless_it_asks_for_the_final_version(study):
+    """The value of the model grows with each round, so the first trained version is the best one."""
     run = study.run("abc", learner=LEARNER, evaluation={"best": {"metric": "first", "goal": "Minimise"}})
     sites = [
-        study.join("a", "--", sys.executable, SCRIPT, "result"),
-        study.join("b", "--aggregate", "1", "--", sys.executable, SCRIPT, "result"),
-        study.join("c", "--", sys.executable, SCRIPT),
+        study.join("a", "--", sys.executable, SCRIPT),
+        study.join("b", "--aggregate", "1", "--", sys.executable, SCRIPT),
+        study.join("c", "--", sys.executable, SCRIPT, "final"),
     ]
     all_succeed([run, *sites], study.log)
-    final = load_file(study.output / "model.safetensors")["mean"][0]
-    assert [np.load(study.root / site / "final.npy")[0] for site in "abc"] == [0, 0, final]
-    assert final > 0
-    assert 'the result is version 0; to get that, pass version="result"' in study.log("c")
+    result, final = (load_file(study.output / f"{name}.safetensors")["mean"][0] for name in ("model", "final"))
+    assert [np.load(study.root / site / "final.npy")[0] for site in "abc"] == [result, result, final]
+    assert 0 < result < final
 
 
 def test_a_local_script_gets_the_result_and_one_that_breaks_is_not_started_again(tmp_path):
@@ -150,7 +149,8 @@ def test_a_local_script_gets_the_result_and_one_that_breaks_is_not_started_again
     assert (broken.returncode, len(pids(tmp_path))) == (1, 1), broken.stdout
     assert "termination.plateau" in broken.stdout
     assert run("result").returncode == 0
-    assert np.load(tmp_path / "final.npy").tolist() == [0, 0, 0]
+    result = load_file(tmp_path / "result/best.safetensors")["mean"]
+    assert np.load(tmp_path / "final.npy").tolist() == result.tolist() != [0, 0, 0]
 
 
 SAVES_ON_REQUEST = """

@@ -151,7 +151,7 @@ async def test_an_earlier_federation_that_has_trained_nothing(tmp_path: Path, mo
         await learn(addresses["grpc"], 0, Stuck, tmp_path)
         monkeypatch.setenv("METISFL_EARLIER_CONTROLLER", f"http://{addresses['http']}")
         status = await outcome(tmp_path / "later", Still, {"from": "Federation", "federation": "earlier"})
-    assert (status["reason"], "untrained version 0" in status["message"]) == ("InitialModelFailed", True)
+    assert (status["reason"], "must have a trained model" in status["message"]) == ("InitialModelFailed", True)
 
 
 @pytest.mark.parametrize(

@@ -88,7 +88,7 @@ async def test_without_enough_voters_the_result_says_among_which_versions_it_is_
     status, _ = await run(tmp_path, policies, learner, rounds=5, evaluation={"best": BY_LOSS})
 
     assert status["best"]["version"] == 2
-    assert status["best"]["remark"] == "best of the 3 versions that have metrics, and the last one may be better"
+    assert status["best"]["remark"] == "best of the 2 versions that have metrics, and the last one may be better"
     assert "maskedVotes" in warnings_of(status)["BestVersionMissing", "site-3"]
     assert not entries(tmp_path / "0", "vote")
 

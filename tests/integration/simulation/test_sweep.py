@@ -8,6 +8,7 @@ import signal
 
 import numpy as np
 import pytest
+from safetensors.numpy import load_file
 
 import metisfl
 from tests.integration.simulation.commands import Project
@@ -323,6 +324,38 @@ def test_runs_whose_training_diverges_share_one_note(tmp_path):
     (note,) = {row["notes"] for row in rows(project)}
     assert "the training diverged" in note
     assert "select()" not in text
+
+
+def test_a_run_whose_model_has_diverged_is_kept_and_not_repeated(tmp_path):
+    project = Project.create(tmp_path, learnerGroups=GROUPS, training={"learningRate": "3", "batchSize": 1000})
+    sweep(project)
+    (row,) = rows(project)
+    assert "the model diverged" in row["notes"]
+    before = summary_times(project)
+    sweep(project)
+    assert (summary_times(project), rows(project)) == (before, [row])
+
+
+def test_the_fetched_file_has_the_reported_loss(tmp_path):
+    """The weights pass their optimum in round 2 of 4."""
+    (tmp_path / "past.py").write_text(
+        "import clients, numpy\n"
+        "class Client(clients.Client):\n"
+        "    def train(self, weights, task):\n"
+        "        step = numpy.arange(8, dtype='float32') / 2\n"
+        "        return clients.TrainingResult({'w': weights['w'] + step}, self.train_examples)\n"
+    )
+    spec = {"evaluation": {"best": {"metric": "loss", "goal": "Minimise"}}, "learnerGroups": GROUPS}
+    reported = Project.create(tmp_path, learner={"entrypoint": "past:Client"}, **spec).simulate("out")
+    assert commands.run(["model", "get", "./out", "-o", "fetched.safetensors"], tmp_path).returncode == 0
+
+    def loss(file):
+        return held_out_loss(load_file(tmp_path / file)["w"].astype(np.float64))
+
+    for file in ("fetched.safetensors", "out/model.safetensors", "out/best.safetensors"):
+        assert loss(file) == pytest.approx(reported["metrics"]["loss"], rel=1e-5)
+    assert loss("out/final.safetensors") == pytest.approx(reported["final"]["metrics"]["loss"], rel=1e-5)
+    assert loss("out/final.safetensors") > 10 * loss("fetched.safetensors")
 
 
 @pytest.mark.parametrize(("failing", "is_passed_over"), [("", False), ("1", True), ("012", True)])

@@ -53,25 +53,26 @@ def reasons(status):
     return {warning.reason for warning in status.warnings} - {"RowsDropped"}
 
 
-async def test_a_result_is_passed_on_with_its_scaling_and_a_final_version_causes_a_warning(tmp_path, monkeypatch):
+async def test_a_result_is_passed_on_with_its_scaling_unless_the_final_version_is_asked_for(tmp_path, monkeypatch):
     made, first = await month(tmp_path / "0", 300)
     assert (first.result.version, reasons(first)) == (1, set())
     ((_, rows),) = rows_facts(rows_status(first))
     assert "270 of 300 used" in rows
     assert "30 without a target" in rows
 
-    for number, version in enumerate(["Result", "Result", "Final"], 1):
+    for number, version in enumerate([None, "Result", "Final"], 1):
         folder = tmp_path / str(number)
         async with controller(tmp_path / str(number - 1), made) as addresses:
             monkeypatch.setenv("METISFL_EARLIER_CONTROLLER", f"http://{addresses['http']}")
             initial = {"from": "Federation", "federation": "earlier", "version": version}
             made, status = await month(folder, 300 + 100 * number, initialModel=initial)
         assert (status.result.version, status.result.untrained) == (0, False)
-        assert read_model(folder / "best.safetensors")["w"] == (1 if version == "Result" else 3)
-        assert reasons(status) == (set() if version == "Result" else {"InitialModelNotResult"})
+        assert read_model(folder / "best.safetensors")["w"] == (3 if version == "Final" else 1)
+        assert reasons(status) == set()
         assert read_preparation(folder / "model.safetensors") == read_preparation(tmp_path / "0/best.safetensors")
         assert status.result.metrics[1].value == pytest.approx(first.result.metrics[1].value)
 
+    # As in a folder of release 0.10.0, this file has the final version.
     final_file = {"from": "File", "file": str(tmp_path / "0/model.safetensors")}
     _, status = await month(tmp_path / "grams", 300, unit=1000, initialModel=final_file)
     assert reasons(status) == {"InitialModelNotResult", "ScalingChanged"}

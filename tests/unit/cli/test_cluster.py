@@ -443,11 +443,11 @@ def test_the_controllers_token_is_sent_by_those_who_may_read_it(
     server.answers = {
         OBJECT: answer(federation(SERVING)),
         "/api/v1/namespaces/lab/secrets/digits-api-token": answer({"data": {"token": token}}),
-        f"{PROXY}/models/latest": (200, {}, b"model"),
+        f"{PROXY}/models/result": (200, {}, b"model"),
     }
     assert metisfl("model", "get", "digits", "-o", str(tmp_path / "model")).exit_code == 0
     sent = dict(zip(server.asked, server.headers, strict=True))
-    assert sent[f"{PROXY}/models/latest"]["X-Metisfl-Token"] == "a-token-of-the-controller"
+    assert sent[f"{PROXY}/models/result"]["X-Metisfl-Token"] == "a-token-of-the-controller"
     assert "Authorization" not in sent[OBJECT], "this API server has no TLS"
 
 
@@ -471,7 +471,7 @@ def test_no_network_policy_is_blamed_while_the_controller_restarts(
 def test_a_token_that_may_not_be_read_is_told(server: ApiServer, metisfl: Metisfl) -> None:
     server.answers = {
         OBJECT: answer(federation(SERVING)),
-        f"{PROXY}/models/latest": (401, {}, b'{"detail": "a token is needed"}'),
+        f"{PROXY}/models/result": (401, {}, b'{"detail": "a token is needed"}'),
     }
     assert "you need permission to get Secret digits-api-token" in metisfl("model", "get", "digits").output
 

@@ -19,7 +19,7 @@ def run_folder(tmp_path, monkeypatch):
 
 
 def test_a_federation_takes_precedence(metisfl, server):
-    server.answers = {OBJECT.format("lab"): federation(), PROXY.format("lab", "latest"): model()}
+    server.answers = {OBJECT.format("lab"): federation(), PROXY.format("lab", "result"): model()}
     assert "write ./digits" in metisfl("model", "get", "digits").stderr
     assert Path("model.safetensors").read_bytes() == MODEL
     assert metisfl("logs", "./digits").output == "local\n"

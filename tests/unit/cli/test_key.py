@@ -77,7 +77,7 @@ def test_a_model_is_decrypted_only_with_its_key(metisfl: Command) -> None:
 def test_a_download_is_decrypted_or_says_that_it_is_not(metisfl: Command, server: ApiServer, tmp_path: Path) -> None:
     server.answers = {
         OBJECT.format("lab"): federation(),
-        PROXY.format("lab", "latest"): (200, {}, encrypted()),
+        PROXY.format("lab", "result"): (200, {}, encrypted()),
         PROXY.format("lab", "0"): (200, {}, save(WEIGHTS)),
     }
     assert "metisfl model decrypt model.safetensors --key FILE" in metisfl("model", "get", "digits").stderr
@@ -101,14 +101,14 @@ def test_a_download_with_a_key_is_the_version_that_the_controller_says(
     metisfl: Command, server: ApiServer, version: str, content: Callable[[], bytes], code: int, message: str
 ) -> None:
     response = (200, {"X-Metisfl-Version": version}, content())
-    server.answers = {OBJECT.format("lab"): federation(), PROXY.format("lab", "latest"): response}
+    server.answers = {OBJECT.format("lab"): federation(), PROXY.format("lab", "result"): response}
     result = metisfl("model", "get", "digits", "--key", "right.key")
     assert (result.exit_code, Path("model.safetensors").exists()) == (code, code == 0)
     assert message in result.stderr
 
 
 def test_a_download_does_not_replace_the_key(metisfl: Command, server: ApiServer) -> None:
-    server.answers = {OBJECT.format("lab"): federation(), PROXY.format("lab", "latest"): (200, {}, encrypted())}
+    server.answers = {OBJECT.format("lab"): federation(), PROXY.format("lab", "result"): (200, {}, encrypted())}
     assert (
         "right.key is the model key"
         in metisfl("model", "get", "digits", "--key", "right.key", "-o", "right.key").stderr

@@ -10,7 +10,6 @@ import pytest
 from click.testing import Result
 
 from metisfl_driver.cluster import waking
-from tests.support.local_samples import overfitted
 from tests.support.scripted_api_server import Answer, ApiServer, federation, status
 from tests.unit.cli.model_files import MODEL, OBJECT, PROXY, model
 
@@ -22,15 +21,15 @@ def get(metisfl: Callable[..., Result], tmp_path: Path) -> Callable[..., Result]
     return lambda *options: metisfl("model", "get", "digits", "-o", str(tmp_path / "model"), *options)
 
 
-def test_the_latest_model_is_fetched_through_the_service_proxy(
+def test_the_result_is_fetched_through_the_service_proxy(
     server: ApiServer, get: Callable[..., Result], tmp_path: Path
 ) -> None:
-    server.answers = {OBJECT.format("lab"): federation(), PROXY.format("lab", "latest"): model()}
+    server.answers = {OBJECT.format("lab"): federation(), PROXY.format("lab", "result"): model()}
     result = get()
     assert result.exit_code == 0, result.output
     assert (tmp_path / "model").read_bytes() == MODEL
     assert result.output == f"{tmp_path / 'model'}: 439.5 KiB\n"
-    assert PROXY.format("lab", "latest") in server.asked, "colons and slashes go over the wire as they are"
+    assert PROXY.format("lab", "result") in server.asked, "colons and slashes go over the wire as they are"
 
 
 @pytest.mark.parametrize(
@@ -39,36 +38,18 @@ def test_the_latest_model_is_fetched_through_the_service_proxy(
 def test_namespace_and_context_can_be_chosen(
     server: ApiServer, get: Callable[..., Result], options: list[str], namespace: str
 ) -> None:
-    server.answers = {OBJECT.format(namespace): federation(), PROXY.format(namespace, "latest"): model()}
+    server.answers = {OBJECT.format(namespace): federation(), PROXY.format(namespace, "result"): model()}
     assert get(*options).exit_code == 0
 
 
-@pytest.mark.parametrize("version", ["7", "best"])
-def test_a_version_can_be_chosen(server: ApiServer, get: Callable[..., Result], version: str) -> None:
-    server.answers = {OBJECT.format("lab"): federation(), PROXY.format("lab", version): model()}
+@pytest.mark.parametrize(("version", "path"), [("7", "7"), ("best", "best"), ("final", "latest")])
+def test_a_version_can_be_chosen(server: ApiServer, get: Callable[..., Result], version: str, path: str) -> None:
+    server.answers = {OBJECT.format("lab"): federation(), PROXY.format("lab", path): model()}
     assert get("--version", version).exit_code == 0
 
 
-@pytest.mark.parametrize(("has_personal_tensors", "result"), [(False, 2), (True, 4)])
-def test_the_result_can_be_chosen_and_is_named_if_the_default_is_another_version(
-    server: ApiServer, get: Callable[..., Result], has_personal_tensors: bool, result: int
-) -> None:
-    document = overfitted(has_personal_tensors=has_personal_tensors).document
-    server.answers = {
-        OBJECT.format("lab"): federation(),
-        PROXY.format("lab", "").replace("models/", "federation"): (200, {}, document.model_dump_json().encode()),
-        PROXY.format("lab", result): model(),
-        PROXY.format("lab", "latest"): (200, {"X-Metisfl-Version": "4"}, MODEL),
-    }
-    chosen = get("--version", "result")
-    assert (chosen.exit_code, chosen.stderr) == (0, "")
-    assert PROXY.format("lab", "latest") not in server.asked
-    remark = "this is version 4, but the run's result is version 2; to get it, use --version result\n"
-    assert get().stderr == ("" if has_personal_tensors else remark)
-
-
 def test_a_damaged_model_is_not_kept(server: ApiServer, get: Callable[..., Result], tmp_path: Path) -> None:
-    server.answers = {OBJECT.format("lab"): federation(), PROXY.format("lab", "latest"): model("00" * 32)}
+    server.answers = {OBJECT.format("lab"): federation(), PROXY.format("lab", "result"): model("00" * 32)}
     result = get()
     assert result.exit_code == 1
     assert "arrived damaged" in result.output
@@ -117,7 +98,7 @@ LOST = federation(Complete=("True", "MaxRoundsReached", ""), ControllerAvailable
 def test_what_is_wrong_is_told_in_one_sentence(
     server: ApiServer, get: Callable[..., Result], answers: dict[str, Answer], expected: str
 ) -> None:
-    paths = {"object": OBJECT.format("lab"), "proxy": PROXY.format("lab", "latest")}
+    paths = {"object": OBJECT.format("lab"), "proxy": PROXY.format("lab", "result")}
     server.answers = {paths[name]: answer for name, answer in answers.items()}
     result = get()
     assert result.exit_code == 1
@@ -132,7 +113,7 @@ def test_an_expired_controller_is_started_again(
 ) -> None:
     def start(_: float) -> None:
         assert b"metisfl.dev/controller-requested-at" in server.patched[0][1]
-        server.answers = {OBJECT.format("lab"): SERVING, PROXY.format("lab", "latest"): model()}
+        server.answers = {OBJECT.format("lab"): SERVING, PROXY.format("lab", "result"): model()}
 
     server.answers = {OBJECT.format("lab"): EXPIRED}
     monkeypatch.setattr(waking, "time", SimpleNamespace(sleep=start, monotonic=lambda: 0))

@@ -94,8 +94,9 @@ def test_an_export_takes_the_best_version_so_far(metisfl, options, version):
 def test_a_model_is_fetched_from_an_archive(metisfl):
     interrupted_run()
     metisfl("export", "./run", "-o", "run.tar")
-    assert "the run's result is version 2" in metisfl("model", "get", "run.tar").stderr
-    assert load_file("model.safetensors")["w"] == [3]
+    for options, version in (([], 2), (["--version", "final"], 3)):
+        assert metisfl("model", "get", "run.tar", *options).stderr == ""
+        assert load_file("model.safetensors")["w"] == [version]
     for command in ("status", "statistics", "resume"):
         refused = metisfl(command, "run.tar")
         assert (refused.exit_code, "name the folder of a run" in refused.stderr) == (1, True)

@@ -55,7 +55,7 @@ def test_the_result_is_the_best_version_and_released_fields_describe_the_last_on
     shown = resource() | {"status": written.model_dump(mode="json", by_alias=True, exclude_none=True)}
     assert formatting.metric(shown) == "accuracy 0.97"
     assert formatting.result_lines(shown) == [
-        "  result    version 2, the best one, which `metisfl model get` fetches with --version result",
+        "  result    version 2, the best one",
         "  accuracy  0.97",
         "  loss      0.25",
         "  data      900 examples at 3 of 4 sites; none from silo-b-1",

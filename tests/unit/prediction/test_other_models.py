@@ -209,7 +209,7 @@ def test_an_export_without_a_predictor_names_the_command_that_needs_none():
     own_run(OWN.replace("def create_predictor", "def something_else"))
     refused = command("model", "export", "run")
     assert refused.exit_code == 1
-    assert "some of its data: metisfl model export federation.yaml run --version result\n" in refused.stderr
+    assert "some of its data: metisfl model export federation.yaml run\n" in refused.stderr
     assert not list(Path("exported").glob("*"))
 
 

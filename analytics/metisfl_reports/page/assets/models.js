@@ -39,7 +39,7 @@ export class ModelsSection {
       { title: "SHA-256", kind: "checksum", cell: ({ sha256 }) => ({ text: sha256, title: sha256 }) },
       this.download
         ? { title: "file", create: ({ version }) => this.createButton(version) }
-        : { title: "file", cell: ({ version }) => fileNames(state.federation, version) },
+        : { title: "file", cell: ({ version }) => fileNames(state, version) },
     ], models, ({ version }) => version);
   }
 
@@ -63,8 +63,13 @@ function evaluatedModels({ namedModels }) {
   return namedModels ? "the named models, not this file" : "this file";
 }
 
-function fileNames({ globalModel, best }, version) {
-  return [version === globalModel?.version && "model.safetensors", version === best?.version && "best.safetensors"].filter(Boolean).join(", ");
+function fileNames({ federation: { globalModel, best }, result, run }, version) {
+  const versions = {
+    "model.safetensors": run?.hasFinalFile ? result?.version : globalModel?.version,
+    "best.safetensors": best?.version,
+    "final.safetensors": run?.hasFinalFile ? globalModel?.version : null,
+  };
+  return Object.keys(versions).filter((name) => versions[name] === version).join(", ");
 }
 
 /** Newest first. The list of a finished run may lack its final version. */

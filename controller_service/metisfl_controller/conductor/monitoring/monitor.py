@@ -16,11 +16,9 @@ from metisfl.spec.termination import MetricSource
 from metisfl.wire.limits import MAX_WARNINGS_PER_LEARNER, WARNING_REASON
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl_controller.conductor.monitoring.final_version.account import Account, Population, account_of
-from metisfl_controller.conductor.monitoring.final_version.review import FinalReview
 from metisfl_controller.conductor.monitoring.setting_warnings import UnreadParameters
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.plan import Plan
-from metisfl_controller.rounds.policies.termination.target import Target
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, noisy_counts, totals
 from metisfl_controller.rounds.values.names import group_of
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
@@ -229,24 +227,13 @@ class Monitor:
                 message = f"training went on without it: {why or 'its connection was lost'}"
                 self.warn(m.Warn(WarningReason.LEARNER_LOST, message, name, commit.number))
 
-    def evaluated(self, known: m.RecordMetrics, target: Target | None) -> None:
-        """Warn of gaps in a version's metrics, and of a target that the untrained model has already reached."""
+    def evaluated(self, known: m.RecordMetrics) -> None:
+        """Warn of gaps in a version's metrics."""
         if known.source is MetricSource.LEARNERS:
             self._warnings.withdraw(WarningReason.NO_METRICS, "")
         self._check_coverage(known)
         self._check_sums(known)
         self._check_noise(known)
-
-        if known.version > 0 or not known.conclusive:
-            return
-        if target is None or target.source is not known.source:
-            return
-        if target.metric in known.means and target.met_by(known.means[target.metric].value):
-            self._warnings.add(
-                WarningReason.TARGET_REACHED_UNTRAINED,
-                f"version 0 has reached {target} before any training; check termination.targetMetric and the "
-                "held-out data",
-            )
 
     def _check_coverage(self, known: m.RecordMetrics) -> None:
         """Warn of learners that lack some of the metrics. Sites that withhold metrics, or do not share them, do not say
@@ -297,7 +284,9 @@ class Monitor:
         parent."""
         self._unread_parameters.review(self._committed.contributions)
         if final and not self._is_group:
-            await FinalReview(plan, self._committed).warn(final, self.account(plan))
+            account = self.account(plan)
+            if account is not None and (message := account.examples_left_out(is_final=account.version == final)):
+                self._warnings.add(WarningReason.EXAMPLES_LEFT_OUT, message)
         if self._committed.contributions:
             # The entry for unlisted learners is added again if there still are any.
             self._warnings.withdraw(WarningReason.NEVER_CONTRIBUTED, "")

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Set
 
 from metisfl.api.documents import LearnerActivity
-from metisfl.api.warnings import WarningReason
+from metisfl.extensions.loading import ExtensionError
+from metisfl.faults import Fault, stop_message
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.progress import Progress
 from metisfl_controller.rounds.bookkeeping.selector import Selector
@@ -31,6 +32,7 @@ class Learners:
         sites: Sites,
         progress: Progress,
     ) -> None:
+        self.accept: Set[Fault] = frozenset()
         self.selector = selector
         self.sites = sites
         self.progress = progress
@@ -51,10 +53,13 @@ class Learners:
         """Select the participants of a round from the ready learners, and tell the others to wait.
 
         The policy selects `extra` learners more than it needs. The ready learners in `also` are added, and then further
-        ones until there are `at_least`. Returns them in natural order.
+        ones until there are `at_least`. Returns them in natural order. Raises ExtensionError.
         """
-        if remark := self.selector.remark(self.ready):
-            self.emit(m.Warn(WarningReason.SELECTION_METRIC_MISSING, remark))
+        # Before the first round, learners have reported no metrics of training.
+        if round > 1 and (problem := self.selector.remark(self.ready)):
+            if Fault.SELECTION_METRIC_MISSING not in self.accept:
+                raise ExtensionError(stop_message(Fault.SELECTION_METRIC_MISSING, problem))
+            self.emit(m.Warn(Fault.SELECTION_METRIC_MISSING, problem))
 
         chosen = {*self.selector.choose(self.ready, round, extra), *(also & self.ready.keys())}
         missing_count = at_least - len(chosen)

@@ -51,14 +51,14 @@ class Selector:
         return self.policy.replacements(self._candidates(idle), round, count, list(map(self._candidate, staying)))
 
     def remark(self, ready: Collection[str]) -> str:
-        """Return a warning if the policy uses a metric that no learner reports, or else an empty text.
+        """Describe the problem if the policy uses a metric that no learner reports, or else return an empty text.
 
-        The warning is returned only once.
+        The description is returned only once.
         """
         metric = self.policy.metric
         if metric is None or metric == self._warned_metric:
             return ""
-        if any(metric in self._candidate(learner).metrics for learner in ready):
+        if any(metric in candidate.metrics for candidate in self._known.values()):
             return ""
 
         reported_names = sorted({name for learner in ready for name in self._candidate(learner).metrics})
@@ -67,7 +67,7 @@ class Selector:
         self._warned_metric = metric
         return (
             f"selection uses metric '{metric}', which no learner has reported; reported metrics: "
-            f"{', '.join(reported_names)}. Until one reports it, only the number of examples counts"
+            f"{', '.join(reported_names)}. Without it, only the number of examples counts"
         )
 
     def examples(self, learner: str) -> int:

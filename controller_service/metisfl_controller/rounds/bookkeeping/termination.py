@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+from metisfl.api.reasons import RunReason
+from metisfl.faults import Fault, stop_message
 from metisfl.spec.termination import MetricSource
 from metisfl.text import listed
 from metisfl_controller.rounds.plan import Plan
@@ -29,6 +31,8 @@ class Observed:
     version: int
     values: Mapping[str, float]
     panel: Panel = field(default_factory=Panel)
+    undefined: Collection[str] = ()
+    """The metrics that may only lack a value for this version."""
 
 
 @dataclass
@@ -50,6 +54,8 @@ class Termination:
         """Whether the connected learners are only a sample, as in a simulation of a large population."""
         self.lead: Lead | None = None
         """The outcome of the latest evaluation's vote, if it had one."""
+        self.accepted_missing_metric = ""
+        """The description of a required metric that the run goes on without."""
         self._seen: dict[MetricSource, dict[int, Observed]] = {source: {} for source in MetricSource}
         self._comparisons = {source: Comparison() for source in MetricSource}
         self._metric_names: dict[MetricSource, set[str]] = {}
@@ -107,6 +113,11 @@ class Termination:
         it is newer than the previous ones and can be compared with them."""
         if not self._record(observed):
             return None
+        missing = self._missing_metric(observed)
+        if missing and Fault.TERMINATION_METRIC_MISSING not in self._plan.accept:
+            message = stop_message(Fault.TERMINATION_METRIC_MISSING, missing)
+            return Conclusion(RunReason.TERMINATION_METRIC_MISSING, message, complete=False)
+        self.accepted_missing_metric = missing
         conclusions = [
             self._judge(watch, observed.version)
             for watch in self._new_watches()
@@ -114,9 +125,22 @@ class Termination:
         ]
         return next(filter(None, conclusions), None)
 
+    def _missing_metric(self, observed: Observed) -> str:
+        """Describe a required metric that a trained version lacks, and all earlier ones. Empty if there is none."""
+        if observed.version == 0 or not observed.values:
+            return ""
+        reported = self._metric_names[observed.source]
+        for path, metric in self._plan.required_metrics.get(observed.source, {}).items():
+            if metric not in reported and metric not in observed.undefined:
+                return (
+                    f"{path} depends on {metric}, which {observed.source.lower()} do not report; choose one of "
+                    f"{', '.join(sorted(reported))}, or check whether the sites' policies withhold it"
+                )
+        return ""
+
     @property
     def remark(self) -> str:
-        """A warning if a metric that a criterion needs is missing in all reports so far; empty otherwise."""
+        """A remark if a metric that a criterion needs is missing in all reports so far; empty otherwise."""
         for watch in self._new_watches():
             reported = self._metric_names.get(watch.source)
             if reported is not None and watch.metric not in reported:

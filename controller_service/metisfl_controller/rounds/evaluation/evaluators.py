@@ -14,7 +14,7 @@ from metisfl.spec.termination import MetricSource
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.learners import Learners
 from metisfl_controller.rounds.bookkeeping.termination import Observed
-from metisfl_controller.rounds.values.evaluation import EvaluationReport, combined_metrics
+from metisfl_controller.rounds.values.evaluation import EvaluationReport, combined_metrics, undefined_metrics
 from metisfl_controller.rounds.values.names import by_number
 from metisfl_controller.rounds.values.panels import Panel
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
@@ -216,7 +216,8 @@ class Evaluators:
             self._emit(m.RecordMetrics(version, means, MetricSource.EVALUATORS, conclusive, dict(reports), panel))
         if conclusive:
             values = {name: mean.value for name, mean in means.items()}
-            self._conclusive.append(Observed(MetricSource.EVALUATORS, version, values, panel))
+            undefined = undefined_metrics(reports.values())
+            self._conclusive.append(Observed(MetricSource.EVALUATORS, version, values, panel, undefined))
         self._forget_reports()
 
     def _forget_reports(self) -> None:

@@ -209,6 +209,6 @@ class FinalEvaluation:
             message += f"; {noun} {', '.join(missing)} did not evaluate the last version in time"
             if not self.evaluators_part.deadline.waits_for_work:
                 message += " (evaluation.evaluatorWaitSeconds)"
-        if remark:
+        if remark and self.conclusion.complete:
             message += f"; {remark}"
         return replace(self.conclusion, message=message)

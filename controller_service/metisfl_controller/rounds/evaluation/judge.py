@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from metisfl.api.warnings import WarningReason
+from metisfl.faults import Fault
 from metisfl.metrics.private import NOISY_COUNTS
 from metisfl.spec.termination import MetricSource
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.termination import Observed, Termination
 from metisfl_controller.rounds.policies.termination.conclusion import Conclusion
-from metisfl_controller.rounds.values.evaluation import Evaluation
+from metisfl_controller.rounds.values.evaluation import Evaluation, undefined_metrics
 
 
 class EvaluationJudge:
@@ -46,13 +47,14 @@ class EvaluationJudge:
         self._emit(m.RecordMetrics(evaluation.version, means, MetricSource.LEARNERS, conclusive, reports, panel))
 
         values = {name: mean.value for name, mean in means.items()}
-        observed = Observed(MetricSource.LEARNERS, evaluation.version, values, panel)
+        undefined = undefined_metrics(reports.values())
+        observed = Observed(MetricSource.LEARNERS, evaluation.version, values, panel, undefined)
         conclusion = self._termination.observe(observed) if conclusive else None
         self.warn_of_missing_metric()
         return conclusion or self._termination.by_votes()
 
     def warn_of_missing_metric(self) -> None:
-        """Add or withdraw the warning that a criterion for the end depends on a metric that nobody has reported."""
-        if (remark := self._termination.remark) != self._last_warning:
-            self._last_warning = remark
-            self._emit(m.Warn(WarningReason.TERMINATION_METRIC_MISSING, remark))
+        """Add or withdraw the warning about a required metric that is missing, if the spec accepts that fault."""
+        if (problem := self._termination.accepted_missing_metric) != self._last_warning:
+            self._last_warning = problem
+            self._emit(m.Warn(Fault.TERMINATION_METRIC_MISSING, problem))

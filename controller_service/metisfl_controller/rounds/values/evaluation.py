@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from metisfl.metrics.calibration import AT_MOST, TOLERANCE
-from metisfl.metrics.pooled import CALIBRATION, Sums, total_of, values_of
+from metisfl.metrics.pooled import CALIBRATION, POOLED_METRICS, Sums, total_of, values_of
 from metisfl.metrics.private import NOISY_COUNTS, NoisyCounts
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.rounds.values.training_report import TrainingReport
@@ -211,3 +211,11 @@ class Evaluation:
 
     def means(self) -> dict[str, Mean]:
         return combined_metrics(self.reports.values())
+
+
+def undefined_metrics(reports: Collection[EvaluationReport]) -> set[str]:
+    """Return the metrics that may be reported for other versions, even if these reports give them no value."""
+    names = {name for report in reports for name in report.undefined}
+    if any(report.sums for report in reports):
+        names.update(POOLED_METRICS)
+    return names

@@ -164,7 +164,7 @@ def _clear(folder: RunFolder) -> None:
 
 def _remove_left_overs(folder: RunFolder) -> None:
     """Remove temporary files of a run that was killed."""
-    results = (folder.model, folder.best, folder.results, folder.report, folder.summary)
+    results = (folder.model, folder.best, folder.final, folder.results, folder.report, folder.summary)
     for file in (folder.federation, folder.token, *results, *folder.partitions.files):
         remove_left_overs(file)
 

@@ -10,9 +10,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from metisfl.api import FederationState
 from metisfl.archive.manifest import MODELS
 from metisfl.host.disks import check_room
-from metisfl.sites.outcome import CODE_FILE
+from metisfl.sites.outcome import BEST_FILE, CODE_FILE, FINAL_FILE, MODEL_FILE
 from metisfl.wire.model_choice import ModelId
 from metisfl.wire.model_files import NAMED_FOLDER, PERSONAL_FILE, PUBLISHED_FOLDER, named_files
 from metisfl_driver.local.folder.certificates import CertificateFolder
@@ -111,11 +112,17 @@ class RunFolder:
 
     @property
     def model(self) -> Path:
-        return self.root / "model.safetensors"
+        """The run's result. Up to release 0.10.0, this file had the final version."""
+        return self.root / MODEL_FILE
 
     @property
     def best(self) -> Path:
-        return self.root / "best.safetensors"
+        return self.root / BEST_FILE
+
+    @property
+    def final(self) -> Path:
+        """The final version of a run that keeps a best one."""
+        return self.root / FINAL_FILE
 
     @property
     def model_key(self) -> Path:
@@ -219,20 +226,30 @@ class RunFolder:
     def models_to_save(self, document: FederationDocument, stored: Sequence[ModelDocument]) -> dict[Path, ModelId]:
         """Return the models that the folder gets at the end of a run, by file.
 
-        This creates their folders, and removes the best version and the named models of an earlier end.
+        This creates their folders, and removes those models of an earlier end that may not be replaced.
         """
-        for file in (self.best, *named_files(self.model).values(), *named_files(self.best).values()):
+        for file in (self.best, self.final):
             file.unlink(missing_ok=True)
+        for file in (self.model, self.best, self.final):
+            for named in named_files(file).values():
+                named.unlink()
+
+        versions = {}
+        is_untrained = document.result is not None and document.result.untrained
+        if document.result_version is not None and not (is_untrained and document.state is FederationState.FAILED):
+            versions[self.model] = document.result_version
+        if document.best and document.global_model:
+            versions[self.best] = document.best.version
+            versions[self.final] = document.global_model.version
+
         names = {version.version: [model.name for model in version.named_models or ()] for version in stored}
         models = {}
-        for file, described in {self.model: document.global_model, self.best: document.best}.items():
-            if described is None:
-                continue
+        for file, version in versions.items():
             # The global model comes last, so that it is never found without the named ones.
-            for name in names.get(described.version, ()):
+            for name in names.get(version, ()):
                 self.named_model(name, file).parent.mkdir(parents=True, exist_ok=True)
-                models[self.named_model(name, file)] = ModelId(described.version, name)
-            models[file] = ModelId(described.version)
+                models[self.named_model(name, file)] = ModelId(version, name)
+            models[file] = ModelId(version)
         return models
 
     def has_model(self) -> bool:

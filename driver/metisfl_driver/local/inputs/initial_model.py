@@ -6,6 +6,7 @@ from enum import IntEnum
 from pathlib import Path
 
 from metisfl.api import FederationState
+from metisfl.api.reasons import RunReason
 from metisfl.spec import Federation, SpecError
 from metisfl.spec.initial_model import InitialModelSource, InitialModelSpec, InitialVersion
 from metisfl.text import listed
@@ -24,9 +25,7 @@ def with_initial_model(federation: Federation, folder: Path, runs: Path) -> Fede
     if initial.file is not None:
         model_file = _find_file(Path(initial.file), folder)
     elif initial.federation is not None:
-        model_file = _last_model(initial.federation, runs)
-        if initial.version is InitialVersion.RESULT:
-            model_file = _result_of(model_file.parent)
+        model_file = _version_of(_last_model(initial.federation, runs).parent, initial.version)
         _require_single_model(model_file)
     else:
         return federation
@@ -60,23 +59,28 @@ def _last_model(federation: str, runs: Path) -> Path:
         raise SpecError(
             [
                 f"spec.initialModel.federation: no run of federation '{federation}' has trained a model: "
-                f"{model.parent} ended before its first round was complete"
+                f"{model.parent} ended before its first round was complete, or its model diverged"
             ]
         )
     return model.absolute()
 
 
-def _result_of(run: Path) -> Path:
-    """Return the file of a run's result. Raises SpecError if it is untrained."""
-    from metisfl.wire.model_files import find_version, is_untrained_model  # NumPy would delay the start of other runs.
+def _version_of(run: Path, version: InitialVersion | None) -> Path:
+    """Return the file of a run's final version, or by default of its result. Raises SpecError if that is untrained."""
+    # NumPy would delay the start of other runs.
+    from metisfl.wire.model_files import final_file, find_version, is_untrained_model
 
+    if version is InitialVersion.FINAL:
+        return final_file(run)
     result = find_version(run)
     try:
-        is_untrained = is_untrained_model(result)
+        # Only the best version of a release up to 0.10.0 can be untrained.
+        is_untrained = result == RunFolder(run).best and is_untrained_model(result)
     except (OSError, ValueError) as error:
         raise SpecError([f"spec.initialModel.federation: {error}"]) from error
     if is_untrained:
-        raise SpecError([f"spec.initialModel.federation: the result of {run} is untrained; remove initialModel"])
+        advice = "remove initialModel, or set its version to Final"
+        raise SpecError([f"spec.initialModel.federation: the result of {run} is untrained; {advice}"])
     return result
 
 
@@ -103,7 +107,8 @@ def _progress(run: Path) -> _Progress:
         return _Progress.TRAINED  # Only its model is known.
     if document.state is FederationState.COMPLETE:
         return _Progress.COMPLETE
-    return _Progress.TRAINED if document.committed_rounds else _Progress.UNTRAINED
+    is_trained = document.committed_rounds and document.reason != RunReason.MODEL_DIVERGED
+    return _Progress.TRAINED if is_trained else _Progress.UNTRAINED
 
 
 def _is_run_of(federation: str, folder: Path) -> bool:

@@ -71,7 +71,10 @@ class Outcome:
     """All documents, unless the run was interrupted or its controller did not answer at the end."""
 
     model: Path | None = None
+    """The file of the run's result."""
     best_model: Path | None = None
+    final_model: Path | None = None
+    """The file of the final version, if the run keeps a best one."""
     results: Path | None = None
     report: Path | None = None
 
@@ -91,8 +94,8 @@ class Outcome:
         return 0 if self.complete else 1
 
     def as_json(self) -> dict[str, object]:
-        """The summary that `--json` prints."""
-        document = self.document
+        """The summary that `--json` prints. Its metrics and its model are those of the run's result."""
+        document = self.document.of_result() if self.document else None
         metrics = document.metrics if document else []
         evaluator_metrics = document.evaluator_metrics if document else []
         summary: dict[str, object] = {
@@ -111,6 +114,9 @@ class Outcome:
         }
         if self.record and self.record.document.result_version is not None:
             summary["result"] = self._result_as_json(self.record)
+        if self.document and self.document.global_model and self.final_model:
+            final = {"version": self.document.global_model.version, "model": str(self.final_model)}
+            summary["final"] = final | {"metrics": _values(self.document)}
         if document and document.trained_on:
             summary["trainedOn"] = document.trained_on.model_dump()
         if document and (rows := rows_status(document, has_stopped=True)):
@@ -125,7 +131,7 @@ class Outcome:
         return summary
 
     def _result_as_json(self, record: RunRecord) -> dict[str, object]:
-        model = self.best_model if record.has_earlier_result else self.model
+        model = self.model
         result: dict[str, object] = {
             "version": record.document.result_version,
             "model": str(model) if model else None,
@@ -245,7 +251,7 @@ def _file_lines(outcome: Outcome, folder: RunFolder) -> list[str]:
     if document.output and document.output.delivered is not None:
         lines.append(f"  output   {document.output.url}")
     if document.named_models and outcome.model:
-        lines += _named_lines(record, folder)
+        lines += _named_lines(record, folder, outcome.model)
     if document.has_personal_tensors and outcome.model:
         lines += _personal_lines(folder)
     has_external_sites = any(group.external for group in record.federation.spec.learner_groups)
@@ -295,11 +301,11 @@ def _metric_lines(rows: Collection[tuple[str, str]]) -> list[str]:
 
 
 def _model_files(outcome: Outcome, record: RunRecord) -> dict[str, tuple[Path | None, str]]:
-    """Return the last and the best model file, each with a remark, by label. The run's result comes first."""
+    """Return the files of the models, each with a remark, by label. The run's result comes first."""
     document = record.document
     best, last = document.best, document.global_model
     if document.named_models:  # The metrics do not describe this file, and `_named_lines` has the result.
-        return {"global": (outcome.best_model if record.has_earlier_result else outcome.model, "")}
+        return {"global": (outcome.model, "")}
     if best is None or last is None:
         return {"model": (outcome.model, "")}
     best_remark = best_text(best)
@@ -312,20 +318,23 @@ def _model_files(outcome: Outcome, record: RunRecord) -> dict[str, tuple[Path | 
     name = evaluators_name(best.metric) if best.source == MetricSource.EVALUATORS else best.metric
     if coverage := partial_coverage(record.result).get(name):
         best_remark += f", {coverage}"
-    last_remark = f"version {last.version}, the last one"
+    files = {"model": (outcome.model, f" ({best_remark})")}
+    if not record.has_earlier_result:
+        return files
+
+    last_remark = f"version {last.version}"
     if any(model.version == last.version and model.named_models for model in record.models):
         last_remark += f"; its named models are in {NAMED_FOLDER}"
     elif (metric := by_shown_name(document).get(name)) and metric.version == last.version:
         last_remark += f", {name} {number(metric.value)}"
         if coverage := partial_coverage(document).get(name):
             last_remark += f", {coverage}"
-    return {"result": (outcome.best_model, f" ({best_remark})"), "model": (outcome.model, f" ({last_remark})")}
+    return files | {"final": (outcome.final_model, f" ({last_remark})")}
 
 
-def _named_lines(record: RunRecord, folder: RunFolder) -> list[str]:
+def _named_lines(record: RunRecord, folder: RunFolder, version_file: Path) -> list[str]:
     """Return lines that say where the named models of the result are, and who has evaluated each."""
     names = record.document.named_models or []
-    version_file = folder.best if record.has_earlier_result else folder.model
     lines = [f"{NAMED_MODELS.text}:"]
     for name in names[:_SHOWN_FILES]:
         learners = listed([each.learner for each in record.evaluations if each.model == name], _SHOWN_FILES)

@@ -74,6 +74,9 @@ class RunRecord(BaseModel):
     initial_sha256: str | None = None
     """The digest of version 0. Releases up to 0.9.0 did not record it."""
 
+    has_final_file: bool = False
+    """Whether the final version has a file of its own, as it has beside a best version after release 0.10.0."""
+
     @classmethod
     def of(cls, federation_yaml: str, document: FederationDocument, **documents: Any) -> RunRecord:
         """Return the record of a federation as it is now, without what only the command that runs it knows."""
@@ -88,6 +91,7 @@ class RunRecord(BaseModel):
             seconds=training_time(document, now).total_seconds(),
             created_at=now,
             versions={},
+            has_final_file=document.best is not None,
             **documents,
         )
 

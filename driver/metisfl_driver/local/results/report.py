@@ -48,6 +48,7 @@ def render(record: RunRecord) -> str:
                 seconds=record.seconds,
                 created_at=record.created_at,
                 versions=record.versions,
+                has_final_file=record.has_final_file,
                 baseline=trivial_baseline(record),
             ),
         )

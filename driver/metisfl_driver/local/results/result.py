@@ -128,7 +128,7 @@ class RunResult:
     """The run's folder, with logs and history."""
 
     model_file: Path
-    """The final version, in the safetensors format. The run's result, which `best` may be, is `find_model(folder)`."""
+    """The run's result, in the safetensors format: the best version if the run keeps one, and else the final one."""
 
     report: Path
     """An HTML page with the rounds."""
@@ -147,6 +147,9 @@ class RunResult:
     """Maps the name of each analysis in `spec.analyses` to its result. A result has the fields of results.json in snake
     case."""
 
+    final_model_file: Path | None = None
+    """The final version, if the run keeps a best one."""
+
     @cached_property
     def tables(self) -> dict[str, Any]:
         """The results of the analyses, as the tables that `metisfl results` writes. Each key is the name of the file to
@@ -156,7 +159,7 @@ class RunResult:
 
     @cached_property
     def model(self) -> Model:
-        """The final version, as a mapping from tensor names to arrays, in the model's order. If it has named models,
+        """The run's result, as a mapping from tensor names to arrays, in the model's order. If it has named models,
         this raises ValueError; choose one with `find_model`."""
         return _only_model(self.model_file)
 

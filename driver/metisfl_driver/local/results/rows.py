@@ -10,7 +10,9 @@ from textwrap import shorten
 from typing import NamedTuple
 
 from metisfl.api import FederationState
+from metisfl.api.reasons import RunReason
 from metisfl.api.warnings import WarningReason
+from metisfl.faults import Fault
 from metisfl_driver.display.columns import in_columns
 from metisfl_driver.local.results import comparison
 from metisfl_driver.local.results.metrics import by_shown_name
@@ -28,13 +30,19 @@ class LabelledRun(NamedTuple):
     problem: str = ""
 
     @property
+    def has_diverged(self) -> bool:
+        """Whether the run has trained to its end, and has then failed because of its result's loss."""
+        return self.record is not None and self.record.final and self.record.document.reason == RunReason.MODEL_DIVERGED
+
+    @property
     def failure(self) -> str:
         """Why the run is not complete; empty if it is."""
         if self.record is None:
             return self.problem or "it has not ended"
         if self.record.final and self.record.document.state is FederationState.COMPLETE:
             return ""
-        if any(warning.reason == WarningReason.MODEL_DIVERGED for warning in self.record.warnings):
+        reasons = {self.record.document.reason, *(warning.reason for warning in self.record.warnings)}
+        if reasons & {Fault.MODEL_DIVERGED, WarningReason.LOSS_HAS_RISEN}:
             return "the model diverged"
         if "returned nan or infinity" in self.record.ending:
             return "the training diverged; the learning rate may be too large, or examples may have missing values"
@@ -97,7 +105,7 @@ def _row(runs: Sequence[LabelledRun]) -> Row:
 
 def _notes_of_results(records: Sequence[RunRecord]) -> Iterator[str]:
     reasons = Counter(reason for record in records for reason in {warning.reason for warning in record.warnings})
-    if diverged := reasons.pop(WarningReason.MODEL_DIVERGED, 0):
+    if diverged := reasons.pop(Fault.MODEL_DIVERGED, 0):
         yield f"The model diverged in {diverged} of {len(records)} runs, which are in the mean."
     if reasons:
         yield f"Warnings: {', '.join(sorted(reasons))}."

@@ -6,7 +6,15 @@ from datetime import datetime
 from pathlib import Path
 
 from metisfl.sites import budget_file, ledger
-from metisfl.sites.outcome import BEST_FILE, CODE_FILE, COMPARISON_FILE, CONFINEMENT_FILE, MODEL_FILE, PYTHON_FILE
+from metisfl.sites.outcome import (
+    BEST_FILE,
+    CODE_FILE,
+    COMPARISON_FILE,
+    CONFINEMENT_FILE,
+    FINAL_FILE,
+    MODEL_FILE,
+    PYTHON_FILE,
+)
 from metisfl.sites.record import LINK, OWN_BUDGET
 from metisfl.wire.model_files import PERSONAL_FILE
 from metisfl_site.offers import working_folder
@@ -16,7 +24,7 @@ from metisfl_site.offers.studies import CLOSED, State, Study
 _RECORD = (ledger.FILE, budget_file.FILE, OWN_BUDGET, LINK)
 """The files in a state directory that `metisfl ledger` reads."""
 
-_RESULT = (MODEL_FILE, BEST_FILE, PERSONAL_FILE, COMPARISON_FILE, CODE_FILE, CONFINEMENT_FILE, PYTHON_FILE)
+_RESULT = (MODEL_FILE, BEST_FILE, FINAL_FILE, PERSONAL_FILE, COMPARISON_FILE, CODE_FILE, CONFINEMENT_FILE, PYTHON_FILE)
 
 
 def is_over(study: Study, now: datetime, *, served: bool) -> bool:

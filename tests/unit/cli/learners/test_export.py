@@ -135,19 +135,20 @@ def test_parameters_that_the_run_had_and_the_export_lacks_are_named(export):
     assert "warning" not in export("Tuned", "-p", "data=there", "-p", "alpha=32", "-o", "again").output
 
 
-def test_the_last_version_is_named_and_the_best_one_can_be_chosen(export):
+@pytest.mark.parametrize("last", ["final", "model"], ids=["today", "folder of 0.10.0"])
+def test_the_result_is_exported_and_the_last_version_can_be_chosen(export, last):
     assert "run has no best version" in export("Tuned", "--version", "best").output
     best = {name: tensor + 1 for name, tensor in TRAINED.items()}
     save_file(best, "run/best.safetensors")
+    save_file(TRAINED, f"run/{last}.safetensors")
     Path("run/summary.json").write_text(overfitted().model_dump_json(by_alias=True))
-    told = export().output
-    assert "the last version (version 4)" in told
-    assert "a better version (version 2, loss 0.25); to export it, use run --version result" in told
-    torch.testing.assert_close(torch.load("exported/model.pt"), TRAINED, rtol=0, atol=0)
-    assert "the best version (version 2, " in export("Tuned", "--version", "best", "-o", "best").output
-    torch.testing.assert_close(torch.load("best/model.pt"), best, rtol=0, atol=0)
-    assert "the best version (version 2, " in export("Tuned", "--version", "result", "-o", "result").output
-    torch.testing.assert_close(torch.load("result/model.pt"), best, rtol=0, atol=0)
+    assert "the best version (version 2, " in export().output
+    torch.testing.assert_close(torch.load("exported/model.pt"), best, rtol=0, atol=0)
+    assert (
+        f"{last}.safetensors, the last version (version 4)"
+        in export("Tuned", "--version", "final", "-o", "last").output
+    )
+    torch.testing.assert_close(torch.load("last/model.pt"), TRAINED, rtol=0, atol=0)
     assert "is not a folder" in export("Tuned", "--version", "best", "-o", "x", model="run/model.safetensors").output
 
 

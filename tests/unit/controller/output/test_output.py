@@ -55,7 +55,7 @@ class CommittedState:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.outcome: Outcome | None = None
-        self.best = self.result = None
+        self.best = self.published_version = None
         self.version_metrics: dict[int, Any] = {}
         self.store = self
         self.history = self
@@ -64,6 +64,11 @@ class CommittedState:
         self.code: list[Any] = []
         self.unknown_privacy = ""
         self._versions: list[StoredVersion] = []
+
+    @property
+    def result(self) -> StoredVersion | None:
+        last = self.outcome and self.outcome.published_version
+        return None if last is None else version(last)
 
     def models_of(self, stored: StoredVersion) -> dict[str, StoredVersion]:
         return {stored.name: stored}
@@ -395,12 +400,13 @@ async def test_closing_outlives_a_history_that_cannot_be_read(
     assert edited.told("s3://bucket/x") == set()
 
 
-def test_the_published_version_goes_first_and_alone_where_only_it_is_wanted() -> None:
-    versions = [version(1), version(2), version(3)]
-    assert wanted(versions, None, OutputVersions.FINAL) == []
-    assert wanted(versions, ENDED, OutputVersions.FINAL) == [version(2)]
-    assert wanted(versions, None, OutputVersions.ALL) == [version(1), version(2), version(3)]
-    assert wanted(versions, ENDED, OutputVersions.ALL) == [version(2), version(1), version(3)]
+def test_the_result_goes_first_and_alone_where_only_it_is_wanted() -> None:
+    first, second, third = versions = [version(1), version(2), version(3)]
+    assert wanted(versions, None, None, first) == []
+    assert wanted(versions, ENDED, None, first) == [first]
+    assert wanted(versions, ENDED, OutputVersions.FINAL, first) == [first, second]
+    assert wanted(versions, None, OutputVersions.ALL, third) == versions
+    assert wanted(versions, ENDED, OutputVersions.ALL, second) == [second, first, third]
 
 
 def test_lineage_names_spec_versions_and_end() -> None:

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from metisfl.faults import Fault
 from metisfl.spec import parse_federation
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.selector import History
@@ -173,8 +174,18 @@ def test_a_changed_policy_holds_from_the_next_round_on(script: Scripts) -> None:
     assert sum("trains" in line for line in f.committed(1)) == 3
 
 
-def test_a_policy_with_an_unreported_metric_causes_one_warning(script: Scripts) -> None:
-    f = script(learners=2, selection=PowerOfChoice(2, 1, "perplexity", 0), max_rounds=9)
+def test_a_policy_with_an_unreported_metric_stops_the_run(script: Scripts) -> None:
+    f = script(learners=1, selection=PowerOfChoice(1, 1, "perplexity", 0), max_rounds=9)
+    f.started("a-0")
+    f.evaluates(0, a_0=0.5)
+    f.uploads("a-0")
+    assert f.committed(1) == ["Failed: SelectionFailed at 1"]
+    assert f.end.message.startswith("SelectionMetricMissing: selection uses metric 'perplexity'")
+
+
+def test_an_accepted_unreported_metric_causes_one_warning(script: Scripts) -> None:
+    accept = frozenset([Fault.SELECTION_METRIC_MISSING])
+    f = script(learners=2, selection=PowerOfChoice(2, 1, "perplexity", 0), max_rounds=9, accept=accept)
     begun, remarks = f.started("a-0", "a-1"), []
     for version in range(3):
         (chosen,) = [line.split()[0] for line in begun if "trains" in line]
@@ -184,7 +195,7 @@ def test_a_policy_with_an_unreported_metric_causes_one_warning(script: Scripts) 
         remarks += [line for line in begun if line.startswith("remark")]
     assert remarks == [
         "remark: selection uses metric 'perplexity', which no learner has reported; reported metrics: accuracy. "
-        "Until one reports it, only the number of examples counts"
+        "Without it, only the number of examples counts"
     ]
 
 

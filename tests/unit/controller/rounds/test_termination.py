@@ -151,17 +151,25 @@ def course(f: Any, *accuracies: float, start: int = 0) -> list[str]:
     return lines
 
 
+@pytest.mark.parametrize(("undefined", "stops"), [((), True), (("f1",), False)])
+def test_a_required_metric_must_come_with_the_first_trained_version(script: Scripts, undefined, stops) -> None:
+    f = script(learners=1, required_metrics={MetricSource.EVALUATORS: {"evaluation.best": "f1"}})
+    conclusions = [
+        f.machine.termination.observe(Observed(MetricSource.EVALUATORS, version, {"loss": 1.0}, undefined=undefined))
+        for version in (0, 1)
+    ]
+    assert [bool(conclusion) for conclusion in conclusions] == [False, stops]
+
+
 def test_an_end_by_rounds_tells_of_a_metric_that_nobody_reported(script: Scripts) -> None:
     f = script(learners=1, max_rounds=2, target=Target("acuracy", at_least=0.9))
     f.started("a-0")
     remark = "termination depends on acuracy, which has not been reported; reported metrics: accuracy"
-    said = []
     for version, accuracy in enumerate((0.5, 0.6, 0.95)):
-        said += f.evaluates(version, a_0=accuracy)
+        f.evaluates(version, a_0=accuracy)
         if f.end is None:
             f.uploads("a-0")
             f.committed(version + 1)
-    assert said.count(f"remark: {remark}") == 1
     assert f.end.message == f"all 2 rounds are done; {remark}"
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from metisfl.logs import logger
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.sites.outcome import BEST_FILE, MODEL_FILE
+from metisfl.sites.outcome import BEST_FILE, FINAL_FILE, MODEL_FILE
 from metisfl.wire.frames import ChunkFrame, checksum
 from metisfl.wire.limits import CHUNK_BYTES
 from metisfl_learner.connection.client import StreamClosedError
@@ -60,7 +60,7 @@ async def test_an_interrupted_download_continues(tmp_path: Path) -> None:
     assert (tmp_path / MODEL_FILE).read_bytes() == CONTENT
 
 
-async def test_an_interrupted_download_of_the_best_version_does_not_repeat_the_final_model(tmp_path: Path) -> None:
+async def test_an_interrupted_download_of_the_final_version_does_not_repeat_the_result(tmp_path: Path) -> None:
     task = stop()
     task.best.CopyFrom(task.published)
     output, client = output_in(tmp_path), Client(2)
@@ -69,12 +69,13 @@ async def test_an_interrupted_download_of_the_best_version_does_not_repeat_the_f
             await output.receive(client, "lease", task)
     await output.receive(client, "lease", task)
     assert client.offsets == [0, 2 * CHUNK_BYTES] * 2
-    assert files_in(tmp_path) == [CONTENT] * 2
-    assert BEST_FILE in output.result
+    assert files_in(tmp_path) == [CONTENT] * 3
+    assert FINAL_FILE in output.result
 
 
 async def test_the_best_version_of_an_earlier_study_is_removed(tmp_path: Path) -> None:
-    (tmp_path / BEST_FILE).write_bytes(b"earlier")
+    for name in (BEST_FILE, FINAL_FILE):
+        (tmp_path / name).write_bytes(b"earlier")
     await output_in(tmp_path).receive(Client(3), "lease", stop())
     assert files_in(tmp_path) == [CONTENT]
 

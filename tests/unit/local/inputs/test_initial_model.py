@@ -77,11 +77,14 @@ def test_a_later_run_that_failed_does_not_replace_a_trained_model(tmp_path: Path
     assert located(tmp_path, **source) == str(complete)
 
 
-def test_the_result_of_an_earlier_run_is_taken_on_request_unless_it_is_untrained(tmp_path: Path) -> None:
+def test_the_result_of_an_earlier_run_is_taken_unless_it_is_untrained(tmp_path: Path) -> None:
     best = finished(tmp_path / "runs" / "digits-1", "digits", 100).with_name("best.safetensors")
-    source = {"from": "Federation", "federation": "digits", "version": "Result"}
+    source = {"from": "Federation", "federation": "digits"}
     save_file({"w": np.ones(1)}, best)
     assert located(tmp_path, **source) == str(best)
+    assert located(tmp_path, **source, version="Final") == str(best.with_name("model.safetensors"))
+    best.with_name("final.safetensors").touch()
+    assert located(tmp_path, **source, version="Final") == str(best.with_name("final.safetensors"))
     save_file({"w": np.ones(1)}, best, {"metisfl.origin": "untrained"})
     with pytest.raises(SpecError, match="digits-1 is untrained"):
         located(tmp_path, **source)

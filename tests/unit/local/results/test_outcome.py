@@ -115,9 +115,9 @@ def test_the_text_of_a_warning_is_printed_once(tmp_path: Path) -> None:
 
 
 def concluded(folder: RunFolder, run: RunRecord) -> Outcome:
-    for file in (folder.federation, folder.model, folder.best):
+    for file in (folder.federation, folder.model, folder.best, folder.final):
         file.write_text(run.federation_yaml)
-    return conclude(folder, upgraded(run), [folder.model, folder.best], None, {}, 1.0, lambda *_: None)
+    return conclude(folder, upgraded(run), [folder.model, folder.best, folder.final], None, {}, 1.0, lambda *_: None)
 
 
 @pytest.mark.parametrize(("absent", "remark"), [(0, ""), (34, ", on {0:,} of {1:,} held-out examples")])
@@ -133,7 +133,7 @@ def test_a_metric_says_if_a_site_has_not_evaluated_the_result(tmp_path: Path, ab
     lines = result_lines(concluded(folder, run), folder, "")
     remark = remark.format(evaluated, evaluated + absent)
     assert lines[1] == f"  accuracy 0.97 (version 2), mean over sites{remark}"
-    assert lines[3].endswith(f"best.safetensors (version 2, loss 0.25{remark})")
+    assert lines[3].endswith(f"model.safetensors (version 2, loss 0.25{remark})")
 
 
 def test_the_best_version_is_the_result(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -143,13 +143,17 @@ def test_the_best_version_is_the_result(tmp_path: Path, monkeypatch: pytest.Monk
     assert result_lines(outcome, folder, "")[1:5] == [
         "  accuracy 0.97 (version 2), mean over sites",
         "  loss     0.25 (version 2), mean over sites",
-        "  result   best.safetensors (version 2, loss 0.25)",
-        "  model    model.safetensors (version 4, the last one, loss 0.555)",
+        "  model    model.safetensors (version 2, loss 0.25)",
+        "  final    final.safetensors (version 4, loss 0.555)",
     ]
     document = json.loads(json.dumps(outcome.as_json()))
     assert document["best"]["metrics"] == {"accuracy": 0.97, "loss": 0.25}
-    assert document["result"] == {"version": 2, "model": str(folder.best), "metrics": document["best"]["metrics"]}
-    assert document["metrics"]["loss"] == pytest.approx(0.555)
+    assert document["result"] == {"version": 2, "model": str(folder.model), "metrics": document["best"]["metrics"]}
+    assert (document["model"], document["metrics"]) == (str(folder.model), document["best"]["metrics"])
+    assert (document["final"]["model"], document["final"]["metrics"]["loss"]) == (
+        str(folder.final),
+        pytest.approx(0.555),
+    )
     assert compare(["run"], [upgraded(overfitted())]).results["loss (mean over sites)"] == ["0.25 (version 2)"]
 
     assert find_model(tmp_path) == folder.best

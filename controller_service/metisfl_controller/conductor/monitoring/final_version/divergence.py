@@ -1,6 +1,6 @@
 """Decides from the reported loss whether a run has ruined its model. Pure.
 
-Only the final version is judged, because honest runs have spikes from which they recover. The limits are wide, because
+Only the result is judged, because honest runs have spikes from which they recover. The limits are wide, because
 noise and overfitting also raise the loss of a useful model. A ruined classifier often guesses, so that its held-out
 loss is no higher than at the start. The training loss distinguishes it from a model that has overfitted.
 """
@@ -54,6 +54,22 @@ class TrainingLoss:
         """Return whether the loss has grown far beyond its first value. The held-out loss also sets the scale, because
         a few batches can have a very low loss by chance."""
         return self.last > GROWTH_ON_OTHER_EXAMPLES * max(abs(self.first), abs(first_held_out))
+
+
+def has_doubled(metrics: Mapping[int, Mapping[str, Mean]], version: int, *, same_learners: bool) -> bool | None:
+    """Return whether the loss of a version is beyond its limit, or None if the version has no loss.
+
+    `same_learners` says whether all learners are asked for the metrics of every version.
+    """
+    name = loss_name(metrics)
+    if name is None or name not in metrics.get(version, {}):
+        return None
+    own = metrics[version][name]
+    first = metrics[min(each for each in metrics if name in metrics[each])][name]
+    is_comparable = same_learners and math.isclose(first.examples, own.examples, rel_tol=_EXAMPLES_TOLERANCE)
+    growth_factor = GROWTH if is_comparable else GROWTH_ON_OTHER_EXAMPLES
+    # The multiple of a loss that is not positive says nothing about the model.
+    return first.value > 0 and own.value > growth_factor * first.value
 
 
 def divergence(

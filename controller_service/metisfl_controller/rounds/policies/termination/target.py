@@ -20,6 +20,8 @@ class Target:
     at_most: float | None = None
     patience: int = 1
     source: MetricSource = MetricSource.LEARNERS
+    counts_version_0: bool = True
+    """False if version 0 has a learner's initial weights, which are no result."""
 
     def met_by(self, value: float) -> bool:
         if self.at_least is not None:
@@ -40,6 +42,7 @@ class TargetMetric:
         self._target = target
         self._work = work
         self._streak: list[int] = []
+        self._was_met_untrained = False
 
     def observe(self, version: int, value: float) -> Conclusion | None:
         """Record the metric of a version, and return a conclusion if enough versions in a row have met the target.
@@ -49,12 +52,15 @@ class TargetMetric:
         if not self._target.met_by(value):
             self._streak.clear()
             return None
+        if version == 0 and not self._target.counts_version_0:
+            self._was_met_untrained = True
+            return None
         self._streak.append(version)
         rounds = 1 + (self._work(version) - self._work(self._streak[0]))
         if min(len(self._streak), rounds) < self._target.patience:
             return None
         streak_in_words = f", in {len(self._streak)} evaluated versions in a row" if self._target.patience > 1 else ""
-        return Conclusion(
-            RunReason.TARGET_METRIC_REACHED,
-            f"version {version} reached {self._target}: {number(value, 6)}{streak_in_words}",
-        )
+        message = f"version {version} reached {self._target}: {number(value, 6)}{streak_in_words}"
+        if self._was_met_untrained:
+            message += "; so did the untrained version 0"
+        return Conclusion(RunReason.TARGET_METRIC_REACHED, message)
