@@ -16,7 +16,7 @@ from metisfl.user_code.entrypoints import KERAS_BACKEND
 from metisfl_cli.parameters import parameters_option
 from metisfl_cli.projects.names import plain_name
 from metisfl_cli.projects.pretrained import DEFAULT_NETWORK
-from metisfl_cli.projects.tables import category_option
+from metisfl_cli.projects.tables import Choices, category_option
 from metisfl_cli.projects.template import (
     DEFAULT_NAME,
     FRAMEWORKS,
@@ -54,6 +54,13 @@ from metisfl_cli.projects.texts import DEFAULT_ENCODER
 )
 @category_option
 @click.option(
+    "--exclude",
+    "excluded",
+    metavar="COLUMN",
+    multiple=True,
+    help="A column that is no input, such as one that is not known when you predict. Can be repeated.",
+)
+@click.option(
     "--text",
     "texts",
     metavar="COLUMN",
@@ -72,12 +79,19 @@ from metisfl_cli.projects.texts import DEFAULT_ENCODER
     "--person",
     metavar="COLUMN|PATTERN",
     help="The column that identifies the person of a row, or a regular expression that finds the person in an image's "
-    "path, such as ill/patient17_2.png. No person is then both trained on and held out.",
+    "path, such as ill/patient17_2.png. No person is then both trained on and held out.  [default: the persons "
+    "that the command finds]",
 )
+@click.option("--no-person", is_flag=True, help="Look for no persons, and hold out single rows or images.")
 @click.option(
     "--time",
     metavar="COLUMN",
     help="A column of dates. The latest fifth of the rows is held out, so that the metrics describe a forecast.",
+)
+@click.option(
+    "--no-time",
+    is_flag=True,
+    help="Hold out rows of the whole period. If the target follows a date, you must choose this or --time.",
 )
 @click.option(
     "--from",
@@ -113,10 +127,13 @@ def new(
     target: str | None,
     task: str | None,
     categories: Sequence[str],
+    excluded: Sequence[str],
     texts: Sequence[str],
     pretrained: str | None,
     person: str | None,
+    no_person: bool,
     time: str | None,
+    no_time: bool,
     app_folder: Path | None,
     sites: int | None,
     own_aggregation: bool | None,
@@ -147,7 +164,10 @@ def new(
     if app_folder or sites or own_aggregation is not None:
         _move_app(folder, app_folder, sites, own_aggregation, accept)
         return
-    template = _chosen_template(framework, data, target, task, parameters, person, pretrained, categories, time, texts)
+    choices = Choices(
+        categories, excluded, texts, person=person, no_person=no_person, time=time, no_time=no_time, accept=accept
+    )
+    template = _chosen_template(framework, data, target, task, parameters, pretrained, choices)
     contents = {file: text.encode() for file, text in template.files(federation_name(folder), accept).items()}
     contents |= template.binary_files
     for file in contents:
@@ -197,11 +217,8 @@ def _chosen_template(
     target: str | None,
     task: str | None,
     parameters: dict[str, str],
-    person: str | None,
     pretrained: str | None,
-    categories: Sequence[str],
-    time: str | None,
-    texts: Sequence[str],
+    choices: Choices,
 ) -> Template:
     """Return the template for the kind of `data`: tables, folders of images, or none.
 
@@ -218,19 +235,28 @@ def _chosen_template(
         raise click.UsageError("--data must name only tables, or only folders of images")
     if pretrained and not data:
         raise click.UsageError("--pretrained needs a folder of images in --data, or a table with texts")
-    if person and not data:
-        raise click.UsageError("--person needs a table or a folder of images in --data")
+    if (choices.person or choices.no_person) and not data:
+        raise click.UsageError("--person needs a table or a folder of images in --data, and so does --no-person")
+    if (choices.person and choices.no_person) or (choices.time and choices.no_time):
+        raise click.UsageError("--no-person excludes --person, and --no-time excludes --time")
     if tables:
         encoder = DEFAULT_ENCODER if pretrained == DEFAULT_NETWORK else pretrained
-        return for_table(
-            tables, target, task, parameters, categories, person=person, time=time, texts=texts, encoder=encoder
-        )
-    for option, value in (("--category", categories), ("--time", time), ("--text", texts)):
+        return for_table(tables, target, task, parameters, choices, encoder)
+    of_tables = {
+        "--category": choices.categories,
+        "--exclude": choices.excluded,
+        "--text": choices.texts,
+        "--time": choices.time,
+        "--no-time": choices.no_time,
+    }
+    for option, value in of_tables.items():
         if value:
             raise click.UsageError(f"{option} describes a table; name its file with --data")
     if target or task or parameters:
         raise click.UsageError("--target, --task and -p describe a table; name its file with --data")
-    return for_images(data, person, pretrained) if data else for_framework(framework)
+    return (
+        for_images(data, choices.person, pretrained, no_person=choices.no_person) if data else for_framework(framework)
+    )
 
 
 def federation_name(folder: Path) -> str:

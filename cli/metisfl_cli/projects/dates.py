@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeAlias
 
 import click
 import numpy as np
+from numpy.typing import NDArray
 
-from metisfl.spec.table import TimeSpec, comparable
+from metisfl.spec.table import DatePart, TimeSpec, comparable
 from metisfl.tables.date_parts import sides_of
 from metisfl_learner.tables.date_drafts import DateColumn, ReadDates, first_held_out_day, has_times, useful_parts
+from metisfl_learner.tables.dates import to_days
 from metisfl_learner.tables.draft import Draft, Note
 from metisfl_learner.tables.errors import TableError
 from metisfl_learner.tables.options import PREFIX, column_key
@@ -60,13 +64,30 @@ def with_date_parts(
         completed["columns"].append({**column, "parts": parts} if parts else column)
         _note_files_without_times(name, read, note)
         if not is_time:
-            note(Note("is a date whose parts are inputs: remove it if it is not known when you predict", name), None)
+            note(
+                Note("is a date whose parts are inputs: use --exclude if it is not known when you predict", name), None
+            )
         for file, (_, form) in read.items():
             if form:
                 parameter = f"{PREFIX}dates.{column_key(name)}"
                 parameters[file][parameter] = form
                 note(Note(f"has dates in the format {form}", name, f"learners read them with {parameter}={form}"), file)
     return completed, parameters
+
+
+def days_of_rows(column: DateColumn | None, numbers: NDArray[np.intp]) -> NDArray[np.float64]:
+    """Return the dates of the rows with these numbers. All are missing if a file has no clear dates in the column."""
+    days = np.full(len(numbers), np.nan)
+    if column is None:
+        return days
+    # The order of the rows does not depend on the site's time zone, which the user may not have named.
+    notation = replace(column.notation, timezone=column.notation.timezone or "UTC")
+    with suppress(TableError):  # A note has said why the column is left out.
+        found_format = replace(column, notation=notation).read().format
+        notation = replace(notation, dates=notation.dates or found_format)
+        _, wanted, found = np.intersect1d(numbers, column.rows, return_indices=True)
+        days[wanted] = to_days(column.cells, notation, [DatePart.YEAR])[found]
+    return days
 
 
 def _read_all(name: str, dates: Mapping[Path, DateColumn], note: _AddNote, *, is_time: bool) -> dict[Path, ReadDates]:

@@ -1,8 +1,7 @@
-"""Tells the author of a new project which rows it holds out, and what its metrics therefore do not describe."""
+"""Finds the persons whom a new project holds out, and describes its split by time."""
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeAlias
@@ -10,9 +9,10 @@ from typing import Any, TypeAlias
 import numpy as np
 
 from metisfl.spec.table import DatePart, TableSpec, comparable
-from metisfl.text import listed, plural
+from metisfl.text import plural
 from metisfl_cli.projects.notes import Notes
-from metisfl_cli.projects.persons import find_person
+from metisfl_cli.projects.persons import PersonColumn, find_person
+from metisfl_learner.tables.codes import names_codes
 from metisfl_learner.tables.date_drafts import LEAST_DAYS
 from metisfl_learner.tables.digests import cell_digests
 from metisfl_learner.tables.draft import Draft, Note, names_identifier
@@ -23,36 +23,18 @@ from metisfl_learner.tables.splitting import Share
 Json: TypeAlias = dict[str, Any]
 
 
-def without_unnamed_person(table: Json, drafts: Sequence[Draft], files: Sequence[TableRows], notes: Notes) -> Json:
-    """Name a column whose values suggest persons, and leave it out if it would be read as an amount.
-
-    The column does not become `table.person`. Only the user's `--person` changes which rows are held out.
-    """
-    if any(drafted.has_repeated_identifier for drafted in drafts):
-        return table
-    dates = {name for drafted in drafts for name in drafted.dates}
+def unnamed_person(
+    table: Json, drafts: Sequence[Draft], files: Sequence[TableRows], ruled_out: Sequence[str]
+) -> PersonColumn | None:
+    """Return a column whose values show that it identifies persons. It is none of those in `ruled_out`."""
+    taken = {*map(comparable, [table["target"], *ruled_out]), *(name for drafted in drafts for name in drafted.dates)}
     columns = [_with_unused(rows) for rows in files]
     declared = [column["name"] for column in table["columns"] if column["type"] not in ("Date", "Text")]
-    candidates = [
-        name
-        for name in columns[0]
-        if name != table["target"] and comparable(name) not in dates and not names_identifier(name)
-        if all(name in each for each in columns)
-    ]
-    if (found := find_person(columns, candidates, declared)) is None:
-        return table
-
-    kept = [column for column in table["columns"] if column["name"] != found.name or column["type"] != "Number"]
-    is_amount = len(kept) < len(table["columns"])
-    if is_amount or found.name not in declared:
-        notes.discard([found.name])
-    text = (
-        f"{'is left out, because it ' if is_amount or found.name not in declared else ''}seems to identify persons: "
-        f"'{found.constant}' hardly changes among the few rows with each of its values. If so, the metrics will be too "
-        f"good for new persons, unless you run the command again with --person {shlex.quote(found.name)}"
-    )
-    notes.add(Note(f"{text}. If it has amounts, declare it in federation.yaml" if is_amount else text, found.name))
-    return {**table, "columns": kept}
+    candidates = [name for name in columns[0] if comparable(name) not in taken if all(name in each for each in columns)]
+    # The draft has passed over the identifiers of wards and the like, so these count only if they decide the target.
+    identifiers = [name for name in candidates if names_identifier(name)]
+    others = [name for name in candidates if name not in identifiers and not names_codes(name)]
+    return find_person(columns, identifiers, [table["target"]]) or find_person(columns, others, declared)
 
 
 def _with_unused(rows: TableRows) -> dict[str, Any]:
@@ -60,20 +42,10 @@ def _with_unused(rows: TableRows) -> dict[str, Any]:
     columns = {name: values for name, values in rows.columns.items() if not values.dtype.hasobject}
     for heading, cells in rows.unused:
         digests = cell_digests(cells)
-        columns.setdefault(heading, np.where(digests == 0, -1, np.unique(digests, return_inverse=True)[1]))
+        # Gaps rule a column out, unless its heading names an identifier. Each of them is then a group of its own.
+        gaps = len(digests) + np.arange(len(digests)) if names_identifier(heading) else -1
+        columns.setdefault(heading, np.where(digests == 0, gaps, np.unique(digests, return_inverse=True)[1]))
     return columns
-
-
-def note_random_split(table: Json, drafts: Sequence[Draft], notes: Notes) -> None:
-    """Add a note if the files have dates, and the table holds out rows of the same period."""
-    dates = {name: repr(column.notation.own.name) for drafted in drafts for name, column in drafted.dates.items()}
-    if dates and "time" not in table:
-        how = "by person" if "person" in table else "at random"
-        text = (
-            f"rows are held out {how}, so the metrics do not describe a later period. To hold out the latest rows by "
-            f"{listed(dates.values())}, run the command again with --time COLUMN"
-        )
-        notes.add(Note(text))
 
 
 def describe_time_split(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import re
+import shlex
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
@@ -13,6 +14,7 @@ import click
 
 from metisfl.host.extras import lacking
 from metisfl.text import listed, plural
+from metisfl_cli.projects.image_persons import find_persons
 
 _TRAINING_PART = re.compile(r"(?<![a-z])train", re.IGNORECASE)
 _OTHER_PART = re.compile(r"(?<![a-z])(test(ing)?|val(id|idation)?)(set|data)?(?![a-z])", re.IGNORECASE)
@@ -39,6 +41,38 @@ def folder_of_classes(folder: Path) -> Path:
     return folder
 
 
+def pattern_of_persons(folders: Sequence[Path]) -> str | None:
+    """Return and print the pattern that finds the persons, if the names of the images show that some have several."""
+    if lacking("images", "PIL"):
+        return None
+    sites = [
+        [file.relative_to(folder) for files in _images_in(folder, nested=True)[0].values() for file in files]
+        for folder in folders
+    ]
+    if (found := find_persons(sites)) is None:
+        return None
+    option = f"--person {shlex.quote(found.pattern)}"
+    if found.obstacle:
+        raise click.ClickException(
+            f"the names of the images show persons with several images, but {found.obstacle}. Use --person with a "
+            f"pattern that finds the person of each image, as in {option}. To hold out single images instead, whose "
+            "metrics are too good for new persons, use --no-person"
+        )
+    click.echo(f"persons: held out whole, as with {option}; if the names do not identify persons, use --no-person")
+    return found.pattern
+
+
+def _images_in(folder: Path, *, nested: bool) -> tuple[dict[str, list[Path]], list[Path]]:
+    from metisfl_learner.images import images_by_class
+
+    try:
+        return images_by_class(folder, nested=nested)
+    except ValueError as error:
+        raise click.UsageError(f"{error}. You can repeat --data for each site") from error
+    except OSError as error:
+        raise click.UsageError(f"{error.filename} cannot be read: {error.strerror}") from error
+
+
 def classes_in(folders: Sequence[Path], person: str | None) -> list[str]:
     """Return the sorted classes of all sites together, and print what each folder has and what is skipped."""
     classes: set[str] = set()
@@ -55,14 +89,9 @@ def _classes_of_site(folder: Path, person: str | None) -> list[str]:
     """Return the classes in one site's folder, and print how many images it has and what is skipped."""
     if lacking("images", "PIL"):  # The command says how to install it, and the learner checks the folder.
         return [child.name for child in _subfolders(folder)]
-    from metisfl_learner.images import describe_files, images_by_class
+    from metisfl_learner.images import describe_files
 
-    try:
-        images_of_class, skipped = images_by_class(folder, nested=bool(person))
-    except ValueError as error:
-        raise click.UsageError(f"{error}. You can repeat --data for each site") from error
-    except OSError as error:
-        raise click.UsageError(f"{error.filename} cannot be read: {error.strerror}") from error
+    images_of_class, skipped = _images_in(folder, nested=bool(person))
     click.echo(f"{folder}: {plural(sum(map(len, images_of_class.values())), 'image')}")
     files = [file for images in images_of_class.values() for file in images]
     if person and files:
@@ -120,7 +149,6 @@ def split_parameters(folders: Sequence[Path], person: str | None) -> dict[str, s
     """
     if person:
         return {"person": person}
-    click.echo("split: by image; if a person has several images, use --person, or the metrics will be too good")
     if lacking("images", "PIL"):
         return {}
     from metisfl_learner.image_sets.near_duplicates import PARAMETER

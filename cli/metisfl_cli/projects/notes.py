@@ -34,6 +34,14 @@ class Notes:
             )
         ]
 
+    def discard_unless_of_all_files(self, text: str) -> None:
+        """Forget the notes that begin with `text`, except on the columns for which every file has one."""
+        files_of: dict[str, set[Path]] = {}
+        for note, file in self._noted:
+            if note.text.startswith(text):
+                files_of.setdefault(comparable(note.column), set()).add(file)
+        self.discard([column for column, files in files_of.items() if len(files) < len(self._files)], text)
+
     def summary(self) -> Iterator[str]:
         """Yield one text for each kind of note. It names all columns, and has the details of the first."""
         files_of: dict[tuple[str, str], set[Path]] = {}

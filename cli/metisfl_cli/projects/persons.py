@@ -16,10 +16,14 @@ from numpy.typing import NDArray
 
 from metisfl.spec.table import comparable
 from metisfl.tables.preparation import Columns, is_missing
+from metisfl_cli.projects.pooled_rows import ranks_of
 
 _LEAST_GROUPS = 20
 _LARGEST_GROUP = 50
 """The most rows of a typical person. Larger groups are rather places or products."""
+
+_LARGEST_SHARE = 0.2
+"""A value that more than this share of the rows have is no person's."""
 
 _REPEATED_SHARE = 0.6
 """At least this share of the rows must be in groups of two or more."""
@@ -64,7 +68,7 @@ def find_person(files: Sequence[Columns], candidates: Sequence[str], others: Seq
     if not grouped:
         return None
 
-    ranks = {name: _ranks(np.concatenate(columns[name])) for name in others[:_MOST_COLUMNS]}
+    ranks = {name: ranks_of(np.concatenate(columns[name])) for name in others[:_MOST_COLUMNS]}
     for name in sorted(grouped, key=lambda name: -len(grouped[name].starts)):
         changes = {other: grouped[name].change_within(ranks[other]) for other in ranks if other != name}
         constant = [other for other, change in changes.items() if change <= _CONSTANT]
@@ -100,7 +104,7 @@ class _Groups(NamedTuple):
 def _small_groups(files: Sequence[NDArray[Any]]) -> _Groups | None:
     """Return the groups of rows with the same value in one file; None unless there are many small ones."""
     values = np.concatenate(files)
-    if is_missing(values).any() or (values % 1).any():
+    if is_missing(values).any() or (values % 1).any() or len(np.unique(values)) < _LEAST_GROUPS:
         return None
     file_numbers = np.repeat(np.arange(len(files)), [len(each) for each in files])
     order = np.lexsort((values, file_numbers))
@@ -111,19 +115,16 @@ def _small_groups(files: Sequence[NDArray[Any]]) -> _Groups | None:
     if len(sizes) < _LEAST_GROUPS or len(rows) < _REPEATED_SHARE * len(values):
         return None
     group = np.repeat(np.arange(len(sizes)), sizes)
-    if np.median(sizes[group]) > _LARGEST_GROUP:
+    if np.median(sizes[group]) > _LARGEST_GROUP or sizes.max() > _LARGEST_SHARE * len(values):
         return None
 
     starts = np.cumsum(sizes) - sizes
     # Half a group further on, a column that drifts over a person's rows has had time to change.
     further = np.arange(len(rows)) - starts[group] + sizes[group] // 2
-    next_group = (group + 1) % len(sizes)
+    # A column that only differs between the files shows nothing, so a file's last group is followed by its first.
+    files_of_groups = file_numbers[rows[starts]]
+    first, end = (np.searchsorted(files_of_groups, files_of_groups[group], side) for side in ("left", "right"))
+    next_group = np.where(group + 1 < end, group + 1, first)
     in_same_group = rows[starts[group] + further % sizes[group]]
     in_next_group = rows[starts[next_group] + further % sizes[next_group]]
     return _Groups(rows, in_same_group, in_next_group, starts)
-
-
-def _ranks(values: NDArray[Any]) -> NDArray[np.float64]:
-    """Return the rank of each value, or NaN where it is missing. Ranks keep outliers from deciding a variance."""
-    _, positions, counts = np.unique(values, return_inverse=True, return_counts=True)
-    return np.where(is_missing(values), np.nan, (np.cumsum(counts) - counts / 2)[positions])

@@ -6,7 +6,7 @@ This module needs the extra `tables`.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple, TypeAlias
@@ -14,30 +14,37 @@ from typing import Any, NamedTuple, TypeAlias
 import click
 import numpy as np
 
+from metisfl.faults import Fault
 from metisfl.spec.table import ColumnType, TableSpec, comparable
 from metisfl.tables.preparation import is_missing
 from metisfl.text import listed
 from metisfl_cli.projects.dates import with_date_parts
 from metisfl_cli.projects.division import Division, choose_division
-from metisfl_cli.projects.held_out import describe_time_split, note_random_split, without_unnamed_person
+from metisfl_cli.projects.held_out import describe_time_split, unnamed_person
 from metisfl_cli.projects.large_tables import with_common_values, with_listed_numbers
 from metisfl_cli.projects.notes import Notes
-from metisfl_cli.projects.tables import check_draft, check_named, show_note, unchecked_draft
+from metisfl_cli.projects.pooled_rows import PooledRows
+from metisfl_cli.projects.spellings import describe_spellings, separate_spellings, with_one_pair
+from metisfl_cli.projects.tables import Choices, check_draft, check_named, show_note, unchecked_draft
+from metisfl_cli.projects.target_checks import refuse_other_spellings, refuse_repeated_target, require_choice_of_split
 from metisfl_cli.projects.units import note_other_units
 from metisfl_learner.tables.categories import finder
 from metisfl_learner.tables.digests import row_digests
 from metisfl_learner.tables.draft import OTHER, RARE, RARE_VALUES, Draft, Note
 from metisfl_learner.tables.errors import TableError
-from metisfl_learner.tables.options import FileOptions
+from metisfl_learner.tables.options import PREFIX, FileOptions, column_key
 from metisfl_learner.tables.reading import TableRows, read_rows
 from metisfl_learner.tables.texts import joined_texts
 
 Json: TypeAlias = dict[str, Any]
-_WithoutPerson: TypeAlias = Callable[[Json, str], Json]
 
 _WHOLE_NUMBER = re.compile(r"-?[0-9]+")
-_DIGITS = re.compile(r"[0-9]+")
 _LEADING_ZERO = re.compile(r"0[0-9]")
+_ONE_VALUE = "has only one value"
+_FEW_VALUES = 8
+_MOST_MAPPINGS = 48
+"""A learner group can have 64 parameters."""
+
 _RARE_SHARE = 0.25
 _NEGATIVE = ("0", "no", "n", "false", "negative")
 """Values that nobody would expect to be the positive class, however rare they are."""
@@ -68,94 +75,75 @@ class SiteTables(NamedTuple):
     """The text of each row, if the table has columns of type Text."""
 
 
-class Roles(NamedTuple):
-    """What the user has said about columns besides the target."""
-
-    categories: Sequence[str] = ()
-    """The columns whose numbers are codes."""
-
-    person: str | None = None
-    time: str | None = None
-    texts: Sequence[str] = ()
-    needs_texts: bool = False
-    """Whether the free texts are used if `texts` names none, even though other columns could be inputs."""
-
-
 def draft_for_sites(
     files: Sequence[Path],
     target: str | None,
     target_type: ColumnType | None,
     parameters: Mapping[str, str],
     learners: int,
-    roles: Roles,
+    choices: Choices,
 ) -> SiteTables:
     """Declare the usable columns of the files, with the categories that any file has.
 
     This prints notes on what the user should check. `target_type` is None if the target's values decide it.
     `learners` is the preferred number of learners for each file.
     """
-    named = [comparable(name) for name in (target, roles.person, roles.time) if name]
-    if len(set(named)) < len(named):
-        raise click.UsageError("--target, --person and --time must name different columns")
-    if not {*named, *map(comparable, roles.categories)}.isdisjoint(map(comparable, roles.texts)):
-        raise click.UsageError("--text must name other columns than --target, --person, --time and --category")
-    types = dict.fromkeys(map(comparable, roles.categories), ColumnType.CATEGORY)
-    types |= dict.fromkeys(map(comparable, roles.texts), ColumnType.TEXT)
-    if roles.time:
-        types[comparable(roles.time)] = ColumnType.DATE
-    if target and target_type:
-        types[comparable(target)] = target_type
-    drafts, notes = _draft_each_file(files, target, types, parameters, roles.person)
-    check_named("--category", roles.categories, drafts.values())
-    check_named("--text", roles.texts, drafts.values())
+    types = _chosen_types(target, target_type, choices)
+    drafts, notes = _draft_each_file(files, target, types, parameters, choices)
     for file, drafted in drafts.items():
-        if roles.time and comparable(roles.time) not in drafted.dates:
-            raise click.UsageError(f"--time: {file} has no column '{roles.time}' with dates")
+        if choices.time and comparable(choices.time) not in drafted.dates:
+            raise click.UsageError(f"--time: {file} has no column '{choices.time}' with dates")
     if disputed := _disputed_types([drafted.table for drafted in drafts.values()]):
-        drafts, notes = _draft_each_file(files, target, types | disputed, parameters, roles.person)
+        drafts, notes = _draft_each_file(files, target, types | disputed, parameters, choices)
 
-    free_texts = [] if roles.texts else [name for drafted in drafts.values() for name in drafted.free_texts]
-    with_free_texts = partial(
-        draft_for_sites, files, target, target_type, parameters, learners, roles._replace(texts=free_texts)
-    )
+    draft_again = partial(draft_for_sites, files, target, target_type, parameters, learners)
+    free_texts = [] if choices.texts else [name for drafted in drafts.values() for name in drafted.free_texts]
     # This comes before the files are read, because a text such as 'Average' can label a summary unless it is declared.
     has_only_target = all(len(drafted.table["columns"]) == 1 for drafted in drafts.values())
-    if target and free_texts and (roles.needs_texts or has_only_target):
-        return with_free_texts()
+    if target and free_texts and (choices.needs_texts or has_only_target):
+        return draft_again(choices._replace(texts=free_texts))
 
     try:
-        table = _merge_drafts(drafts, notes)
+        drafts, mappings = _with_one_spelling(drafts, parameters)
+        table = _merge_drafts(drafts, notes, choices.accept)
         if target is None:
             names = listed((column["name"] for column in table["columns"]), 30)
             raise click.UsageError(f"name the column to predict with --target; {files[0].name} has {names}")
-        table, found_parameters = with_date_parts(table, drafts, notes.add, roles.time)
+        table, formats = with_date_parts(table, drafts, notes.add, choices.time)
+        found_parameters = {file: formats[file] | mappings[file] for file in files}
         table = with_common_values(table, list(drafts.values()), notes.add)
         check_draft(with_listed_numbers(table), listed(map(str, files)))
-        without_person = partial(_without_person, notes=notes, is_chosen=roles.person is not None)
-        all_parameters = {file: {**parameters, **found_parameters[file]} for file in files}
-        table, rows = _read_files(table, all_parameters, without_person)
-        for of_file in rows:
-            if is_missing(of_file.columns[table["target"]]).all():
-                raise click.ClickException(f"{of_file.name}: the target '{table['target']}' has no values")
-        notes.discard(
-            [column["name"] for column in table["columns"] if not _reveals_rare_value(column, rows)], RARE_VALUES
-        )
-        if roles.person is None:
-            table = without_unnamed_person(table, list(drafts.values()), rows, notes)
-        table, division = _with_division(table, rows, learners, notes, without_person)
+        rows = _read_files(table, {file: {**parameters, **found_parameters[file]} for file in files})
+        _discard_refuted_notes(table, dict(zip(files, rows, strict=True)), notes)
         table = _with_rare_class_last(_without_constant_inputs(table, rows, notes), rows)
+
+        described = [*choices.categories, *choices.excluded]
+        if "person" in table:
+            notes.discard([table["person"]])
+            if choices.person is None:
+                _show_person(table["person"], "its values repeat")
+        elif not choices.no_person and (found := unnamed_person(table, list(drafts.values()), rows, described)):
+            _show_person(found.name, f"'{found.constant}' hardly changes among the few rows with each of its values")
+            notes = Notes(files)  # The second draft has its own.
+            return draft_again(choices._replace(person=found.name))
         has_inputs = sum(column["type"] != "Date" or "parts" in column for column in table["columns"]) > 1
         if free_texts and not has_inputs:
-            notes = Notes(files)  # The second draft has its own.
-            return with_free_texts()
+            notes = Notes(files)
+            return draft_again(choices._replace(texts=free_texts, person=table.get("person")))
+
+        table, division = _with_division(table, rows, learners, notes)
+        pooled = PooledRows(rows, table["target"], has_persons="person" in table)
+        if Fault.TARGET_REPEATED not in choices.accept:
+            refuse_repeated_target(table, pooled, notes)
         note_other_units(table, dict(zip(files, rows, strict=True)), notes)
-        note_random_split(table, list(drafts.values()), notes)
         time_split, evaluators = "", list[Path]()
-        if roles.time:
+        if choices.time:
             spec = TableSpec.model_validate(with_listed_numbers(table))
             time_split, evaluators = describe_time_split(
                 spec, dict(zip(files, rows, strict=True)), division.held_out, notes
             )
+        elif not choices.no_time:
+            require_choice_of_split(table, list(drafts.values()), rows, pooled)
     finally:
         for text in notes.summary():
             show_note(text)
@@ -175,15 +163,38 @@ def draft_for_sites(
     )
 
 
-def _with_division(
-    table: Json, files: Sequence[TableRows], learners: int, notes: Notes, without_person: _WithoutPerson
-) -> tuple[Json, Division]:
-    """Return the table and the division of its rows. The table loses `person` if whole persons cannot be held out."""
+def _chosen_types(target: str | None, target_type: ColumnType | None, choices: Choices) -> dict[str, ColumnType]:
+    """Return the types that the options decide. Raises click.UsageError if these give a column two roles."""
+    named = [comparable(name) for name in (target, choices.person, choices.time) if name]
+    if len(set(named)) < len(named):
+        raise click.UsageError("--target, --person and --time must name different columns")
+    if not {*named, *map(comparable, choices.categories)}.isdisjoint(map(comparable, choices.texts)):
+        raise click.UsageError("--text must name other columns than --target, --person, --time and --category")
+    needed = {comparable(name) for name in (target, choices.time, *choices.texts) if name}
+    if not needed.isdisjoint(map(comparable, choices.excluded)):
+        raise click.UsageError("--exclude must name other columns than --target, --time and --text")
+    types = dict.fromkeys(map(comparable, choices.categories), ColumnType.CATEGORY)
+    types |= dict.fromkeys(map(comparable, choices.texts), ColumnType.TEXT)
+    if choices.time:
+        types[comparable(choices.time)] = ColumnType.DATE
+    if target and target_type:
+        types[comparable(target)] = target_type
+    return types
+
+
+def _show_person(name: str, evidence: str) -> None:
+    click.echo(
+        f"persons: rows with the same '{name}' are held out together, because {evidence}; if it does not identify "
+        "persons, use --no-person"
+    )
+
+
+def _with_division(table: Json, files: Sequence[TableRows], learners: int, notes: Notes) -> tuple[Json, Division]:
+    """Return the table and the division of its rows."""
     spec = TableSpec.model_validate(with_listed_numbers(table))
     division = choose_division(spec, files, learners)
     if division is None:
-        table = without_person(table, "there are too few to hold any out")
-        return _with_division(table, files, learners, notes, without_person)
+        raise _persons_error(table["person"], "there are too few to hold any out")
     if division.min_count < spec.min_count:
         text = (
             f"table.minCount is {division.min_count} instead of {spec.min_count}, because a learner trains on no more "
@@ -194,13 +205,23 @@ def _with_division(
     return table, division
 
 
-def _without_person(table: Json, reason: str, *, notes: Notes, is_chosen: bool) -> Json:
-    """Return the table without a column of persons that cannot be used, unless the user has chosen it."""
-    if is_chosen:
-        raise click.ClickException(f"--person cannot hold out the persons of column '{table['person']}': {reason}")
-    notes.discard([table["person"]])
-    notes.add(Note("cannot be table.person, so the metrics may be too good for new persons", table["person"], reason))
-    return {key: value for key, value in table.items() if key != "person"}
+def _persons_error(name: str, reason: str) -> click.ClickException:
+    return click.ClickException(
+        f"the persons of column '{name}' cannot be held out: {reason}. To hold out single rows instead, whose metrics "
+        "are too good for new persons, use --no-person"
+    )
+
+
+def _discard_refuted_notes(table: Json, files: Mapping[Path, TableRows], notes: Notes) -> None:
+    """Forget what seemed odd in a single file, but is not beside the others."""
+    columns, rows = table["columns"], list(files.values())
+    notes.discard([column["name"] for column in columns if not _reveals_rare_value(column, rows)], RARE_VALUES)
+    notes.discard_unless_of_all_files("has another whole number in each row")
+    # A few rows can have one value by chance, and so can an indicator.
+    small_files = [file for file, of_file in files.items() if len(of_file.numbers) < RARE]
+    inputs = [column for column in columns if column["name"] != table["target"]]
+    notes.discard([column["name"] for column in columns], _ONE_VALUE, small_files)
+    notes.discard([column["name"] for column in inputs if "values" in column], _ONE_VALUE)
 
 
 def _reveals_rare_value(column: Json, files: Sequence[TableRows]) -> bool:
@@ -226,18 +247,12 @@ def _with_rare_class_last(table: Json, files: Sequence[TableRows]) -> Json:
     return {**table, "columns": columns}
 
 
-def _read_files(
-    drafted: Json, parameters: Mapping[Path, Mapping[str, str]], without_person: _WithoutPerson
-) -> tuple[Json, list[TableRows]]:
-    """Read each file with its parameters as the learners will. Returns the declaration that they accept, and the rows.
-
-    This keeps `metisfl new` from writing a project whose table the learners refuse. If a file cannot provide the column
-    `person`, the declaration is returned without that field.
-    """
+def _read_files(drafted: Json, parameters: Mapping[Path, Mapping[str, str]]) -> list[TableRows]:
+    """Read each file with its parameters as the learners will, so that no project has a table that they refuse."""
     table = TableSpec.model_validate(with_listed_numbers(drafted))
     identify = partial(row_digests, person=table.person) if table.person or table.time else None
     try:
-        return drafted, [
+        files = [
             read_rows(
                 file,
                 table.columns,
@@ -250,9 +265,13 @@ def _read_files(
             for file, own in parameters.items()
         ]
     except TableError as error:
-        if table.person is None or error.column != table.person:
-            raise click.ClickException(str(error)) from error
-        return _read_files(without_person(drafted, str(error)), parameters, without_person)
+        if table.person is not None and error.column == table.person:
+            raise _persons_error(table.person, str(error)) from error
+        raise click.ClickException(str(error)) from error
+    for rows in files:
+        if is_missing(rows.columns[drafted["target"]]).all():
+            raise click.ClickException(f"{rows.name}: the target '{table.target}' has no values")
+    return files
 
 
 def _without_constant_inputs(table: Json, files: Sequence[TableRows], notes: Notes) -> Json:
@@ -286,16 +305,65 @@ def _draft_each_file(
     target: str | None,
     types: Mapping[str, ColumnType],
     parameters: Mapping[str, str],
-    person: str | None,
+    choices: Choices,
 ) -> tuple[dict[Path, Draft], Notes]:
     notes = Notes(files)
     drafts = {
         file: unchecked_draft(
-            file, target, parameters, partial(notes.add, file=file), with_person=True, person=person, types=types
+            file,
+            target,
+            parameters,
+            partial(notes.add, file=file),
+            with_person=not choices.no_person,
+            person=choices.person,
+            types=types,
         )
         for file in files
     }
-    return drafts, notes
+    check_named("--category", choices.categories, drafts.values())
+    check_named("--text", choices.texts, drafts.values())
+    check_named("--exclude", choices.excluded, drafts.values())
+    notes.discard(choices.excluded)
+    excluded = set(map(comparable, choices.excluded))
+    return {file: _without_columns(drafted, excluded) for file, drafted in drafts.items()}, notes
+
+
+def _without_columns(drafted: Draft, keys: Collection[str]) -> Draft:
+    columns = [column for column in drafted.table["columns"] if comparable(column["name"]) not in keys]
+    return drafted._replace(
+        table={**drafted.table, "columns": columns},
+        dates={key: column for key, column in drafted.dates.items() if key not in keys},
+        free_texts=[name for name in drafted.free_texts if comparable(name) not in keys],
+    )
+
+
+def _with_one_spelling(
+    drafts: Mapping[Path, Draft], parameters: Mapping[str, str]
+) -> tuple[dict[Path, Draft], dict[Path, dict[str, str]]]:
+    """Return the drafts with one spelling of yes and no in each column, and the parameters that map the others."""
+    columns = {
+        file: {comparable(column["name"]): column for column in drafted.table["columns"]}
+        for file, drafted in drafts.items()
+    }
+    target = next(iter(drafts.values())).table.get("target", "")
+    own_options = FileOptions().overridden_by(parameters)
+    found: dict[Path, dict[str, str]] = {file: {} for file in drafts}
+    mapped: list[str] = []
+    for key in dict.fromkeys([comparable(target), *(key for own in columns.values() for key in own)]):
+        respelled, mappings = with_one_pair({file: own[key] for file, own in columns.items() if key in own})
+        if not mappings or own_options.of(key).values or len(mapped) == _MOST_MAPPINGS:
+            continue
+        for file, column in respelled.items():
+            columns[file][key] = column
+        for file, mapping in mappings.items():
+            found[file][f"{PREFIX}values.{column_key(key)}"] = mapping
+        mapped.append(repr(next(iter(respelled.values()))["name"]))
+    if mapped:
+        click.echo(f"spellings: the sites' parameters map their words for yes and no in {listed(mapped)} to one pair")
+    return {
+        file: drafted._replace(table={**drafted.table, "columns": list(columns[file].values())})
+        for file, drafted in drafts.items()
+    }, found
 
 
 def _disputed_types(drafts: Sequence[Json]) -> dict[str, ColumnType]:
@@ -316,7 +384,7 @@ def _disputed_types(drafts: Sequence[Json]) -> dict[str, ColumnType]:
     return types
 
 
-def _merge_drafts(drafts: Mapping[Path, Draft], notes: Notes) -> Json:
+def _merge_drafts(drafts: Mapping[Path, Draft], notes: Notes, accept: Collection[str]) -> Json:
     """Return one declaration for all files. A column that some lack is optional, and one that some cannot use is left
     out. The notes name these files."""
     tables = [drafted.table for drafted in drafts.values()]
@@ -335,7 +403,13 @@ def _merge_drafts(drafts: Mapping[Path, Draft], notes: Notes) -> Json:
                 "table.heading.COLUMN, and remove that heading from spec.table"
             )
             notes.add(Note(text, name, names_files=True), file)
-        columns.append(_merged_column(site_columns, notes) | ({"optional": True} if lacking else {}))
+        spellings = separate_spellings(site_columns)
+        if name != tables[0].get("target"):
+            _note_spellings(name, spellings, notes)
+        elif Fault.TARGET_VALUES_DIFFER not in accept:
+            refuse_other_spellings(name, spellings)
+            _note_spellings(name, spellings, notes)
+        columns.append(_merged_column(site_columns) | ({"optional": True} if lacking else {}))
 
     merged: Json = {"columns": columns}
     for drafted in tables:
@@ -345,45 +419,36 @@ def _merge_drafts(drafts: Mapping[Path, Draft], notes: Notes) -> Json:
     return merged
 
 
-def _merged_column(of_sites: Sequence[Json], notes: Notes) -> Json:
-    """Return the first site's column with the values of all sites. Adds a note if sites have no value in common."""
+def _note_spellings(name: str, groups: Sequence[Sequence[str]], notes: Notes) -> None:
+    """Add a note if files have no value of a column in common, unless it has as many values as places have."""
+    if len(groups) > 1 and 1 < max(map(len, groups)) <= _FEW_VALUES:
+        advice = (
+            "If they mean the same, declare one spelling, and map the others with the site's parameter table.values"
+        )
+        notes.add(Note(f"{describe_spellings(groups)}. {advice}", name))
+
+
+def _merged_column(of_sites: Sequence[Json]) -> Json:
+    """Return the first site's column with the values of all sites."""
     first, *others = of_sites
     if "values" not in first or not others:
         return first
 
     values = list(first["values"])
-    spellings: list[str] = []
     for column in others:
         find_known = finder(values)
         own_values = set(column["values"])
         # 0389 and 389 are one code in two files, but two codes in a file that has both.
         matches = {value: values[index] for value in own_values if (index := find_known(value)) is not None}
-        new_values = [
+        values += [
             value
             for value in column["values"]
             if value not in matches or (matches[value] != value and matches[value] in own_values)
         ]
-        has_only_new_values = new_values == column["values"]
-        # Sites have their own postcodes and wards. Values that differ only in their digits are not other spellings.
-        if values and new_values and has_only_new_values and _forms(values).isdisjoint(_forms(new_values)):
-            spellings = spellings or [f"has {listed(values)} in one file"]
-            spellings.append(f"{listed(new_values)} in another")
-        values += new_values
-
-    if spellings:
-        text = (
-            f"{', and '.join(spellings)}. "
-            "If they mean the same, declare one spelling, and map the others with the site's parameter table.values"
-        )
-        notes.add(Note(text, first["name"]))
 
     are_numbers = all(map(_WHOLE_NUMBER.fullmatch, values))
     pooled = {"other": OTHER} if any("other" in column for column in of_sites) else {}
     return {**first, "values": sorted(values, key=int) if are_numbers else sorted(values), **pooled}
-
-
-def _forms(values: Sequence[str]) -> set[str]:
-    return {_DIGITS.sub("0", value) for value in values}
 
 
 def _columns_by_name(drafts: Sequence[Json]) -> dict[str, list[Json]]:

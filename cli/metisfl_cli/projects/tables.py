@@ -6,7 +6,7 @@ import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
@@ -25,6 +25,24 @@ category_option = click.option(
     multiple=True,
     help="A column whose numbers are codes, such as those of occupations. Can be repeated.",
 )
+
+
+class Choices(NamedTuple):
+    """What the user has said about a table besides its target."""
+
+    categories: Sequence[str] = ()
+    """The columns whose numbers are codes."""
+
+    excluded: Sequence[str] = ()
+    texts: Sequence[str] = ()
+    needs_texts: bool = False
+    """Whether the free texts are used if `texts` names none, even though other columns could be inputs."""
+
+    person: str | None = None
+    no_person: bool = False
+    time: str | None = None
+    no_time: bool = False
+    accept: Sequence[str] = ()
 
 
 def draft_table(

@@ -18,11 +18,12 @@ from metisfl_cli.projects.images import (
     folder_of_classes,
     has_large_images,
     have_different_classes,
+    pattern_of_persons,
     split_parameters,
 )
 from metisfl_cli.projects.names import site_names
 from metisfl_cli.projects.pretrained import WEIGHTS_FILE, fetch_network
-from metisfl_cli.projects.tables import quoted, table_yaml
+from metisfl_cli.projects.tables import Choices, quoted, table_yaml
 from metisfl_cli.projects.texts import with_encoder, with_hashed_words
 
 FRAMEWORKS = ("jax", "keras", "script", "sklearn", "torch", "transformers")
@@ -86,14 +87,18 @@ def for_framework(framework: str) -> Template:
     return Template(folder=framework, extra=extra, modules=(extra,))
 
 
-def for_images(folders: Sequence[Path], person: str | None, pretrained: str | None) -> Template:
+def for_images(folders: Sequence[Path], person: str | None, pretrained: str | None, *, no_person: bool) -> Template:
     """Return the template for images. `folders` has one for each site, or a single one that is divided.
 
     `person` is the pattern that finds persons in paths, and `pretrained` the name or the folder of a network.
     """
     class_folders = [folder_of_classes(folder) for folder in folders]
+    if not (person or no_person):
+        person = pattern_of_persons(class_folders)
     classes = classes_in(class_folders, person)
     click.echo(f"classes: {listed(classes)}")
+    if not (person or no_person):
+        click.echo("split: by image; if a person has several images, use --person, or the metrics will be too good")
     parameters = split_parameters(class_folders, person)
     class_lines = "".join(f"    {quoted(name)},\n" for name in classes)
     replacements = {
@@ -130,27 +135,22 @@ def for_table(
     target: str | None,
     task: str | None,
     parameters: Mapping[str, str],
-    categories: Sequence[str] = (),
-    *,
-    person: str | None = None,
-    time: str | None = None,
-    texts: Sequence[str] = (),
-    encoder: str | None = None,
+    choices: Choices,
+    encoder: str | None,
 ) -> Template:
     """Return the template for tables. `files` has one for each site, or a single one that is divided.
 
     `task` is a key of TASKS, or None if the target's values decide. `parameters` say how the files are written, such as
-    `table.decimal`. `categories` are columns whose numbers are codes. `person` and `time` are the columns by which
-    rows are held out. `texts` are columns of free text, and `encoder` is the name or the folder of a network for them.
+    `table.decimal`. `encoder` is the name or the folder of a network for texts.
     """
     require("tables", *TABLES)
     from metisfl.spec.table import ColumnType
-    from metisfl_cli.projects.site_tables import Roles, draft_for_sites
+    from metisfl_cli.projects.site_tables import draft_for_sites
 
     target_type = ColumnType(TASKS[task]) if task else None
     learners = _DIVIDING_LEARNERS if len(files) == 1 else 1
     drafted, own_parameters, rows, division, is_never_negative, time_split, evaluators, all_texts = draft_for_sites(
-        files, target, target_type, parameters, learners, Roles(categories, person, time, texts, bool(encoder))
+        files, target, target_type, parameters, learners, choices._replace(needs_texts=bool(encoder))
     )
     if encoder and not all_texts:
         raise click.UsageError("--pretrained needs a folder of images in --data, or a column of texts in --text")

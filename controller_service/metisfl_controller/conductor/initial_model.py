@@ -4,9 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import BinaryIO
 
+from metisfl.faults import Fault, stop_message
+from metisfl.spec import FederationSpec
+from metisfl.tables.preparation import later_training
+from metisfl.wire.model_files import preparation_in
+from metisfl.wire.tensor_files import read_header
 from metisfl_controller.conductor.background import Background
 from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.conductor.monitoring.monitor import Monitor
@@ -58,6 +64,9 @@ class InitialModelAdoption:
         if file is None:
             return
         with file:
+            if problem := _date_moved_back(self.specs.in_effect(), file):
+                self._report(m.InitialModelUnusable(stop_message(Fault.DATE_MOVED_BACK, problem)))
+                return
             if is_from_a_federation(self.specs.in_effect().initial_model, file):
                 self.privacy.cannot_know("spec.initialModel comes from another federation, whose ε is not included")
                 await self.versions.committed.save_warnings()
@@ -77,3 +86,16 @@ class InitialModelAdoption:
             self.connections.refuse_other_models()
         self.connections.handle(result)
         self.delivery.notify()
+
+
+def _date_moved_back(spec: FederationSpec, file: BinaryIO) -> str | None:
+    """Describe the fault if the spec holds out a period on which the model in `file` was trained."""
+    if spec.table is None or Fault.DATE_MOVED_BACK in (spec.accept or ()):
+        return None
+    with suppress(ValueError, TypeError):  # A broken file is reported when the model is read.
+        if date := later_training(preparation_in(read_header(file).metadata or {}), spec.table):
+            return (
+                f"the initial model was trained on rows before {date}, and some of that period is now held out, so the "
+                f"metrics would be too good. Set table.time.heldOutFrom to {date} or later, or remove initialModel"
+            )
+    return None

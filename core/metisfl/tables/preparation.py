@@ -223,6 +223,19 @@ def change_of(trained: str, now: str) -> str | None:
     return None
 
 
+def later_training(trained: str, table: TableSpec) -> str | None:
+    """Return the date before which a model was trained, if `table` holds out earlier rows; otherwise None.
+
+    `trained` is the model's preparation as JSON, or empty. Raises ValueError.
+    """
+    if not trained or table.time is None:
+        return None
+    time = Preparation.model_validate_json(trained).table.time
+    if time is None or time.column != table.time.column or time.first_day <= table.time.first_day:
+        return None
+    return time.held_out_from
+
+
 def rescaled_columns(one: str, other: str) -> list[str]:
     """Return the numbers whose scaling in two JSON preparations differs by more than a tenth. Raises ValueError."""
     first = Preparation.model_validate_json(one).numbers

@@ -152,7 +152,9 @@ def test_time_stamps_are_learned_about_as_well_as_by_boosting_and_the_run_ends_a
     table[:2000].to_csv(tmp_path / "all.csv", index=False)
     table[2000:].drop(columns="rentals").to_csv(tmp_path / "unseen.csv", index=False)
 
-    predicted = np.array(predictions(tmp_path, "unseen.csv", "--data", "all.csv", "--target", "rentals"), float)
+    predicted = np.array(
+        predictions(tmp_path, "unseen.csv", "--data", "all.csv", "--target", "rentals", "--no-time"), float
+    )
     reference = HistGradientBoostingRegressor().fit(parts[:2000], rentals[:2000]).predict(parts[2000:])
     assert np.linalg.norm(predicted - rentals[2000:]) < 1.15 * np.linalg.norm(reference - rentals[2000:])
     assert json.loads((tmp_path / "mine/trained/summary.json").read_text())["document"]["reason"] == "Plateau"

@@ -17,6 +17,7 @@ from click.testing import CliRunner, Result
 from metisfl.spec import FederationFile, FederationSpec
 from metisfl_cli.learners import learners_of
 from metisfl_cli.main import main
+from metisfl_learner.image_sets.split import persons_of
 from metisfl_learner.tasks.local import local_context
 from tests.support.bursts import add_burst
 from tests.unit.cli.learners.commands import new
@@ -127,6 +128,55 @@ def test_the_pattern_of_persons_is_tried_and_becomes_a_parameter() -> None:
     assert "needs a folder of images" in new("other", "--pretrained").output
 
 
+def add_files(paths: Iterable[str]) -> None:
+    for path in paths:
+        Path("photos", path).parent.mkdir(parents=True, exist_ok=True)
+        Path("photos", path).write_bytes(b"P5 1 1 255\n\0")
+
+
+@pytest.mark.parametrize(
+    "form", ["Patient{person}_{shot}", "{shot}_scan_sub-{person:03}", "case {person}/{shot}", "{person}_{shot}"]
+)
+def test_persons_are_found_in_the_names_of_images(form: str) -> None:
+    owners = {
+        f"{'ill' if person % 2 else 'well'}/{form.format(person=person, shot=shot)}.pgm": person
+        for person in range(24)
+        for shot in range(3)
+    }
+    add_files(owners)
+    assert "of 24 persons" in new("mine", "--data", "photos").output
+    found = persons_of([Path(path) for path in owners], Path(), new_spec().learner.parameters["person"])
+    assert len({(owners[str(file)], person) for file, person in found.items()}) == 24
+
+
+@pytest.mark.parametrize(
+    "paths",
+    [
+        [f"{kind}/{number}_{kind}.pgm" for kind in ("ant", "bee") for number in range(30)],
+        [f"{kind}/patient{kind}{number}.pgm" for kind in (1, 2) for number in range(30)],
+        [f"kind{kind}/{kind}_{number}.pgm" for kind in range(25) for number in range(3)],
+        [f"{face}/subject{face}_{number}.pgm" for face in range(12) for number in range(3)],
+        [f"{kind}/2024_{number}.pgm" for kind in ("ant", "bee") for number in range(30)],
+    ],
+    ids=["a counter", "one image each", "the class's number", "persons are the classes", "a year"],
+)
+def test_other_numbers_in_names_are_no_persons(paths: list[str]) -> None:
+    add_files(paths)
+    assert new("mine", "--data", "photos").exit_code == 0
+    assert "person" not in new_spec().learner.parameters
+
+
+@pytest.mark.parametrize(
+    ("persons", "others", "told"), [(12, ["0/x.pgm"], "only 24 of 25 images"), (4, [], "too few to hold any out")]
+)
+def test_persons_of_images_that_cannot_be_used_need_a_choice(persons: int, others: list[str], told: str) -> None:
+    add_files([*(f"{each % 2}/patient{each}_{shot}.pgm" for each in range(persons) for shot in range(2)), *others])
+    refused = new("mine", "--data", "photos")
+    assert (refused.exit_code, told in refused.output, Path("mine").exists()) == (1, True, False)
+    assert "--person" not in new("mine", "--data", "photos", "--no-person").output
+    assert "person" not in new_spec().learner.parameters
+
+
 def test_near_duplicates_are_counted_and_only_then_become_a_parameter(monkeypatch: pytest.MonkeyPatch) -> None:
     def parameters(project: str) -> dict[str, str]:
         return FederationFile.read(Path(project, "federation.yaml")).checked().spec.learner.parameters
@@ -212,7 +262,7 @@ def new_from(heading: str, cells: Iterable[object]) -> Result:
     """A table with these cells, a column `row` that is a half more than their position, and a target."""
     lines = [f"{cell},{row}.5,{row % 2}\n" for row, cell in enumerate(cells)]
     Path("rows.csv").write_text(f"{heading},row,ill\n" + "".join(lines))
-    return new("mine", "--data", "rows.csv", "--target", "ill")
+    return new("mine", "--data", "rows.csv", "--target", "ill", "--no-time")
 
 
 def test_codes_of_which_most_look_like_numbers_are_left_out() -> None:
@@ -260,7 +310,7 @@ def test_a_rare_class_becomes_the_positive_one(rare: str, common: str, order: li
 
 
 @pytest.mark.parametrize(
-    ("heading", "persons"), [("ward_id", [*range(18)] * 10), ("subject", ["", *range(90), *range(90)])]
+    ("heading", "persons"), [("ward_id", [*range(18)] * 10), ("subject", ["", *range(91), *range(91)])]
 )
 def test_persons_that_cannot_be_held_out_are_noted(heading: str, persons: list[object]) -> None:
     said = new_from(heading, persons).output
@@ -307,6 +357,8 @@ def test_the_task_is_printed_and_can_be_chosen(count: int, options: list[str], t
 def write_site(name: str, rows: int, **columns: list[object]) -> None:
     Path(name).mkdir()
     cells = {"age": np.arange(rows) + 0.5} | {key: np.resize(values, rows) for key, values in columns.items()}
+    for target in cells.keys() & {"ill", "diagnosis"}:  # No input may repeat it.
+        np.random.default_rng(0).shuffle(cells[target])
     pd.DataFrame(cells).to_csv(f"{name}/rows.csv", index=False)
 
 
@@ -348,9 +400,14 @@ def test_other_spellings_get_one_note_and_a_sites_own_codes_get_none() -> None:
 def test_persons_are_held_out_together_if_each_site_names_them(south: dict[str, Any], person: str | None) -> None:
     write_site("north", 200, patient_id=list(range(100)), ill=[0, 1])
     write_site("south", 60, **south, ill=[0, 1])
-    told = new("mine", "--data", "south/rows.csv", "--data", "north/rows.csv", "--target", "ill").output
-    assert FederationFile.read(Path("mine/federation.yaml")).checked().spec.table.person == person
-    assert ("cannot be table.person" in told) is (person is None)
+    options = ["--data", "south/rows.csv", "--data", "north/rows.csv", "--target", "ill"]
+    if person is None:
+        refused = new("mine", *options)
+        assert refused.exit_code == 1
+        assert "the persons of column 'patient_id' cannot be held out" in refused.output
+        options.append("--no-person")
+    assert new("mine", *options).exit_code == 0
+    assert new_spec().table.person == person
 
 
 def test_a_category_of_another_site_is_to_be_declared_and_needs_no_traceback(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -408,7 +465,7 @@ def hours_of_learners() -> dict[str, list[int]]:
     ],
 )
 def test_a_date_gets_the_parts_that_its_rows_can_teach(times: Iterable[object], parts: list[str]) -> None:
-    assert "remove it if it is not known when you predict" in new_from("seen", times).output
+    assert "use --exclude if it is not known when you predict" in new_from("seen", times).output
     assert new_spec().table.columns[0].parts == parts
 
 

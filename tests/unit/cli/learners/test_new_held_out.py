@@ -11,6 +11,7 @@ from click.testing import CliRunner
 
 from metisfl.spec import FederationFile
 from metisfl_cli.main import main
+from metisfl_cli.projects.persons import find_person
 
 pytestmark = pytest.mark.extended
 
@@ -60,11 +61,76 @@ def test_all_sites_share_one_date_and_get_the_elapsed_time():
     assert "Note" not in said
 
 
-def test_without_the_option_dates_are_declared_as_before_and_a_note_names_it():
+def test_a_target_that_does_not_follow_its_date_needs_no_choice():
     said, spec = new([series(), series()])
     assert (spec.table.time, spec.table.columns[0].parts) == (None, ["Weekday", "Month", "Year"])
-    assert said.count("at random, so the metrics do not describe a later period") == 1
-    assert "--time" in said
+    assert "--time" not in said
+
+
+def epidemic(days=600):
+    """Return a series with a new level in each month."""
+    frame = series(days=days)
+    return frame.assign(y=frame.y + np.random.default_rng(1).normal(size=days)[frame.index // 30])
+
+
+def shops():
+    days = epidemic()
+    return pd.concat(days.assign(shop=f"s{size}", y=days.y + 50 * size) for size in range(5))
+
+
+@pytest.mark.parametrize(
+    "frame",
+    [
+        epidemic().sample(frac=1, random_state=0),
+        epidemic().assign(y=lambda rows: np.where(rows.y > 0.5, "high", "low")),
+        epidemic().assign(day=lambda rows: rows.day.dt.strftime("%d.%m.%Y")),
+        epidemic().assign(day=lambda rows: rows.day.dt.strftime("%Y-%m-%dT08:00Z")),
+        series(days=100).assign(y=lambda rows: rows.y + rows.index / 10),
+        shops(),
+    ],
+    ids=["mixed rows", "classes", "another format", "UTC", "too short for parts", "shops of different sizes"],
+)
+def test_a_target_that_follows_a_date_needs_a_choice(frame):
+    said, _ = new([frame], exit_code=1)
+    assert all(words in said for words in ("follows the date 'day'", "--time day", "--no-time"))
+    assert not Path("project").exists()
+    _, spec = new([frame], "--no-time")
+    assert (spec.table.time, spec.accept) == (None, None)
+
+
+def cohort(heading, years, signal):
+    """Return persons with dates of so many years, of which the target is a multiple, beside noise of size 1."""
+    chance = np.random.default_rng(0)
+    share = chance.random(2000)
+    days = pd.Timestamp("1940-01-01") + pd.to_timedelta((share * years * 365).astype(int), unit="D")
+    return pd.DataFrame({heading: days, "x": chance.random(2000), "y": signal * share + chance.normal(size=2000)})
+
+
+def ended_follow_up():
+    frame = cohort("last_seen", 5, 0)
+    is_alive = frame.y > 0.3
+    return frame.assign(last_seen=frame.last_seen.mask(is_alive, frame.last_seen.max()), y=is_alive.astype(int))
+
+
+@pytest.mark.parametrize(
+    "frame",
+    [
+        cohort("BirthDate", 12, 20),
+        cohort("d0", 70, 6),
+        cohort("admitted", 5, 1),
+        cohort("admitted", 0.2, 0).sort_values("y"),
+        ended_follow_up(),
+    ],
+    ids=["children", "adults under any heading", "a slight trend", "sorted by the target", "the end of follow-up"],
+)
+def test_birth_dates_and_ordinary_cohorts_need_no_choice(frame):
+    assert new([frame])[1].table.time is None
+
+
+def test_visits_of_one_person_on_consecutive_days_are_no_course_in_time():
+    frame = series().assign(patient=lambda rows: rows.index // 5)
+    frame["y"] += np.random.default_rng(1).normal(size=200)[frame.patient]
+    assert new([frame])[1].table.person == "patient"
 
 
 def test_a_training_period_without_all_seasons_gets_a_note_and_no_months():
@@ -99,6 +165,9 @@ def test_time_and_persons_together_count_the_unused_rows():
         (["--time", "x"], 1, "--time needs dates in column 'x'"),
         (["--time", "y"], 2, "must name different columns"),
         (["--time", "once"], 1, "at least two different days"),
+        (["--time", "day", "--no-time"], 2, "--no-time excludes --time"),
+        (["--exclude", "Y"], 2, "--exclude must name other columns"),
+        (["--exclude", "what"], 2, "--exclude: there is no column 'what'"),
         (["--person", "who"], 1, "there is no column 'who'; the headings begin "),
         (["--person", "gasp"], 1, "there is no column 'gasp'; did you mean 'gaps'?"),
         (["--person", "gaps"], 1, "the person is missing"),
@@ -111,13 +180,42 @@ def test_an_option_that_does_not_fit_the_file_is_refused(options, exit_code, mes
 
 
 @pytest.mark.parametrize("form", ["{}", "P{:05}"])
-def test_persons_are_found_by_their_rows_and_do_not_change_the_split(form):
+def test_persons_are_found_by_their_rows_and_held_out(form):
     frame = panel()
     said, spec = new([frame.assign(nr=frame.nr.map(form.format))])
-    assert "'nr' is left out, because it seems to identify persons: 'height'" in said
-    assert "--person nr" in said
-    assert said.count("Note") == 1
-    assert (spec.table.person, names(spec)) == (None, ["height", "x", "y"])
+    assert "rows with the same 'nr' are held out together, because 'height' hardly changes" in said
+    assert "Note" not in said
+    assert (spec.table.person, names(spec)) == ("nr", ["height", "x", "y"])
+
+
+@pytest.mark.parametrize(
+    ("heading", "options"),
+    [("nr", ["--no-person"]), ("patient_id", ["--no-person"]), ("nr", ["--category", "nr"]), ("zip", [])],
+)
+def test_groups_that_are_said_to_be_something_else_are_no_persons(heading, options):
+    said, spec = new([panel().rename(columns={"nr": heading})], *options)
+    assert spec.table.person is None
+    assert "persons:" not in said
+
+
+def test_persons_with_gaps_that_decide_the_target_need_a_choice():
+    frame = panel().assign(y=lambda rows: rows.height + 0.5).drop(columns="height").reset_index(drop=True)
+    frame["patient"] = frame.pop("nr").mask(frame.index == 7)
+    said, _ = new([frame], exit_code=1)
+    assert "row 9, column 'patient': the person is missing" in said
+    assert "--no-person" in said
+
+
+def test_a_column_that_only_differs_between_files_shows_no_persons():
+    chance = np.random.default_rng(0)
+    frames = [{"class": np.arange(60) % 2 + 2 * site, "mean": np.full(60, chance.random())} for site in range(30)]
+    assert find_person(frames, ["class"], ["mean"]) is None
+
+
+def test_a_number_that_a_quarter_of_the_rows_share_is_no_person():
+    frame = panel()
+    frame.loc[frame.index < 75, ["nr", "height"]] = [666, 9]
+    assert new([frame])[1].table.person is None
 
 
 def test_amounts_and_periods_that_determine_another_column_stay_inputs():
@@ -136,8 +234,8 @@ def test_each_fact_about_several_files_is_said_once():
         frame["site"] = site
         frame["grade"] = ["rare here"] * 5 + ["usual"] * (len(frame) - 5)
     said, spec = new(frames)
-    (note,) = [line for line in said.splitlines() if line.startswith("Note")]
-    assert "'patient_id' becomes table.person" in note
+    assert said.count("rows with the same 'patient_id' are held out together") == 1
+    assert "Note" not in said
     assert "site" not in names(spec)
 
 

@@ -59,7 +59,7 @@ def test_the_subject_of_a_message_is_no_person():
     subjects = [f"Where is my order {row // 2}" for row in range(400)]
     frame = tickets(400).assign(subject=subjects, customer_id=[row // 4 for row in range(400)])
     _, told = project(frame, "--text", "message")
-    assert "'customer_id' becomes table.person" in told
+    assert "rows with the same 'customer_id' are held out together" in told
     assert "'subject' is left out, because it has free text" in told
 
 

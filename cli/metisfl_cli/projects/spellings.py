@@ -1,0 +1,70 @@
+"""Compares how the files of a new project spell the values of a category. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Mapping, Sequence
+from pathlib import Path
+from typing import Any, TypeAlias
+
+from metisfl.spec.table import comparable
+from metisfl.text import listed
+from metisfl_learner.tables.options import ARROW
+
+Json: TypeAlias = dict[str, Any]
+
+_PAIRS = (("no", "yes"), ("false", "true"), ("n", "y"), ("0", "1"))
+"""Spellings of the same two values. A project declares the first of them that any file has."""
+
+_DIGITS = re.compile(r"[0-9]+")
+
+
+def with_one_pair(columns: Mapping[Path, Json]) -> tuple[dict[Path, Json], dict[Path, str]]:
+    """Return each file's entry of a column with one spelling of yes and no, and the `table.values` that files need."""
+    pairs = {file: pair for file, column in columns.items() if (pair := _pair_in(column.get("values", ())))}
+    if len(set(pairs.values())) < 2 or any("values" not in column for column in columns.values()):
+        return dict(columns), {}
+    declared = min(pairs.values(), key=_PAIRS.index)
+    respelled = dict(columns)
+    mappings = {}
+    for file, pair in pairs.items():
+        others = [value for value in columns[file]["values"] if comparable(value) not in pair]
+        respelled[file] = {**columns[file], "values": [*declared, *others]}
+        if pair != declared:
+            mappings[file] = "|".join(map(ARROW.join, zip(pair, declared, strict=True)))
+    return respelled, mappings
+
+
+def _pair_in(values: Sequence[str]) -> tuple[str, str] | None:
+    """Return the spelling of yes and no among these values. There may be a word such as 'unknown' beside both."""
+    own = set(map(comparable, values))
+    for pair in _PAIRS:
+        others = own.difference(pair)
+        is_beside_word = own.issuperset(pair) and len(others) == 1 and not _DIGITS.search(min(others))
+        if own and (not others or is_beside_word):
+            return pair
+    return None
+
+
+def separate_spellings(columns: Sequence[Json]) -> list[list[str]]:
+    """Return the values of each group of files that shares no value with the other files.
+
+    Sites have their own postcodes and wards, so values that differ only in their digits count as shared.
+    """
+    groups: list[list[str]] = []
+    for column in columns:
+        if own := column.get("values"):
+            forms = _forms(own)
+            related = [group for group in groups if forms & _forms(group)]
+            joined = dict.fromkeys(value for group in (*related, own) for value in group)
+            groups = [*(group for group in groups if group not in related), list(joined)]
+    return groups
+
+
+def describe_spellings(groups: Sequence[Sequence[str]]) -> str:
+    first, *others = groups
+    return ", and ".join([f"has {listed(first)} in one file", *(f"{listed(other)} in another" for other in others)])
+
+
+def _forms(values: Collection[str]) -> set[str]:
+    return {_DIGITS.sub("0", comparable(value)) for value in values}
