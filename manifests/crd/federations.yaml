@@ -2686,13 +2686,13 @@ spec:
                         minimum: 3
                         type: integer
                       clippingRange:
-                        default: '8'
-                        description: 'For type Masks: largest change of a parameter in one round. Larger changes are clipped
-                          to it, with a warning. Masked values are integers: with the default range and 50 learners, the error
-                          of their mean is below 0.0000002.'
                         maxLength: 24
                         pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|[1-9][0-9]{0,8}(\.[0-9]{1,12})?)([eE]([-+]?0?[0-9]|-1[0-2]))?$
                         type: string
+                        description: 'For type Masks: largest change of a parameter in one round. Larger changes are clipped
+                          to it, with a warning. By default, nothing is clipped: each round has the smallest of the ranges
+                          8, 2048 and 524288 that its updates fit into. Masked values are integers: with a range of 8 and
+                          50 learners, the error of their mean is below 0.0000002.'
                       metrics:
                         enum:
                         - Clear
@@ -3368,8 +3368,9 @@ spec:
               message: 'privacy.secureAggregation.type Ckks requires transport.codec Float32: encrypted values always have
                 the same size'
             - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && self.privacy.secureAggregation.type ==
-                ''Ckks'') || has(self.privacy) && has(self.privacy.secureAggregation) && self.privacy.secureAggregation.clippingRange
-                == ''8'''
+                ''Ckks'') || !(has(self.privacy) && has(self.privacy.secureAggregation) && has(self.privacy.secureAggregation.clippingRange))
+                || has(self.privacy) && has(self.privacy.secureAggregation) && has(self.privacy.secureAggregation.clippingRange)
+                && self.privacy.secureAggregation.clippingRange == ''8'''
               message: 'privacy.secureAggregation.type Ckks requires the default clippingRange: only masks clip values'
             - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && self.privacy.secureAggregation.type ==
                 ''Ckks'') || !has(self.parent)'

@@ -99,8 +99,8 @@ def simulate(
 
     If the federation uses secure aggregation with masks, the simulation enforces `minContributors`, the minimum number
     of updates in a sum. If the federation combines masks with compression of the updates, the simulation counts 16 bits
-    per parameter for each upload. Real learners round the values of an update and clip them to `clippingRange` before
-    masking them; simulated clients skip both steps.
+    per parameter for each upload. Real learners round the values of an update before masking them; simulated clients do
+    not.
 
     With shared noise, each client adds a part of the noise for differential privacy. If a round with shared noise has
     to be repeated, a real run charges the repetition to the privacy budget of every participant of the round. A

@@ -7,12 +7,14 @@ from typing import Any
 
 from metisfl.spec import FederationSpec
 from metisfl.spec.field_table import NEEDS_A_RUN, ROWS
+from metisfl.spec.privacy import drop_earlier_range
 from metisfl.spec.table import StatisticsMode
 
 
 def refusals(spec: FederationSpec) -> list[str]:
     """Return a message for each field of the spec that is set and cannot be simulated."""
     document = spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude_defaults=True)
+    drop_earlier_range(document)
     reasons: dict[str, str] = {}
     for key, value in document.items():
         reasons.update(_refused(key, value))

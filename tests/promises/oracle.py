@@ -37,7 +37,7 @@ FIELDS = {
     "DelayedHeartbeat": "heartbeat ageMilliseconds",
     "Evaluation": "taskId modelVersion examples metrics undefinedMetrics onlyForMeans localBaseline sums held model",
     "HeldMetrics": "sizes firstSites minCount scoredVersions",
-    "TaskFailure": "taskId message budgetSpent refusedUpdate",
+    "TaskFailure": "taskId message budgetSpent refusedUpdate rangeExceeded",
     "MaskingReply": "taskId keys shares opened confirmed",
     "LearnerWarning": "reason message round member rounds withdrawn settings",
     "DownloadRequest": "leaseId modelVersion codec offsets frozenSha256 update publishedSha256 held resumes unrounded "

@@ -47,7 +47,7 @@ def federation(learners: int, rounds: int, **spec: Any) -> dict[str, Any]:
 
 
 @asynccontextmanager
-async def controller(folder: Path, document: Mapping[str, Any]) -> AsyncIterator[dict[str, str]]:
+async def controller(folder: Path, document: Mapping[str, Any], **variables: str) -> AsyncIterator[dict[str, str]]:
     """A controller whose state is in `folder`/state; its addresses are those of "grpc" and "http"."""
     from metisfl_controller.service import serve
     from metisfl_controller.settings import Settings
@@ -64,6 +64,7 @@ async def controller(folder: Path, document: Mapping[str, Any]) -> AsyncIterator
             "METISFL_HTTP_ADDRESS": "127.0.0.1:0",
             "METISFL_ENDPOINT_FILE": str(endpoints),
             **({EARLIER: os.environ[EARLIER]} if EARLIER in os.environ else {}),
+            **variables,
         }
     )
     service = asyncio.create_task(serve(settings, logger("controller"), stop))

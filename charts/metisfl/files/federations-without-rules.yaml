@@ -2512,13 +2512,13 @@ spec:
                         minimum: 3
                         type: integer
                       clippingRange:
-                        default: '8'
-                        description: 'For type Masks: largest change of a parameter in one round. Larger changes are clipped
-                          to it, with a warning. Masked values are integers: with the default range and 50 learners, the error
-                          of their mean is below 0.0000002.'
                         maxLength: 24
                         pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|[1-9][0-9]{0,8}(\.[0-9]{1,12})?)([eE]([-+]?0?[0-9]|-1[0-2]))?$
                         type: string
+                        description: 'For type Masks: largest change of a parameter in one round. Larger changes are clipped
+                          to it, with a warning. By default, nothing is clipped: each round has the smallest of the ranges
+                          8, 2048 and 524288 that its updates fit into. Masked values are integers: with a range of 8 and
+                          50 learners, the error of their mean is below 0.0000002.'
                       metrics:
                         enum:
                         - Clear

@@ -57,7 +57,6 @@ class MaskedMean(Rule):
         inner: Rule,
         encoding: Encoding,
         allocate: Callable[[int], Buffer],
-        clipping_range: float,
         local_momentum: float | None = None,
         threads: int = 1,
     ) -> None:
@@ -68,7 +67,6 @@ class MaskedMean(Rule):
         self.models_per_pass = inner.models_per_pass
         self._inner = inner
         self._encoding = encoding
-        self._clipping_range = clipping_range
         self._local_momentum = local_momentum
         self._threads = threads
         self._packing: Packing | None = None
@@ -135,19 +133,20 @@ class MaskedMean(Rule):
         self,
         masks: Sequence[Mask],
         learners: int,
+        clipping_range: float,
         contributions: Collection[Summand],
         shared: SharedSum | None = None,
     ) -> None:
         """Remove the masks from the sum, and compute the mean update that `finish` will use.
 
-        `learners` is the number of learners that could have contributed, which determines how they have quantised their
-        updates. `shared` is set if the updates are gradients with shared noise.
+        `learners` is the number of learners that could have contributed. Together with `clipping_range`, it determines
+        how they have quantised their updates. `shared` is set if the updates are gradients with shared noise.
 
         Raises SecureAggregationError, and produces no mean, if valid updates cannot add up to this sum. For a packed
         sum, the error is a WrappedSumError.
         """
         shifts = () if self._packing is None else self._packing.shifts
-        quantisation = shared or Quantisation(self._clipping_range, learners, 1 << max((0, *shifts)))
+        quantisation = shared or Quantisation(clipping_range, learners, 1 << max((0, *shifts)))
 
         total_weight = sum(contribution.weight for contribution in contributions)
 

@@ -55,20 +55,13 @@ def rule_of(context: RuleContext) -> Rule:
     return rule_classes()[context.spec.rule].of(context)
 
 
-def masked_rule_of(context: RuleContext, clipping_range: float, threads: int) -> MaskedMean:
+def masked_rule_of(context: RuleContext, threads: int) -> MaskedMean:
     """Create the rule in `context.spec` for masked updates, which learners have already clipped. `context.encoding` is
     their encoding before masking."""
     spec = context.spec.model_copy(update={"clip_norm": None})
     momentum = float(spec.fed_nova_or_default.local_momentum) if spec.rule is AggregationRule.FED_NOVA else None
     rule = rule_of(replace(context, spec=spec))
-    return MaskedMean(
-        rule,
-        context.encoding,
-        context.allocate,
-        clipping_range=clipping_range,
-        local_momentum=momentum,
-        threads=threads,
-    )
+    return MaskedMean(rule, context.encoding, context.allocate, local_momentum=momentum, threads=threads)
 
 
 def kernels_of(spec: AggregationSpec, transport: Transport, layout: Layout, learners: int) -> Iterator[Kernel]:

@@ -13,6 +13,7 @@ from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass
 from typing import TypeAlias
 
+from metisfl.api.reasons import RunReason
 from metisfl.api.warnings import WarningReason
 from metisfl.federation.inheritance import inherited_settings
 from metisfl.federation.terms import common_terms, join_response
@@ -28,6 +29,8 @@ from metisfl_controller.conductor.learners.connections import StreamRefusedError
 from metisfl_controller.conductor.learners.reports import evaluation_report
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.phases import Phase
+from metisfl_controller.rounds.training.masked.messages import RangeExceeded
+from metisfl_controller.rounds.training.masked.training import cannot_widen
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 from metisfl_controller.state.registry import JoinRefusedError, Learner, UnknownLeaseError
 from metisfl_controller.transfers.checks import UploadError, check_evaluation
@@ -211,6 +214,8 @@ class LearnerCalls:
             case "evaluation":
                 check_evaluation(message.evaluation)
                 self._evaluated(learner, message.evaluation)
+            case "failure" if message.failure.range_exceeded:
+                self._range_exceeded(learner, message.failure.task_id)
             case "failure":
                 message.failure.message = message.failure.message[:MAX_ERROR_CHARACTERS]
                 self._failed(learner, message.failure)
@@ -263,10 +268,25 @@ class LearnerCalls:
         if task.learner == learner.id:
             conductor.events.put(m.TaskFailed(task, failure.message, failure.refused_update))
 
+    def _range_exceeded(self, learner: Learner, task_id: str) -> None:
+        """Tell the state machine that an update needs masks with a wider range, which is no fault of its learner."""
+        with suppress(ValueError):
+            task = TaskId.parse(task_id)
+            if task.learner == learner.id:
+                self._conductor.events.put(RangeExceeded(task))
+
     def warn(self, learner: Learner, warnings: Sequence[pb.LearnerWarning]) -> None:
-        if warnings:
-            self._conductor.monitor.reported(learner.id, warnings)
-            self._conductor.privacy.warned({warning.reason for warning in warnings})
+        """Record a learner's warnings. The federation ends if it has clipped values without a range in the spec."""
+        if not warnings:
+            return
+        conductor = self._conductor
+        masks = conductor.specs.in_effect().secure_aggregation
+        has_clipped = any(warning.reason == WarningReason.VALUES_CLIPPED for warning in warnings)
+        if has_clipped and not learner.can_widen and masks is not None and masks.clipping_range is None:
+            conductor.events.put(m.SummationFailed(RunReason.SECURE_AGGREGATION_FAILED, cannot_widen(learner.id)))
+            return
+        conductor.monitor.reported(learner.id, warnings)
+        conductor.privacy.warned({warning.reason for warning in warnings})
 
     def leave(self, learner: Learner, error: str = "", reason: int = 0, *, forget: bool = False) -> None:
         """End a learner's lease. `error` says why it cannot take part, and `reason` is a LeaveReason. With `forget`, it

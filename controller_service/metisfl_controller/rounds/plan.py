@@ -154,6 +154,9 @@ class Plan:
     group_sizes: Mapping[str, int] | None = None
     """Number of learners in each group. None: any learner may take part."""
 
+    clipping_range: float | None = None
+    """The range to which masked values are clipped, if the spec sets one."""
+
     revoked: frozenset[str] = frozenset()
     """Learners whose access was revoked."""
 
@@ -223,6 +226,7 @@ class Plan:
             waits_for_work=protocol.round_deadline_seconds is None,
             min_updates=min_updates,
             min_contributors=masking.min_contributors if masking else None,
+            clipping_range=float(masking.clipping_range) if masking and masking.clipping_range else None,
             learners_spend_privacy=spec.noise.facts.at_learners,
             sampling_rate=sampling_rate,
             waits_for_deadline=bool(spec.selection.poisson and spec.selection.poisson.wait_for_deadline),

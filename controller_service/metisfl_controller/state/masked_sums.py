@@ -99,6 +99,7 @@ def _to_description(masked: MaskedSum) -> Mapping[str, Any]:
         "largestExamples": masked.largest_examples,
         "shifts": masked.shifts,
         "plannedExamples": masked.planned_examples,
+        "clippingRange": masked.clipping_range,
     }
 
 
@@ -144,4 +145,5 @@ def _from_description(found: Mapping[str, Any]) -> MaskedSum:
         largest_examples=found["largestExamples"],
         shifts=tuple(found.get("shifts", ())),
         planned_examples=found.get("plannedExamples", 0),
+        clipping_range=found.get("clippingRange", 0.0),
     )

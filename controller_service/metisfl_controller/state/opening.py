@@ -6,7 +6,7 @@ import os
 import sqlite3
 from collections.abc import Sequence, Set
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import metisfl
@@ -85,6 +85,7 @@ class OpenedState:
     changed_fields: Sequence[str] = ()
     has_earlier_defaults: bool = False
     method: Method = Method.AS_SPECIFIED
+    fixed_values: fixed_fields.FixedValues = field(default_factory=dict)
     earlier_uids: Sequence[str] = ()
 
 
@@ -204,7 +205,7 @@ def _record_fixed_fields(state: OpenedState, federation: Federation, *, adopted:
     if has_model or federation.spec.analyses:
         state.changed_fields = changes
 
-    values = fixed_fields.fixed_values(federation)
+    values = state.fixed_values = fixed_fields.fixed_values(fixed_fields.with_stored_range(federation, stored))
     state.has_earlier_defaults = earlier_defaults.has_earlier_defaults(database)
     if federation.spec.protocol.type is ProtocolType.ASYNCHRONOUS and not state.has_earlier_defaults:
         values = {**values, **earlier_defaults.CURRENT_DEFAULTS}

@@ -123,6 +123,8 @@ class Store:
         """Versions whose files are missing, although this controller did not remove them. Nothing depends on them."""
         self.changed_fields = list(opened.changed_fields)
         """Permitted changes of fixed fields since the last start."""
+        self.fixed_values = opened.fixed_values
+        """The run's fixed fields, as they are stored."""
         self.has_earlier_defaults = opened.has_earlier_defaults
         """Whether the run keeps the defaults of an earlier release: see `metisfl.federation.earlier_defaults`."""
         self.method = opened.method

@@ -68,4 +68,4 @@ class RunReason(StrEnum):
     MODEL_DIVERGED = "ModelDiverged"
     """The loss of the run's result is not finite, or more than twice the first loss."""
     SECURE_AGGREGATION_FAILED = "SecureAggregationFailed"
-    """The sum of a round's masked updates could not be unmasked."""
+    """The sum of a round's masked updates could not be unmasked, or an update is too large for the masks."""

@@ -14,8 +14,16 @@ from typing import Any, TypeAlias
 from urllib.parse import urlsplit
 
 from metisfl.spec import Federation
+from metisfl.spec.conditions import value_at
 from metisfl.spec.field_table import FIXED
-from metisfl.spec.privacy import MetricsMasking, MetricsMode, PrivacySpec, PrivacyUnit, SecureAggregationType
+from metisfl.spec.privacy import (
+    EARLIER_RANGE,
+    MetricsMasking,
+    MetricsMode,
+    PrivacySpec,
+    PrivacyUnit,
+    SecureAggregationType,
+)
 from metisfl.spec.protocol import AsynchronousSpec, ProtocolType
 from metisfl.spec.topology import TopologyType
 from metisfl.text import listed
@@ -25,6 +33,7 @@ FixedValues: TypeAlias = Mapping[str, Any]
 
 _WITHOUT_EFFECT_ON_TRAINING = ("managedBy", "existingClaim", "storage", "parent")
 _BUFFER_SIZE = "protocol.asynchronous.bufferSize"
+_RANGE = "privacy.secureAggregation.clippingRange"
 _PRIVATE_METRICS = "differentialPrivacy.metrics Private"
 _MASKED_METRICS = "secureAggregation.metrics Masked"
 _PROTECTIONS = {
@@ -60,6 +69,18 @@ def fixed_values(federation: Federation) -> FixedValues:
     return values
 
 
+def with_stored_range(federation: Federation, stored: FixedValues) -> Federation:
+    """Return the federation with the earlier default of `clippingRange`, if it sets none and its run has that range."""
+    spec = federation.spec
+    if spec.privacy is None or spec.secure_aggregation is None or spec.secure_aggregation.clipping_range is not None:
+        return federation
+    if value_at(stored, _RANGE.split(".")) != EARLIER_RANGE:
+        return federation
+    masks = spec.secure_aggregation.model_copy(update={"clipping_range": EARLIER_RANGE})
+    privacy = spec.privacy.model_copy(update={"secure_aggregation": masks})
+    return federation.model_copy(update={"spec": spec.model_copy(update={"privacy": privacy})})
+
+
 def check_resumed(stored: FixedValues, federation: Federation, *, has_model: bool) -> list[str]:
     """Check that a federation may resume from its own stored state, and return the changes to warn about.
 
@@ -67,7 +88,7 @@ def check_resumed(stored: FixedValues, federation: Federation, *, has_model: boo
     aggregator's group may always change, because they are derived from its parent's. In no case may masks or noise be
     turned off. Raises FixedFieldsError for a change that is not allowed.
     """
-    current = fixed_values(federation)
+    current = fixed_values(with_stored_range(federation, stored))
     stored = _with_later_fields(stored)
     if _privacy_unit(stored) and _privacy_unit(current):
         # Earlier releases did not record sharedNoise, and `_changes` would ignore it.
@@ -88,7 +109,7 @@ def check_adopted(stored: FixedValues, federation: Federation) -> list[str]:
     Most fixed fields may differ. Raises FixedFieldsError if the encryption differs, if masks or noise would be turned
     off, or if the privacy budgets of the two federations cannot be added.
     """
-    current = fixed_values(federation)
+    current = fixed_values(with_stored_range(federation, stored))
     if stored and _encryption_setting(stored) != _encryption_setting(current):
         raise FixedFieldsError(
             f"it was trained with {_encryption_setting(stored)}, and this federation has "
@@ -239,6 +260,8 @@ def _changes(old: FixedValues, new: FixedValues, prefix: str = "") -> Iterator[s
             yield from _changes(before, after, f"{path}.")
         elif _without_unset(before) == _without_unset(after):
             continue
+        elif path == _RANGE and before is None:
+            continue  # A run that has stopped for lack of a range goes on with one.
         elif path == "analyses" and before and after:
             yield "analyses have changed, so the results of all of them are computed again"
         elif path == "table.columns":

@@ -7,6 +7,7 @@ import hashlib
 from metisfl import __version__
 from metisfl.federation.sources import Sources
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.secure_aggregation.quantisation import RANGES
 from metisfl.spec import FederationSpec
 from metisfl.spec.aggregation_rules import AggregationRule
 from metisfl.spec.gradient_steps import steps_of
@@ -127,7 +128,7 @@ def secure_aggregation_of(spec: FederationSpec) -> pb.SecureAggregation | None:
     is_fed_nova = aggregation.rule is AggregationRule.FED_NOVA
     return pb.SecureAggregation(
         min_contributors=spec.secure_aggregation.min_contributors,
-        clipping_range=float(spec.secure_aggregation.clipping_range),
+        clipping_range=float(spec.secure_aggregation.clipping_range or RANGES[0]),
         clip_norm=float(aggregation.clip_norm or 0),
         local_momentum=float(aggregation.fed_nova_or_default.local_momentum) if is_fed_nova else None,
         masks_metrics=spec.masks_metrics,

@@ -23,6 +23,9 @@ from numpy.typing import NDArray
 
 from metisfl.secure_aggregation.errors import SecureAggregationError
 
+RANGES = (8.0, 8.0 * 256, 8.0 * 256**2)
+"""The clipping ranges that a round tries in turn if the spec sets none, until no value has to be clipped."""
+
 SUM_BITS = 30
 BLOCK = 1 << 17
 """Elements that are quantised at a time, so that they stay in the processor's cache."""

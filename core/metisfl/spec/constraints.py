@@ -94,6 +94,9 @@ def immutable_changes(before: Federation, after: Federation) -> list[str]:
     """One line for each field that must not change, but differs; empty if the change is allowed."""
     old = as_document(before)
     new = as_document(after)
+    # Release 0.10.0 has stored its default range in a Federation, but not in the controller's copy of it.
+    privacy.drop_earlier_range(old["spec"])
+    privacy.drop_earlier_range(new["spec"])
     changes = []
     for fixed in FIXED:
         if not all(fixed.same(*pair) for pair in _old_and_new_at(old, new, fixed.path)):

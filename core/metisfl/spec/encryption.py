@@ -5,14 +5,14 @@ from __future__ import annotations
 from metisfl.spec.aggregation_rules import AggregationRule
 from metisfl.spec.conditions import equals, has, one_of, twins, value_at
 from metisfl.spec.constraint import Constraint, Setting, require
-from metisfl.spec.privacy import CKKS, SecureAggregationSpec
+from metisfl.spec.privacy import CKKS, EARLIER_RANGE
 from metisfl.spec.protocol import ASYNCHRONOUS, LATE_UPDATES
 from metisfl.spec.server_optimizer import NO_OPTIMIZER
 from metisfl.spec.topology import SWARM
 from metisfl.spec.transport import FLOAT32
 
 _RULES = (AggregationRule.FED_AVG, AggregationRule.FED_STRIDE)
-_CLIPPING_RANGE = SecureAggregationSpec().clipping_range
+_RANGE = "privacy.secureAggregation.clippingRange"
 _KEY_SECRET = "security.modelKeySecretRef"
 _CKKS = Setting("privacy.secureAggregation.type Ckks", CKKS)
 
@@ -51,11 +51,7 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         NO_OPTIMIZER & ~has("aggregation.clipNorm"),
     ),
     _CKKS.requires("transport.codec Float32", "encrypted values always have the same size", FLOAT32),
-    _CKKS.requires(
-        "the default clippingRange",
-        "only masks clip values",
-        equals("privacy.secureAggregation.clippingRange", _CLIPPING_RANGE),
-    ),
+    _CKKS.requires("the default clippingRange", "only masks clip values", ~has(_RANGE) | equals(_RANGE, EARLIER_RANGE)),
     _CKKS.requires(
         "a federation without parent",
         "an aggregator's controller must read the models that it exchanges with its parent federation",

@@ -10,7 +10,7 @@ from pydantic import Field
 from metisfl.spec import groups, participants
 from metisfl.spec.aggregation import Weighting
 from metisfl.spec.aggregation_rules import rules_that
-from metisfl.spec.conditions import Json, equals, has, one_of, twins
+from metisfl.spec.conditions import Json, equals, has, one_of, twins, value_at
 from metisfl.spec.constraint import Constraint, Setting
 from metisfl.spec.fields import PositiveDecimalString, PositiveFraction, SpecModel
 from metisfl.spec.protocol import ASYNCHRONOUS, LATE_UPDATES
@@ -20,6 +20,9 @@ from metisfl.text import alternatives
 MAX_LEARNERS = 1000
 """The most learners with secure aggregation. With masks, the controller sends everybody's keys to everybody. With CKKS,
 larger sums would not be exact."""
+
+EARLIER_RANGE = "8"
+"""The default `clippingRange` up to release 0.10.0. It is in the Federations and histories that those have stored."""
 
 
 class SecureAggregationType(StrEnum):
@@ -45,9 +48,10 @@ class SecureAggregationSpec(SpecModel):
     """Minimum number of updates in a sum. With fewer, the round is repeated. If up to k learners could collude, use at
     least k + 2: whoever knows all updates in a sum but one can compute the last one."""
 
-    clipping_range: PositiveDecimalString = "8"
-    """For type Masks: largest change of a parameter in one round. Larger changes are clipped to it, with a warning.
-    Masked values are integers: with the default range and 50 learners, the error of their mean is below 0.0000002."""
+    clipping_range: PositiveDecimalString | None = None
+    """For type Masks: largest change of a parameter in one round. Larger changes are clipped to it, with a warning. By
+    default, nothing is clipped: each round has the smallest of the ranges 8, 2048 and 524288 that its updates fit into.
+    Masked values are integers: with a range of 8 and 50 learners, the error of their mean is below 0.0000002."""
 
     metrics: MetricsMasking | None = None
     """Clear, the default: the controller reads each learner's metrics. Masked: it learns only their totals over at
@@ -137,6 +141,13 @@ class PrivacySpec(SpecModel):
 
     differential_privacy: DifferentialPrivacySpec | None = None
     """Train with differential privacy, within a budget."""
+
+
+def drop_earlier_range(spec: Json) -> None:
+    """Remove `clippingRange` from a spec if it is EARLIER_RANGE, which release 0.10.0 took to be the same as none."""
+    masks = value_at(spec, ("privacy", "secureAggregation"))
+    if masks and masks.get("clippingRange") == EARLIER_RANGE:
+        del masks["clippingRange"]
 
 
 def _min_contributors(spec: Json) -> int:

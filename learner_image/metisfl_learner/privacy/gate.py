@@ -144,6 +144,13 @@ class Gate:
                     "that its class evaluates: it sends their exact metrics. To prevent that, set the policy's "
                     "maxEvaluations to 0"
                 )
+            # A steward who requires masks may believe that only totals over several sites leave the site.
+            sends_exact_metrics = self._rules.spec.metrics != [] and not (terms.masks_metrics or terms.private_metrics)
+            if self._rules.spec.secure_aggregation is not None and sends_exact_metrics:
+                log.info(
+                    "the policy requires masks, but the site's own metrics leave without them; `metrics: []` in the "
+                    "policy withholds them, and `maskedMetrics` allows totals"
+                )
         elif terms.parameters:
             log.info("the federation sets the parameters %s", dict(sorted(terms.parameters.items())))
 
@@ -535,8 +542,6 @@ class Gate:
             self._rules.check_examples(report.examples)
             self._rules.check_sent_values(report.values)
             self._rules.drop_metrics(report, warn)
-        if report.metrics:
-            self._warn_of_exact_metrics(warn)
 
         if self._rules is None or self._rules.group is None:
             report.used_examples = 0  # Only the site's own aggregator gets it.
@@ -577,9 +582,6 @@ class Gate:
             del evaluation.sums[:]
 
         self._hide_small_counts(evaluation, warn, persons)
-        has_metrics = evaluation.metrics or evaluation.sums or evaluation.local_baseline
-        if not self.private_metrics and has_metrics:
-            self._warn_of_exact_metrics(warn)
         if protected and any(sums.name == AUC for sums in evaluation.sums):
             message = "the histograms behind auc have neither masks nor noise, and nearly list a small site's labels"
             warn("ScoresNotMasked", f"{message}; --no-sums, or shareSums: false in site.yaml, withholds them")
@@ -591,18 +593,6 @@ class Gate:
         if not self._share_sums:
             del evaluation.sums[:]
         evaluation.CopyFrom(self.totals.hold(evaluation, self._min_count, model_digest))
-
-    def _warn_of_exact_metrics(self, warn: Warn) -> None:
-        """Warn that metrics are not masked, if the policy requires masks.
-
-        A steward who requires masks may believe that only totals over several sites leave the site.
-        """
-        if self._rules is not None and self._rules.spec.secure_aggregation is not None:
-            warn(
-                "MetricsNotMasked",
-                "the site's policy requires masks, but its own metrics and their histograms leave exactly, and can "
-                "show small counts; `metrics: []` in the policy withholds them, and `maskedMetrics` allows totals",
-            )
 
     def _hide_small_counts(self, evaluation: pb.Evaluation, warn: Warn, persons: NDArray[np.int64] | None) -> None:
         """Hide small counts in the sums of those pooled metrics that respect `table.minCount`."""

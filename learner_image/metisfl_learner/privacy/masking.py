@@ -18,11 +18,11 @@ from numpy.typing import NDArray
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation import fixed_point
-from metisfl.secure_aggregation.errors import SecureAggregationError
+from metisfl.secure_aggregation.errors import RangeExceededError, SecureAggregationError
 from metisfl.secure_aggregation.identities import Identities, Told
 from metisfl.secure_aggregation.learner_session import LearnerSession
 from metisfl.secure_aggregation.packing import SPARE_WORDS, Packing
-from metisfl.secure_aggregation.quantisation import Quantisation
+from metisfl.secure_aggregation.quantisation import RANGES, Quantisation
 from metisfl.secure_aggregation.roster import Roster
 from metisfl.secure_aggregation.weights import accumulated_steps, relative_weight
 from metisfl.wire.announcements import from_message, to_message
@@ -152,6 +152,8 @@ class Masks(Protection):
                         f"the controller would unmask sums of {step.roster.min_contributors} updates, and this learner "
                         f"has agreed to at least {self._terms.min_contributors}"
                     )
+                if step.roster.clipping_range not in (0, *RANGES):
+                    raise SecureAggregationError(f"the roster has the unknown range {step.roster.clipping_range:g}")
                 shares = session.secrets.share(_roster(step.roster), step.roster.position)
                 session.roster = step.roster
                 session.reply = pb.MaskingReply(task_id=task_id, shares=_shares(shares))
@@ -171,6 +173,10 @@ class Masks(Protection):
             case "shares":
                 return None
         return pb.LearnerMessage(masking=session.reply)
+
+    @property
+    def keeps_late_results(self) -> bool:
+        return True
 
     @property
     def compares_trainings(self) -> bool:
@@ -193,8 +199,13 @@ class Masks(Protection):
         """
         assert session.roster is not None
         terms = self._terms
-        weighting = [session.roster.largest_examples, terms.clipping_range, terms.clip_norm, terms.local_momentum]
+        clipping_range = self._range(session.roster)
+        weighting = [session.roster.largest_examples, clipping_range, terms.clip_norm, terms.local_momentum]
         return json.dumps([*task, *weighting, *session.roster.shifts])
+
+    def _range(self, roster: pb.Roster) -> float:
+        """Return the largest magnitude of a value in the session with this roster."""
+        return roster.clipping_range or self._terms.clipping_range
 
     async def protect(self, result: Result, encoder: UpdateEncoder) -> Result:
         """Return the masked result, once the keys have been exchanged."""
@@ -257,9 +268,14 @@ class Masks(Protection):
         return Content.of(pb.UPLOAD_KIND_UPDATE, masked_sections(encoder.layout, packing), section[: vector.nbytes])
 
     def _write_integers(self, roster: pb.Roster, result: Result, layout: Layout, vector: NDArray[np.uint32]) -> None:
-        """Write the weighted update to `vector` as the integers that are masked, and warn if values were clipped."""
+        """Write the weighted update to `vector` as the integers that are masked.
+
+        Values beyond a range that the spec sets are clipped, with a warning. Without such a range, they raise
+        RangeExceededError.
+        """
         (update,) = result.content.buffers
-        quantisation = Quantisation(self._terms.clipping_range, len(roster.members))
+        clipping_range = self._range(roster)
+        quantisation = Quantisation(clipping_range, len(roster.members))
         largest_examples = roster.largest_examples
         weight = self._weight(result.report, largest_examples)
 
@@ -280,13 +296,21 @@ class Masks(Protection):
                 # them.
                 fixed_point.split(values, relative_weight(result.report.examples, largest_examples), vector[part])
 
-        if clipped_count:
-            self._warn(
-                "ValuesClipped",
-                f"values that changed by more than {self._terms.clipping_range:g} were clipped; lower the learning "
-                "rate, or use a larger privacy.secureAggregation.clippingRange",
-                private=f"{clipped_count} of {len(vector)} values",
+        if not clipped_count:
+            return
+        # A controller of release 0.10.0 does not say whether the spec sets the range, but its default is known.
+        is_range_set = roster.clips or self._terms.clipping_range != RANGES[0]
+        if not is_range_set:
+            raise RangeExceededError(
+                f"values changed by more than {clipping_range:g}, which is the range of the masks; lower the learning "
+                "rate, or set a larger privacy.secureAggregation.clippingRange"
             )
+        self._warn(
+            "ValuesClipped",
+            f"values that changed by more than {clipping_range:g} were clipped; lower the learning rate, or start a "
+            "federation without privacy.secureAggregation.clippingRange",
+            private=f"{clipped_count} of {len(vector)} values",
+        )
 
     def _told(self, session: _Session, result: Result, layout: Layout) -> Told:
         """Return what this learner was told for the result's training, which all contributors must agree on."""

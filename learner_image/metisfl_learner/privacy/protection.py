@@ -74,6 +74,11 @@ class Protection(ABC):
         return None
 
     @property
+    def keeps_late_results(self) -> bool:
+        """Whether a result whose upload was late may be needed for a task that continues it, and has yet to arrive."""
+        return False
+
+    @property
     def compares_trainings(self) -> bool:
         """Whether learners make sure that they have trained from the same model, with `describe_training`."""
         return False

@@ -18,7 +18,7 @@ from typing import assert_never
 from metisfl.encryption.errors import EncryptionError
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.secure_aggregation.errors import SecureAggregationError
+from metisfl.secure_aggregation.errors import RangeExceededError, SecureAggregationError
 from metisfl.sites.outcome import FINISHING_FILE
 from metisfl.user_code.script_command import publish_seconds
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS
@@ -396,7 +396,14 @@ class TaskRunner:
             self._log.debug("upload of task %s: %s", result.task_id, pb.Outcome.Name(receipt.outcome))
             if encoder.stateful and receipt.outcome in (pb.OUTCOME_ACCEPTED, pb.OUTCOME_DUPLICATE):
                 await asyncio.to_thread(encoder.accepted, result.task_id)
-            self.carry_out(self.tracker.received(result.task_id, receipt))
+            if receipt.outcome != pb.OUTCOME_LATE or not self._protection.keeps_late_results:
+                self.carry_out(self.tracker.received(result.task_id, receipt))
+        except RangeExceededError as error:
+            # The result is kept, because the controller may ask for it again with a wider range.
+            self._log.info("the update does not fit into the range of its masks, and is not sent with them")
+            failure = _failure(result.task_id, f"secure aggregation: {error}")
+            failure.failure.range_exceeded = True
+            self._outbox.put(failure)
         except (SecureAggregationError, EncryptionError) as error:
             scheme = "encryption" if isinstance(error, EncryptionError) else "secure aggregation"
             self._outbox.put(_failure(result.task_id, f"{scheme}: {error}"))

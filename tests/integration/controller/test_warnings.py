@@ -100,8 +100,10 @@ async def test_a_change_counts_even_if_the_download_rounds_it_away(tmp_path, ste
     assert list(map(identity, found)) == expected
 
 
-async def test_clipping_is_reported_and_the_number_of_values_stays_at_the_site(tmp_path, caplog):
-    warnings = await run(tmp_path, sites(steps=(100, 100, 1)), **MASKS)
+@pytest.mark.parametrize("clipping_range", ["2", "8"])
+async def test_clipping_is_reported_and_the_number_of_values_stays_at_the_site(tmp_path, caplog, clipping_range):
+    privacy = {"secureAggregation": {"clippingRange": clipping_range}}
+    warnings = await run(tmp_path, sites(steps=(100, 100, 1)), privacy=privacy)
     assert list(map(identity, warnings)) == [("ValuesClipped", "site-0", 2), ("ValuesClipped", "site-1", 2)]
     assert all("clippingRange" in each["message"] and "300000" not in each["message"] for each in warnings)
     assert "1 of 300000 values" in caplog.text

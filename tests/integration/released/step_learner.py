@@ -29,3 +29,12 @@ class StepLearner(Learner):
 
     def evaluate(self, weights):
         return Evaluation(10, {"first": float(weights["w"][0])})
+
+
+class LeapingLearner(StepLearner):
+    """In round 2, the external site changes the model by more than the first range of masks."""
+
+    def train(self, weights, task):
+        if task.round == 2 and self.context.learner_id == "site-0":
+            return TrainingResult({"w": weights["w"] + 100}, examples=10)
+        return super().train(weights, task)

@@ -17,7 +17,7 @@ from tests.support.waiting import HANG_SECONDS
 pytestmark = pytest.mark.skipif(**NEEDS_LINUX)
 
 WIDE_MASKS = {"privacy": {"secureAggregation": {"type": "Masks", "clippingRange": "16"}}}
-"""The third site's first update is 12, which the default range would clip."""
+"""The third site's first update is 12, which release 0.10.0 cannot mask without this range."""
 
 LEARNER = '''
 import os

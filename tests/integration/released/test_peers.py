@@ -21,7 +21,7 @@ from tests.integration.released.release import ROOT, Release
 from tests.integration.released.step_learner import STEP
 from tests.integration.released.trial import JOIN, MASKS, check_results, check_trees, write_trial
 from tests.integration.released.trial_in_process import run_trial
-from tests.support.waiting import all_succeed
+from tests.support.waiting import HANG_SECONDS, all_succeed
 
 EXAMPLE = ROOT / "examples" / "breast-cancer" / "federation.yaml"
 ROUNDS = 3
@@ -116,6 +116,23 @@ def test_both_releases_add_up_masked_statistics_and_updates(machines, tmp_path: 
         ages += [*np.loadtxt(tmp_path / f"{learner}.csv", delimiter=",", skiprows=1)[np.array(rows, int), 0]]
         inputs += [*np.ravel(x)]
     np.testing.assert_allclose(inputs, (ages - np.mean(ages)) / np.std(ages), atol=1e-5)
+
+
+def test_a_study_stops_if_a_peer_cannot_widen_the_range_of_the_masks(machines, tmp_path: Path) -> None:
+    coordinator, site = machines
+    copy_code(tmp_path)
+    write_federation(tmp_path, {"learner": {"entrypoint": "step_learner:LeapingLearner"}} | MASKS | THREE_LEARNERS)
+    with (
+        coordinator.coordinating("federation.yaml", "out", "site") as controller,
+        site.running(*JOIN_SITE, "--state-dir=site"),
+    ):
+        assert controller.wait(HANG_SECONDS) != 0
+    federation = json.loads((tmp_path / "out" / "summary.json").read_text())["document"]
+    assert (federation["state"], federation["committedRounds"]) == ("Failed", 1)
+    assert "clippingRange" in federation["message"]
+    # The site has sent its keys and shares for round 2, but has only helped to open the sum of round 1.
+    steps = [entry["step"] for entry in site.entries("site") if entry["kind"] == "masking"]
+    assert steps.count("opened") == 1
 
 
 @pytest.mark.parametrize("spec", [CKKS, {"topology": {"type": "Swarm"}}], ids=["Ckks", "Swarm"])

@@ -124,6 +124,7 @@ class Connections:
         learner.attachments = pb.CAPABILITY_ATTACHMENTS in request.capabilities
         learner.model_cells = pb.CAPABILITY_MODEL_CELLS in request.capabilities
         learner.unmasked_cells = pb.CAPABILITY_UNMASKED_CELLS in request.capabilities
+        learner.can_widen = pb.CAPABILITY_WIDER_RANGES in request.capabilities
         self.progress.joined(learner.id, self.clock())
         self.log.info("joined", extra={"learner": learner.id, "framework": learner.framework})
         return learner

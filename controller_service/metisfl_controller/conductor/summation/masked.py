@@ -11,6 +11,7 @@ from metisfl.api.warnings import WarningReason
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.secure_aggregation.packing import ROOM, Shifts, WrappedSumError, shifts_after
+from metisfl.secure_aggregation.quantisation import RANGES
 from metisfl.secure_aggregation.roster import Roster
 from metisfl.secure_aggregation.weights import relative_weight
 from metisfl.spec import FederationSpec
@@ -65,7 +66,7 @@ class MaskedSummation(Summation):
         shared: SharedSteps | None,
     ) -> None:
         assert spec.secure_aggregation is not None
-        self._clipping_range = float(spec.secure_aggregation.clipping_range)
+        self._clipping_range = float(spec.secure_aggregation.clipping_range or RANGES[0])
         self._shared = shared
         self._versions = versions
         self._engine = versions.engine
@@ -79,7 +80,7 @@ class MaskedSummation(Summation):
         """The roster of the latest session."""
 
     def rule_of(self, context: RuleContext) -> Rule:
-        self._rule = masked_rule_of(context, self._clipping_range, self._engine.threads)
+        self._rule = masked_rule_of(context, self._engine.threads)
         return self._rule
 
     async def resume(self, progress: m.SummationEvent) -> None:
@@ -110,6 +111,12 @@ class MaskedSummation(Summation):
         """Send a step of the protocol to a learner, or begin to store the sum. A new roster begins a new session."""
         if isinstance(command, masks.SendRoster) and command.roster is not self._roster:
             self._expect(command.roster, command.shifts)
+            if command.clipping_range in RANGES[1:]:
+                self._connections.log.info(
+                    "an update is too large for the range of the masks, so the updates are masked again with ±%g",
+                    command.clipping_range,
+                    extra={"round": command.task.base_version + 1},
+                )
         if isinstance(command, masks.LearnerStep):
             self._connections.send(command.task.learner, self._steps.encode(command))
         elif isinstance(command, masks.StoreSum):
@@ -132,7 +139,8 @@ class MaskedSummation(Summation):
         return self._background.start(self._versions.in_turn(lambda: self._rule.expect(packing)))
 
     def receive(self, learner: str, reply: pb.MaskingReply) -> None:
-        self._connections.handle(event_of(learner, reply))
+        can_widen = self._connections.registry.learners[learner].can_widen
+        self._connections.handle(event_of(learner, reply, can_widen=can_widen))
 
     async def before_finish(self, commit: m.CommitRound) -> m.Event | None:
         """Remove the masks from the round's sum. Returns the event that reports a failure, or None on success."""
@@ -176,12 +184,17 @@ class MaskedSummation(Summation):
         ]
         shared = shared_sum(masked.reports.values(), masked.planned_examples) if self._shared else None
         member_count = len(masked.roster.members)
-        await self._engine.run(lambda: self._rule.open(remaining_masks, member_count, contributions, shared))
+        clipping_range = masked.clipping_range or self._clipping_range
+        await self._engine.run(
+            lambda: self._rule.open(remaining_masks, member_count, clipping_range, contributions, shared)
+        )
         if shared is None:  # Otherwise, the noise of the sum suffices for each update, whatever its weight.
             self._warn_of_dominant_weight(masked, contributions)
 
-        # The size of this sum decides how the updates of the next round are packed.
-        if self._packs:
+        # The size of this sum decides how the updates of the next round are packed, if they have the same range.
+        if clipping_range != self._clipping_range:
+            self._connections.handle(masks.SumMeasured(()))
+        elif self._packs:
             magnitudes = await self._engine.run(self._rule.magnitudes)
             shifts = shifts_after(magnitudes, len(contributions), self._headroom, exact=shared is not None)
             self._connections.handle(masks.SumMeasured(shifts))

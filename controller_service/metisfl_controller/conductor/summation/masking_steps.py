@@ -57,20 +57,22 @@ class StepEncoder:
                 min_contributors=roster.min_contributors,
                 largest_examples=command.largest_examples,
                 shifts=command.shifts,
+                clipping_range=command.clipping_range or 0,
+                clips=command.clipping_range is None,
             )
         message = pb.Roster(position=command.position)
         message.MergeFrom(self._members)
         return message
 
 
-def event_of(learner: str, reply: pb.MaskingReply) -> m.SummationEvent:
+def event_of(learner: str, reply: pb.MaskingReply, *, can_widen: bool) -> m.SummationEvent:
     """The event for a learner's reply. Raises ValueError if the reply is invalid."""
     task = TaskId.parse(reply.task_id)
     if task.learner != learner:
         raise ValueError(f"the task belongs to {task.learner}")
     match reply.WhichOneof("reply"):
         case "keys":
-            return masks.KeysAnnounced(task, from_message(reply.keys))
+            return masks.KeysAnnounced(task, from_message(reply.keys), can_widen)
         case "shares":
             return masks.SecretsShared(task, share_contents(reply.shares))
         case "opened":

@@ -109,6 +109,8 @@ class _CapabilityEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Capability
     """The learner's site does not run a study with `learner.environment` in another environment without saying so."""
     CAPABILITY_INSTRUCTIONS: _Capability.ValueType  # 147
     """Task.instruction."""
+    CAPABILITY_WIDER_RANGES: _Capability.ValueType  # 275
+    """Roster.clipping_range, Roster.clips and TaskFailure.range_exceeded."""
 
 class Capability(_Capability, metaclass=_CapabilityEnumTypeWrapper):
     """Features of the protocol. `metisfl/wire/capabilities.py` says in which of them peers can differ. A client in another
@@ -196,6 +198,8 @@ CAPABILITY_ENVIRONMENTS: Capability.ValueType  # 215
 """The learner's site does not run a study with `learner.environment` in another environment without saying so."""
 CAPABILITY_INSTRUCTIONS: Capability.ValueType  # 147
 """Task.instruction."""
+CAPABILITY_WIDER_RANGES: Capability.ValueType  # 275
+"""Roster.clipping_range, Roster.clips and TaskFailure.range_exceeded."""
 Global___Capability: _TypeAlias = Capability  # noqa: Y015
 
 class _Activity:
@@ -961,7 +965,7 @@ class SecureAggregation(_message.Message):
     MIN_CONTRIBUTORS_FIELD_NUMBER: _builtins.int
     MASKS_METRICS_FIELD_NUMBER: _builtins.int
     clipping_range: _builtins.float
-    """Values are clipped to ± this."""
+    """The largest magnitude of a masked value, unless the roster has another range."""
     clip_norm: _builtins.float
     """Maximum L2 norm of an update. Larger updates are scaled down to it. 0 means no limit."""
     local_momentum: _builtins.float
@@ -1277,12 +1281,20 @@ class Roster(_message.Message):
     MIN_CONTRIBUTORS_FIELD_NUMBER: _builtins.int
     LARGEST_EXAMPLES_FIELD_NUMBER: _builtins.int
     SHIFTS_FIELD_NUMBER: _builtins.int
+    CLIPPING_RANGE_FIELD_NUMBER: _builtins.int
+    CLIPS_FIELD_NUMBER: _builtins.int
     session: _builtins.str
     position: _builtins.int
     """The addressee's."""
     min_contributors: _builtins.int
     largest_examples: _builtins.int
     """Updates are weighted by their number of examples. This number has weight 1. At least 1."""
+    clipping_range: _builtins.float
+    """If set, it replaces SecureAggregation.clipping_range: one of metisfl.secure_aggregation.quantisation.RANGES."""
+    clips: _builtins.bool
+    """The spec sets the range, so larger values are clipped. Otherwise, the learner replies with
+    TaskFailure.range_exceeded. Release 0.10.0 never sets this, but a range outside of RANGES means the same.
+    """
     @_builtins.property
     def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___MaskingKeys]:
         """In the order of the ring."""
@@ -1300,10 +1312,12 @@ class Roster(_message.Message):
         min_contributors: _builtins.int = ...,
         largest_examples: _builtins.int = ...,
         shifts: _abc.Iterable[_builtins.int] | None = ...,
+        clipping_range: _builtins.float = ...,
+        clips: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["largest_examples", b"largest_examples", "members", b"members", "min_contributors", b"min_contributors", "position", b"position", "session", b"session", "shifts", b"shifts"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["clipping_range", b"clipping_range", "clips", b"clips", "largest_examples", b"largest_examples", "members", b"members", "min_contributors", b"min_contributors", "position", b"position", "session", b"session", "shifts", b"shifts"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1748,12 +1762,15 @@ class TaskFailure(_message.Message):
     MESSAGE_FIELD_NUMBER: _builtins.int
     BUDGET_SPENT_FIELD_NUMBER: _builtins.int
     REFUSED_UPDATE_FIELD_NUMBER: _builtins.int
+    RANGE_EXCEEDED_FIELD_NUMBER: _builtins.int
     task_id: _builtins.str
     message: _builtins.str
     budget_spent: _builtins.bool
     """The training has not begun, because it would exceed the privacy budget."""
     refused_update: _builtins.str
     """MERGE: the task_id of the update that cannot be used, if that is the cause."""
+    range_exceeded: _builtins.bool
+    """The update does not fit into the range of its masks. The learner keeps it for a task that continues this one."""
     def __init__(
         self,
         *,
@@ -1761,10 +1778,11 @@ class TaskFailure(_message.Message):
         message: _builtins.str = ...,
         budget_spent: _builtins.bool = ...,
         refused_update: _builtins.str = ...,
+        range_exceeded: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["budget_spent", b"budget_spent", "message", b"message", "refused_update", b"refused_update", "task_id", b"task_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["budget_spent", b"budget_spent", "message", b"message", "range_exceeded", b"range_exceeded", "refused_update", b"refused_update", "task_id", b"task_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,22 +1,20 @@
-"""A site that requires masks is warned when its own exact metrics leave."""
+"""The log of a site that requires masks says that its own metrics leave without them."""
+
+from unittest.mock import Mock
 
 import pytest
 
-from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.policy import PolicySpec
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.rules import PolicyRules
+from tests.unit.learner.privacy.policy_terms import terms
 
 
 @pytest.mark.parametrize(
-    ("policy", "sent", "warnings"),
-    [({"secureAggregation": {}}, 1, 2), ({"secureAggregation": {}, "metrics": []}, 0, 0), ({}, 1, 0)],
+    ("policy", "is_logged"),
+    [({"secureAggregation": {}}, True), ({"secureAggregation": {}, "metrics": []}, False), ({}, False)],
 )
-def test_the_warning_comes_exactly_if_masks_are_required_and_metrics_leave(policy, sent, warnings):
-    gate, reasons = Gate(PolicyRules(PolicySpec.model_validate(policy))), []
-    fields = {"examples": 150, "metrics": [{"name": "accuracy", "value": 148 / 150}]}
-    evaluation, report = pb.Evaluation(**fields), pb.TrainingReport(**fields)
-    gate.release_evaluation(evaluation, lambda reason, _: reasons.append(reason), protected=False)
-    gate.release_update(report, lambda reason, _: reasons.append(reason))
-    assert len(evaluation.metrics) == len(report.metrics) == sent
-    assert reasons == ["MetricsNotMasked"] * warnings
+def test_the_line_comes_exactly_if_masks_are_required_and_metrics_leave(policy, is_logged):
+    log = Mock()
+    Gate(PolicyRules(PolicySpec.model_validate(policy))).accept(terms(contributors=3), log)
+    assert ("own metrics leave without them" in str(log.info.call_args_list)) == is_logged

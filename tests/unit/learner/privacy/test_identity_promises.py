@@ -40,6 +40,7 @@ OTHER_TRAININGS = {
     "round of a schedule": Story(round=500),
     "proximal term": Story(training={"proximal_mu": 9}),
     "clipping range": Story(masking={"clipping_range": 9}),
+    "wider range": Story(roster={"clipping_range": 2048}),
     "clip norm": Story(masking={"clip_norm": 9}),
     "momentum": Story(masking={"local_momentum": 0.5}),
     "weights": Story(roster={"largest_examples": 10**9}),

@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.secure_aggregation.errors import SecureAggregationError
+from metisfl.secure_aggregation.errors import RangeExceededError, SecureAggregationError
 from metisfl.secure_aggregation.masks import apply_masks
 from metisfl.secure_aggregation.quantisation import Quantisation
 from metisfl.secure_aggregation.roster import Announcement, Roster
@@ -114,6 +114,25 @@ async def test_learners_with_identity_keys_confirm_the_training_that_they_masked
     else:
         with pytest.raises(SecureAggregationError, match="different contributors, models or settings"):
             sites[0].respond(contributors=question)
+
+
+async def test_a_controller_that_cannot_widen_the_default_range_gets_no_clipped_update() -> None:
+    sites = [Site.of(number) for number in range(3)]
+    model = BASE.copy()
+    LAYOUT.views(model)["w"][0] += 9
+    for site in sites:
+        site.masker = Masks(pb.SecureAggregation(clipping_range=8), 1, Mock())
+        site.result = replace(site.result, content=site.encoder.trained("t", model, BASE))
+    exchange(sites)
+    with pytest.raises(RangeExceededError, match=r"more than 8.*clippingRange"):
+        await sites[0].vector()
+
+
+def test_a_roster_with_an_unknown_range_is_refused() -> None:
+    site = Site.of(0)
+    site.masker.begin(site.result.task_id)
+    with pytest.raises(SecureAggregationError, match="unknown range"):
+        site.respond(roster=pb.Roster(min_contributors=3, clipping_range=1e30))
 
 
 async def test_an_update_without_training_is_not_sent() -> None:

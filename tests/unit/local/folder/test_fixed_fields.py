@@ -11,6 +11,7 @@ import metisfl
 from metisfl.federation.fixed_fields import FixedFieldsError, check_resumed, fixed_values
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import parse_federation
+from metisfl.spec.constraints import immutable_changes
 from metisfl_controller.state.export import export
 from metisfl_controller.state.records import StateError
 from metisfl_controller.state.store import Store
@@ -70,6 +71,22 @@ def test_a_controller_refuses_a_state_with_other_fixed_fields(tmp_path, spec, me
     with pytest.raises(StateError, match=message):
         changed_fields(folder, uid, {})
     assert changed_fields(folder, uid, spec) == []
+
+
+def test_a_range_may_be_added_and_the_earlier_default_left_out_but_no_range_changed(tmp_path):
+    def with_range(value):
+        return {"privacy": {"secureAggregation": {"clippingRange": value}}}
+
+    for name, before, after in [("added", MASKS, with_range("100")), ("earlier", with_range("8"), MASKS)]:
+        folder, uid = started(tmp_path / name, before)
+        assert prepare_run(folder, federation(**after), resume=True) == uid
+        assert changed_fields(folder, uid, after) == []
+        with pytest.raises(RunFolderError, match="clippingRange was"):
+            prepare_run(folder, federation(**with_range("50")), resume=True)
+
+    # An operator of release 0.10.0 has left the Federation's default out of the controller's copy.
+    assert immutable_changes(federation(**MASKS), federation(**with_range("8"))) == []
+    assert immutable_changes(federation(**MASKS), federation(**with_range("100")))
 
 
 def test_python_refuses_to_resume_without_masks_also_if_the_stored_file_is_gone(tmp_path):

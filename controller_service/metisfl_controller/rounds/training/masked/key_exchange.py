@@ -34,9 +34,13 @@ class KeyExchange:
         emit: Callable[[m.Command], None],
         now: float,
         shifts: Shifts = (),
+        clipping_range: float | None = None,
     ) -> None:
-        """Begin to collect keys. `session` identifies the exchange, and `shifts` says how updates are packed."""
+        """Begin to collect keys. `session` identifies the exchange. The roster gets `shifts` and the range."""
         self.shifts = shifts
+        self.clipping_range = clipping_range
+        self.cannot_widen: set[TaskId] = set()
+        """The tasks of learners that clip their updates to the first range, whatever the roster says."""
         self.roster: Roster | None = None
         """The learners' keys, once the roster is fixed."""
         self.tasks: tuple[TaskId, ...] = ()
@@ -62,12 +66,14 @@ class KeyExchange:
         """Record a learner's keys or shares. Repeated and late messages are ignored, and so are keys that are not new:
         no roster may have one twice."""
         match message:
-            case masks.KeysAnnounced(task, keys) if self.roster is None:
+            case masks.KeysAnnounced(task, keys, can_widen) if self.roster is None:
                 new_keys = {keys.encryption_key, keys.mask_key} - self._announced
                 are_both_new = len(new_keys) == 2
                 if are_both_new:
                     self._announced |= new_keys
                     self._keys[task] = keys
+                    if not can_widen:
+                        self.cannot_widen.add(task)
             case masks.SecretsShared(task, shares) if self.shared is None and task in self._positions:
                 self._shares.setdefault(self._positions[task], shares)
             case _:
@@ -75,6 +81,7 @@ class KeyExchange:
 
     def withdraw(self, task: TaskId) -> None:
         """Forget the keys of a learner that was restarted before the roster was fixed. It will announce new ones."""
+        self.cannot_widen.discard(task)
         if keys := self._keys.pop(task, None):
             self._announced -= {keys.encryption_key, keys.mask_key}
 
@@ -101,9 +108,17 @@ class KeyExchange:
         if position is None:
             return
         if self.shared is None:
-            self._send_roster(task)
+            self.send_roster(task)
         elif position in self.shared:
             self._pass_shares(task)
+
+    def send_roster(self, task: TaskId) -> None:
+        """Send the roster to a learner that is in it. That replies with its shares, however often it is asked."""
+        position = self._positions.get(task)
+        if self.roster is not None and position is not None:
+            self._emit(
+                masks.SendRoster(task, self.roster, position, self.largest_examples, self.shifts, self.clipping_range)
+            )
 
     def waits_for_others(self, task: TaskId) -> bool:
         """Whether the task's learner has done its part of a step that is not complete."""
@@ -135,7 +150,7 @@ class KeyExchange:
         self.roster = Roster(self._session, tuple(self._keys[task] for task in self.tasks), self._min_contributors)
         self.largest_examples = self._largest_of(self.tasks)
         for task in self.tasks:
-            self._send_roster(task)
+            self.send_roster(task)
 
     def _finish_exchange(self, ready: Set[TaskId]) -> None:
         """Pass the shares on to the `ready` tasks, which have sent theirs, or set `failed` if they are too few."""
@@ -146,10 +161,6 @@ class KeyExchange:
             self.shared = shared
             for task in sorted(ready, key=str):
                 self._pass_shares(task)
-
-    def _send_roster(self, task: TaskId) -> None:
-        assert self.roster is not None
-        self._emit(masks.SendRoster(task, self.roster, self._positions[task], self.largest_examples, self.shifts))
 
     def _pass_shares(self, task: TaskId) -> None:
         """Send a learner the shares that the others have encrypted for it."""

@@ -32,6 +32,8 @@ class MaskedSum:
     shifts: Shifts = ()
     planned_examples: int = 0
     """With shared noise: the number of examples for which the step was planned; 0 if it is not known."""
+    clipping_range: float = 0.0
+    """The range of the values; 0 if an earlier release has stored the sum, which then has the spec's range."""
 
     @property
     def contributors(self) -> frozenset[int]:
@@ -49,6 +51,15 @@ class KeysAnnounced(SummationEvent):
 
     task: TaskId
     keys: Announcement
+    can_widen: bool = True
+    """False for a learner of release 0.10.0, which clips its update to the first range."""
+
+
+@dataclass(frozen=True)
+class RangeExceeded(SummationEvent):
+    """A learner keeps its update back, because that does not fit into the session's range."""
+
+    task: TaskId
 
 
 @dataclass(frozen=True)
@@ -116,6 +127,8 @@ class SendRoster(SummationCommand):
     largest_examples: int
     """Number of examples with weight 1."""
     shifts: Shifts = ()
+    clipping_range: float | None = None
+    """The session's range, which no value may exceed; None if learners clip to the spec's range."""
 
 
 @dataclass(frozen=True)

@@ -8,6 +8,10 @@ clear. After that, only the same contributors may repeat it.
 
 With a codec, the previous sum decides how updates are packed. The first round of a controller, and a round that is
 repeated, are not packed. So a round wraps at most once.
+
+If the spec sets no range, nothing is clipped. Each round begins with the smallest range, which is the most precise. If
+an update does not fit, the same updates are masked again with the next range and new keys. The earlier sum is never
+opened, because it would differ from the later one by that update.
 """
 
 from __future__ import annotations
@@ -17,7 +21,9 @@ from collections.abc import Callable, Collection, Mapping, Set
 from metisfl.api.reasons import RunReason
 from metisfl.api.warnings import WarningReason
 from metisfl.secure_aggregation.packing import Shifts
+from metisfl.secure_aggregation.quantisation import RANGES
 from metisfl.secure_aggregation.weights import relative_weight
+from metisfl.text import listed
 from metisfl.time_limits import LONG_WORK_SECONDS, RECONNECT_SECONDS
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.learners import Learners, by_number
@@ -25,7 +31,7 @@ from metisfl_controller.rounds.bookkeeping.participation import OpenRound, Stand
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.training.interface import BeginAgain, Close, GiveUp, Step
 from metisfl_controller.rounds.training.masked import messages as masks
-from metisfl_controller.rounds.training.masked.key_exchange import KeyExchange
+from metisfl_controller.rounds.training.masked.key_exchange import STEP_SECONDS, KeyExchange
 from metisfl_controller.rounds.training.masked.opening import ANSWER_SECONDS, Opening
 from metisfl_controller.rounds.training.synchronous.protocol import RoundProtocol
 from metisfl_controller.rounds.training.synchronous.training import RoundTraining
@@ -35,6 +41,14 @@ from metisfl_controller.rounds.values.training_report import TrainingReport
 
 _GROWTH = 2
 """A learner that reports more examples than it announced may report this many times more in the next round."""
+
+
+def cannot_widen(learners: str) -> str:
+    """Return why a federation stops if an update does not fit, and these learners have release 0.10.0."""
+    return (
+        f"an update changes a value by more than {RANGES[0]:g}, and release 0.10.0 at {learners} cannot mask that "
+        "without clipping it; upgrade there, or set privacy.secureAggregation.clippingRange above the largest change"
+    )
 
 
 class MaskedTraining(RoundTraining):
@@ -70,6 +84,12 @@ class MaskedTraining(RoundTraining):
         self._shifts: Shifts = ()
         self._wrapped: m.CommitRound | None = None
         """The round whose sum has wrapped, until the next step."""
+        self._widenings = 0
+        """How often the range was widened in this round."""
+        self._exceeding: set[str] = set()
+        """Learners whose updates do not fit into the session's range."""
+        self._unconfirmed: dict[TaskId, float] = {}
+        """When the updates arrived that may have been clipped without notice so far. See `_ask_whether_clipped`."""
 
     # ---- a round's course
 
@@ -134,6 +154,7 @@ class MaskedTraining(RoundTraining):
         if self._round_to_repeat is not None:
             opened.started_at = self._round_to_repeat.started_at
             opened.evaluation = self._round_to_repeat.evaluation
+        self._widenings = 0
         self._begin_session(opened, now)
 
         # A repeated round also waits for those of its earlier contributors that are absent.
@@ -153,6 +174,12 @@ class MaskedTraining(RoundTraining):
         exchange = self._exchange
         assert open_round is not None
         assert exchange is not None
+
+        if self._exceeding and not last:
+            return self._widen(open_round, now)
+        if self._widenings and exchange.cannot_widen and not last:
+            learners = listed(by_number(task.learner for task in exchange.cannot_widen))
+            return GiveUp(RunReason.SECURE_AGGREGATION_FAILED, f"round {open_round.number}: {cannot_widen(learners)}")
 
         # Advance the key exchange, and begin another one if this one cannot lead to a quorum.
         if exchange.shared is None:
@@ -176,6 +203,8 @@ class MaskedTraining(RoundTraining):
         largest_weight = max(map(self._plan.weigh, self._reports.values()))
         if largest_weight > exchange.largest_examples:
             return None if last else self._weigh_again(open_round, now)
+        if self._unconfirmed:
+            return None if last else self._await_confirmations(open_round, now)
         return step
 
     def _ask_again(self, open_round: OpenRound, now: float) -> None:
@@ -224,6 +253,44 @@ class MaskedTraining(RoundTraining):
         self._restart_session(open_round, now)
         return None
 
+    # ---- the range
+
+    def _widen(self, open_round: OpenRound, now: float) -> GiveUp | None:
+        """Start a new session with the next range, or give up if there is none."""
+        if self._widenings + 1 == len(RANGES):
+            return GiveUp(
+                RunReason.SECURE_AGGREGATION_FAILED,
+                f"round {open_round.number}: values at {listed(by_number(self._exceeding))} changed by more than "
+                f"{RANGES[-1]:g}, which masks do not hold by default; lower the learning rate, scale the inputs and "
+                "the target, or set a larger privacy.secureAggregation.clippingRange",
+            )
+        self._widenings += 1
+        if not self._plan.on_request:
+            open_round.deadline.at = now + self._plan.round_deadline
+        self._restart_session(open_round, now)
+        return None
+
+    def _ask_whether_clipped(self, task: TaskId, now: float) -> None:
+        """Find out whether a learner that cannot widen the range has clipped the update that it has delivered.
+
+        It only says so in a warning, which ends the federation, but which the upload can overtake. Its next message has
+        that warning. So it gets the roster again, and the sum is not opened until it has replied.
+        """
+        assert self._exchange is not None
+        self._unconfirmed[task] = now
+        self._exchange.send_roster(task)
+
+    def _await_confirmations(self, open_round: OpenRound, now: float) -> GiveUp | None:
+        """Wait for the replies to `_ask_whether_clipped`. If one is overdue, make another attempt, or give up."""
+        if now < min(self._unconfirmed.values()) + STEP_SECONDS:
+            return None
+        if open_round.attempt >= self._plan.max_attempts:
+            learners = listed(by_number(task.learner for task in self._unconfirmed))
+            message = f"round {open_round.number}: no message from {learners} says that its update was not clipped"
+            return GiveUp(RunReason.SECURE_AGGREGATION_FAILED, message)
+        self._ask_again(open_round, now)
+        return None
+
     # ---- sessions
 
     def _begin_session(self, open_round: OpenRound, now: float) -> None:
@@ -231,7 +298,8 @@ class MaskedTraining(RoundTraining):
         assert self._plan.min_contributors is not None
         self._sessions += 1
         session = str(self._task(open_round, "all"))
-        shifts = () if self._required_contributors else self._shifts
+        # Shifts suit only the range of the sum that they were measured on.
+        shifts = () if self._required_contributors or self._widenings else self._shifts
         self._exchange = KeyExchange(
             session=session,
             min_contributors=self._plan.min_contributors,
@@ -239,8 +307,11 @@ class MaskedTraining(RoundTraining):
             emit=self._emit,
             now=now,
             shifts=shifts,
+            clipping_range=None if self._plan.clipping_range else RANGES[self._widenings],
         )
         self._reports = {}
+        self._exceeding = set()
+        self._unconfirmed = {}
         self._without_keys = set()
         open_round.min_updates = max(self._plan.min_updates, len(self._required_contributors))
         if open_round.evaluation is not None and open_round.evaluation.settled:
@@ -405,6 +476,7 @@ class MaskedTraining(RoundTraining):
             reports={task: self._reports[task] for task in commit.tasks},
             largest_examples=exchange.largest_examples,
             shifts=exchange.shifts,
+            clipping_range=self._plan.clipping_range or RANGES[self._widenings],
         )
         return masks.StoreSum(masked)
 
@@ -414,6 +486,12 @@ class MaskedTraining(RoundTraining):
         match event:
             case masks.KeysAnnounced(task) | masks.SecretsShared(task) if self._exchange and self.expects(task):
                 self._exchange.handle(event)
+            case masks.SecretsShared(task):
+                self._unconfirmed.pop(task, None)
+            case masks.RangeExceeded(task) if self._plan.clipping_range:
+                self.failed(task, "it did not clip its update to clippingRange")
+            case masks.RangeExceeded(task) if self.expects(task):
+                self._exceeding.add(task.learner)
             case masks.SumStored(masked):
                 # If the sum is not opened, all contributors have to train again.
                 is_long = self._plan.waits_for_work and now - masked.commit.started_at >= LONG_WORK_SECONDS
@@ -467,6 +545,9 @@ class MaskedTraining(RoundTraining):
         self._reports[task] = report
         self._reported_examples[task.learner] = report.examples
         super().delivered(task, report, now)
+        assert self._exchange is not None
+        if task in self._exchange.cannot_widen and not self._plan.clipping_range:
+            self._ask_whether_clipped(task, now)
 
     def _weigh(self, report: TrainingReport) -> float:
         """Return the relative weight with which the learner has scaled its update before masking it."""

@@ -120,7 +120,7 @@ async def masked_uploads(spec: Any, lost: set[int]) -> tuple[list[Buffer], list[
 
 def rule_for(spec: Any) -> MaskedMean:
     context = RuleContext.without_federation(spec.aggregation, MASKED.upload(LAYOUT), aligned_zeros, Path())
-    return masked_rule_of(context, 8.0, threads=2)
+    return masked_rule_of(context, threads=2)
 
 
 def contributions(spec: Any, lost: set[int]) -> list[Summand]:
@@ -159,7 +159,7 @@ def test_the_model_is_that_of_updates_in_the_clear(aggregation: dict[str, Any], 
         expected = LAYOUT.views(plain.finish(BASE, uploads))
         masked.fold([Staged(contents[0], 1.0)])
         masked.fold([Staged(content, 1.0) for content in contents[1:]])
-        masked.open(masks, len(EXAMPLES), contributions(spec, lost))
+        masked.open(masks, len(EXAMPLES), 8.0, contributions(spec, lost))
         found = LAYOUT.views(masked.finish(BASE, []))
         for name, tensor in expected.items():
             if name in ("w", "double", "b"):
@@ -179,7 +179,7 @@ def test_without_the_masks_nothing_comes_out() -> None:
     with pytest.raises(ValueError, match="masked"):
         rule.finish(BASE, [])
     with pytest.raises(SecureAggregationError, match="out of range"):
-        rule.open(masks[1:], len(EXAMPLES), contributions(spec, set()))
+        rule.open(masks[1:], len(EXAMPLES), 8.0, contributions(spec, set()))
     with pytest.raises(ValueError, match="masked"):
         rule.finish(BASE, [])
 
@@ -195,7 +195,7 @@ def test_a_stored_sum_is_gone_on_from() -> None:
     second.reset()
     second.take_sum(stored)
     for rule in (first, second):
-        rule.open(masks, len(EXAMPLES), contributions(spec, set()))
+        rule.open(masks, len(EXAMPLES), 8.0, contributions(spec, set()))
         models.append(rule.finish(BASE, []).copy())
     assert np.array_equal(*models)
 
