@@ -2990,8 +2990,9 @@ spec:
                   type: string
                 maxItems: 64
                 type: array
-                description: Faults that do not stop this federation, such as UnitsDiffer. The result has a caveat for each.
+                description: 'Faults that do not stop this federation, such as UnitsDiffer. The result has a caveat for each.
                   The message with which a run stops names its fault. After you have added it here, the run can continue.
+                  For example: [UnitsDiffer]'
               suspend:
                 default: false
                 description: Stop all pods and keep the volume. When this is set to false again, training continues at the

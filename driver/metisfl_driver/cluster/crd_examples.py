@@ -10,6 +10,7 @@ from collections.abc import Mapping
 EXAMPLES: Mapping[str, str] = {
     "learner": "{entrypoint: 'my_learner:MyLearner', sourceRef: {name: my-code}, parameters: {alpha: '0.5'}}",
     "table": "{columns: [{name: age}, {name: stage, type: Category, values: [I, II]}], target: stage}",
+    "accept": "[UnitsDiffer]",
     "derived": "[{name: older, value: 'age >= 65'}]",
     "analyses": "[{name: odds, type: Glm, family: Binomial, outcome: stage, terms: [age]}]",
     "initialModel": "{from: File, file: /models/base.safetensors}",
