@@ -136,7 +136,7 @@ def test_everything_describes_the_result(study, browser):  # noqa: F811
     scale = np.concatenate([training[site][0] for site in FIRST_SITES])
     metrics, matrix = scores(model, scale, [held_out[site] for site in STAYING])
     final_metrics, _ = scores(
-        load_file(study.output / "model.safetensors"), scale, [held_out[site] for site in STAYING]
+        load_file(study.output / "final.safetensors"), scale, [held_out[site] for site in STAYING]
     )
     assert final_metrics["loss"] > metrics["loss"] + 0.01
     close = pytest.approx(metrics, abs=2e-3)  # The AUC comes from histograms.

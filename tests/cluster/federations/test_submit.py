@@ -14,6 +14,7 @@ from safetensors.numpy import save_file
 
 import metisfl
 from metisfl.user_code.kept_code import CodeHistory
+from metisfl.wire.model_files import read_model
 from tests.cluster.image_pods import pod, service
 from tests.support import kept_script
 from tests.support.package_index import write_wheel
@@ -166,7 +167,8 @@ def test_masked_tables_continue_and_the_result_has_statistics_and_the_best_versi
         overrides = {"termination.maxRounds": rounds}
         handle = metisfl.submit(tmp_path, include=["*.csv"], overrides=overrides, namespace=restricted_lab.namespace)
         result = handle.wait(280, output=tmp_path / "out")
-        assert result.model["w"].tolist() == pytest.approx([2 * rounds], abs=1e-3)
+        assert read_model(result.final_model_file)["w"].tolist() == pytest.approx([2 * rounds], abs=1e-3)
+        assert result.model["w"].tolist() == pytest.approx([4], abs=1e-3)
         assert result.best is not None
         assert result.best.version == 2
         assert not [warning for warning in result.warnings if "CodeChanged" in str(warning)]

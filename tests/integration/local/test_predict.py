@@ -84,8 +84,8 @@ def test_the_result_of_the_earlier_code_outlives_its_project(tmp_path: Path) -> 
     (tmp_path / "rows.csv").unlink()
 
     result = plain_predictions(tmp_path / "run/best.safetensors", test, nn.ReLU)
-    last = plain_predictions(tmp_path / "run/model.safetensors", test, nn.Tanh)
-    for source, expected in (("run", result), ("run.tar", result), ("run/model.safetensors", last)):
+    last = plain_predictions(tmp_path / "run/final.safetensors", test, nn.Tanh)
+    for source, expected in (("run", result), ("run.tar", result), ("run/final.safetensors", last)):
         assert "warning" not in metisfl(tmp_path, "predict", source, "test.csv", "-o", "out.csv").stderr
         np.testing.assert_allclose(pd.read_csv(tmp_path / "out.csv").prediction, expected, rtol=1e-5)
     scores = json.loads(metisfl(tmp_path, "evaluate", "run", "test.csv", "--json").stdout)

@@ -103,19 +103,19 @@ def test_a_run_fails_if_its_script_fails_after_the_loop_and_resuming_repeats_tha
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("reason", "condition"),
+    ("reason", "condition", "result"),
     [
-        ("Plateau", {"plateau": {"metric": "first", "goal": "Minimise", "rounds": 2}}),
-        ("TargetMetricReached", {"targetMetric": {"name": "first", "atLeast": "2"}}),
+        ("Plateau", {"plateau": {"metric": "first", "goal": "Minimise", "rounds": 2}}, 1),
+        ("TargetMetricReached", {"targetMetric": {"name": "first", "atLeast": "2"}}, 2),
     ],
 )
-def test_a_metric_ends_the_loop_with_the_result(study, reason, condition):
+def test_a_metric_ends_the_loop_with_the_result(study, reason, condition, result):
     run = study.run("a", learner=LEARNER, termination={"maxRounds": 50, **condition})
     site = study.join("a", "--", sys.executable, SCRIPT)
     assert [each.wait(HANG_SECONDS) for each in (run, site)] == [0, 0], study.log("a")
     assert reason in study.log()
     published = load_file(study.output / "model.safetensors")["mean"]
-    assert np.load(study.root / "a" / "final.npy").tolist() == published.tolist() == [2, 2, 2]
+    assert np.load(study.root / "a" / "final.npy").tolist() == published.tolist() == [result] * 3
 
 
 @pytest.mark.slow
