@@ -217,7 +217,8 @@ def _ending_line(outcome: Outcome) -> str:
         line += f" after {plural(outcome.rounds, unit)}"
     seconds = outcome.seconds if outcome.training_seconds is None else outcome.training_seconds
     line += f" in {duration(timedelta(seconds=seconds))}"
-    if explanation := ": ".join(filter(None, [outcome.reason, outcome.message])):
+    message = outcome.message.removeprefix(f"{outcome.reason}: ")  # The message of a fault begins with its name.
+    if explanation := ": ".join(filter(None, [outcome.reason, message])):
         line += f" ({explanation})"
     return line
 
