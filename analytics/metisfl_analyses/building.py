@@ -9,12 +9,13 @@ from typing import Any
 import numpy as np
 
 from metisfl.api.analyses import AnalysisResult, CustomResult
-from metisfl.extensions.analysis import Analysis, AnalysisError, Result
+from metisfl.extensions.analysis import Analysis, AnalysisError, Question, Result, Rows
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.studies import propensity_model, validation_problems, weights_problems
 from metisfl.spec.table import TableSpec
+from metisfl.tables.rescaled import Comparison
 from metisfl.user_code.entrypoints import ClassKind
-from metisfl_analyses.built_in import named
+from metisfl_analyses.built_in import BuiltIn, named
 from metisfl_analyses.propensity import Weighted
 from metisfl_analyses.regression.pooled_curve import CoxWithPooledCurve, covering_curves
 from metisfl_analyses.regression.validation import Validation
@@ -75,3 +76,10 @@ def _to_json_value(value: object) -> Any:
     if isinstance(value, np.ndarray | np.generic):
         return value.tolist()
     raise TypeError(f"a result holds numbers, texts, lists, arrays and dictionaries, not {type(value).__name__}")
+
+
+def comparisons_of(
+    analysis: Analysis, rows: Rows, question: Question
+) -> tuple[dict[str, Comparison], list[Comparison]]:
+    """Return `BuiltIn.comparisons`. A user's analysis has none."""
+    return analysis.comparisons(rows, question) if isinstance(analysis, BuiltIn) else ({}, [])

@@ -18,6 +18,7 @@ from metisfl.disclosure.counts import approximate_total, is_small
 from metisfl.extensions.analysis import Analysis, AnalysisError, Arrays, Question, Rows
 from metisfl.spec.analyses import Errors
 from metisfl.spec.table import ColumnSpec
+from metisfl.tables.rescaled import Comparison
 
 Floats: TypeAlias = NDArray[np.float64]
 Counts: TypeAlias = NDArray[np.int64]
@@ -170,6 +171,10 @@ class BuiltIn(RowReader):
     def first_after(self, results: Mapping[str, AnalysisResult]) -> Question:
         """Return the first question, for an analysis that may depend on the results of earlier ones."""
         return self.first()
+
+    def comparisons(self, rows: Rows, question: Question) -> tuple[dict[str, Comparison], list[Comparison]]:
+        """Compare a site's inputs and outcomes with those of all sites, if the question has their moments."""
+        return {}, []
 
     def check(self, rows: Rows, min_count: int) -> None:
         persons = None

@@ -31,6 +31,7 @@ from metisfl.disclosure import sites
 from metisfl.extensions.analysis import AnalysisError, Arrays, Question, Result, Rows, refuse_small
 from metisfl.spec.analyses import AnalysisSpec, AnalysisType, Estimand, Sites
 from metisfl.spec.table import ColumnSpec, ColumnType
+from metisfl.tables.rescaled import Comparison
 from metisfl_analyses.built_in import COUNTS_CELLS, MIN_SITES, BuiltIn, Counts, Floats, listed, named, none_for_nan
 from metisfl_analyses.descriptive.weighted_table import WeightedTable
 from metisfl_analyses.regression.analysis import Regression
@@ -102,6 +103,9 @@ class Weighted(BuiltIn):
                 f"site, or remove the site intercepts from analysis '{self._options.from_}'"
             )
         self._inner.check(rows, min_count)
+
+    def comparisons(self, rows: Rows, question: Question) -> tuple[dict[str, Comparison], list[Comparison]]:
+        return self._inner.comparisons(rows, question)
 
     def contribute(self, rows: Rows, question: Question) -> Mapping[str, ArrayLike]:
         if "propensity" not in question:

@@ -32,6 +32,9 @@ __all__ = [
     "read_image",
 ]
 
+MOST_UNREADABLE = 0.05
+"""The share of a site's images that may be left out because they cannot be read."""
+
 _NOT_DECODED = {"BUFR", "EPS", "GRIB", "HDF5", "MPEG", "WMF"}
 """Pillow recognises these formats, but cannot decode them by itself."""
 
@@ -89,8 +92,8 @@ def images_by_class(folder: Path, *, nested: bool = False) -> tuple[dict[str, li
 
 def class_folders(context: LearnerContext, folder: Path, classes: Sequence[str]) -> dict[Path, int]:
     """Check a site's folder, and return each subfolder that has images, with the index of its name in `classes`.
-    Skipped files are counted in the log. If some of them are images, such as HEIC photos, the learner reports the
-    warning `RowsDropped`.
+    Skipped files are counted in the log. If more than 5 % of the images are skipped, such as HEIC photos, the learner
+    stops with the fault `RowsLost`.
 
     Raises ValueError as `images_by_class` does, if there are no images, or if a subfolder with images is not among
     `classes`.
@@ -110,9 +113,10 @@ def labelled_images(
     if skipped:
         context.logger.info("%s: skipped %s", folder, describe_files(skipped))
     unreadable_images = [file for file in skipped if file.suffix.lower() in _OTHER_IMAGES and file.parent != folder]
-    if unreadable_images:
-        message = "images in a format that Pillow cannot read are not used; convert them to JPEG or PNG"
-        context.warn("RowsDropped", message, private=f"{describe_files(unreadable_images)} in {folder}")
+    image_count = sum(map(len, images_of_classes.values()))
+    if len(unreadable_images) > MOST_UNREADABLE * (image_count + len(unreadable_images)):
+        message = "more than 5 % of the images have a format that Pillow cannot read; convert them to JPEG or PNG"
+        context.stop_unless_accepted("RowsLost", message, private=f"{describe_files(unreadable_images)} in {folder}")
 
     if not images_of_classes:
         raise DataError(f"{folder} must be a folder with a subfolder of images for each class")
@@ -122,7 +126,7 @@ def labelled_images(
             "classes in the learner's code, or rename their folders"
         )
 
-    context.row_tally.add_images(folder, sum(map(len, images_of_classes.values())))
+    context.row_tally.add_images(folder, image_count)
     label_of = {name: classes.index(name) for name in images_of_classes}
     return {file: label_of[name] for name, images in images_of_classes.items() for file in images}
 

@@ -39,7 +39,7 @@ from metisfl_learner.context.usage import Usage
 from metisfl_learner.exits import FaultError
 from metisfl_learner.prediction import Predictor, TrainedModel
 from metisfl_learner.private_training import PrivateTraining
-from metisfl_learner.tables.access import TableAccess, TablePartition
+from metisfl_learner.tables.access import TableAccess, TablePartition, stopping_at_faults
 from metisfl_learner.tables.options import PREFIX, FileOptions
 from metisfl_learner.tables.splitting import EVALUATE_ON, Share
 from metisfl_learner.warnings.lost_state import StateWarnings
@@ -292,8 +292,8 @@ class LearnerContext:
         - If the evaluator has a file of its own, it uses all rows. A file counts as its own if the path `source`
           appears in the `parameters` of the evaluator's learner group, and of no group that trains.
         - If the evaluator reads the same file as a group that trains, it uses the held-out rows.
-        - Otherwise, the evaluator cannot tell whether other learners train on its rows, and reports the warning
-          `EvaluatorRows`. If `source` is a path that the site passed with `metisfl join -p`, the evaluator uses all
+        - Otherwise, the evaluator cannot tell whether other learners train on its rows, and its log says which rows
+          it uses. If `source` is a path that the site passed with `metisfl join -p`, the evaluator uses all
           rows. For any other `source`, such as a DataFrame, it uses the held-out rows.
 
         If a site's policy requires differential privacy, an evaluator at that site uses only the held-out rows, unless
@@ -311,7 +311,8 @@ class LearnerContext:
             partition = TablePartition(place.index, place.count, partial(self.sources.fingerprints.add_rows, name))
         share = Share.of(held_out, fold)
 
-        table = self.tables.read(source, share, file_options, evaluate_on, self.logger, self.warn, partition)
+        warn = stopping_at_faults(self.warn, self.stop_unless_accepted)
+        table = self.tables.read(source, share, file_options, evaluate_on, self.logger, warn, partition)
         self.person_ids.note_table(table)
         return table
 

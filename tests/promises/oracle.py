@@ -706,7 +706,7 @@ def _nothing_exact_of_held_out_rows_is_sent(_, starts):
     names = {name for _, name, _ in _all_figures(starts)}
     assert names <= {"noisy_counts"}, f"{names} were sent"
     reasons = {sent.fields["reason"] for _, sent in _each(starts, "warning")}
-    assert not reasons & {"RowsDropped", "ValuesMissing", "ColumnConstant", "ValuesBeyondBounds", "OddRow"}, reasons
+    assert not reasons & {"RowsLost", "ValuesMissing", "ColumnConstant", "ValuesBeyondBounds", "OddRow"}, reasons
     return bool(names)
 
 

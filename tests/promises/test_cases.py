@@ -37,7 +37,6 @@ async def test_under_a_budget_only_the_site_lets_an_evaluator_use_training_rows(
     held_out, used = (each.noted("evaluated")[0]["rows"] for each in (learner, evaluator))
     assert sorted(used) == (list(range(data.ROWS)) if uses_all else sorted(held_out))
     assert [int(sent.fields["examples"]) for sent in evaluator.of_kind("evaluation")] == [len(used)]
-    assert any(sent.fields["reason"] == "EvaluatorRows" for sent in evaluator.of_kind("warning")) == (not own)
 
 
 @pytest.mark.parametrize(("noise", "shifts"), [(5, []), (0.01, []), (5, [0])])

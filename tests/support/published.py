@@ -61,7 +61,7 @@ def _thirds(rows):
 
 def heart(_):
     def logistic(name, *terms, **fields):
-        return _glm(name, "Binomial", "disease", *terms, **fields)
+        return _glm(name, "Binomial", "disease", *terms, **{"sites": "Pooled"} | fields)
 
     analyses = [
         logistic("pooled", "fbs"),

@@ -19,11 +19,13 @@ from metisfl.disclosure import sites
 from metisfl.extensions.analysis import Arrays, Question, Rows
 from metisfl.spec.analyses import AnalysisSpec, AnalysisType
 from metisfl.spec.table import TableSpec
+from metisfl.tables.rescaled import Comparison
 from metisfl_analyses.built_in import (
     COUNTS_CELLS,
     BuiltIn,
+    Floats,
 )
-from metisfl_analyses.regression import deciles, diagnostics, heterogeneity
+from metisfl_analyses.regression import deciles, diagnostics, heterogeneity, units
 from metisfl_analyses.regression.admit import PiecewiseAdmission, RegressionAdmission
 from metisfl_analyses.regression.cells import SmallCells, count_cells
 from metisfl_analyses.regression.cox import Cox
@@ -57,6 +59,8 @@ class Regression(BuiltIn):
         self._results = RegressionResultBuilder(self, self.model)
         has_only_subgroups = spec.subgroups is not None and len(self.model.design.interactions) == 1
         self._subgroups = SmallSubgroups(self, self.model) if has_only_subgroups else None
+        self._pooled_moments: Floats | None = None
+        """They wait here for the end of the review, because sites would see them in its questions."""
 
     @property
     def required(self) -> list[str]:
@@ -69,6 +73,9 @@ class Regression(BuiltIn):
     def check(self, rows: Rows, min_count: int) -> None:
         super().check(rows, min_count)
         self._admission.check(rows, min_count)
+
+    def comparisons(self, rows: Rows, question: Question) -> tuple[dict[str, Comparison], list[Comparison]]:
+        return units.comparisons(self._description, rows, question) if units.MOMENTS in question else ({}, [])
 
     def stage(self, question: Question) -> Describing | ReviewingDesign | Fitting:
         return self.model.stage(question)
@@ -95,7 +102,7 @@ class Regression(BuiltIn):
                 question_or_problem = self._admission.review(stage, totals)
                 if isinstance(question_or_problem, Problem):
                     return self._results.result(totals, [question_or_problem])
-                return question_or_problem
+                return self._with_moments(question_or_problem)
             case Fitting() as stage:
                 return self._fit(stage, totals)
 
@@ -107,9 +114,15 @@ class Regression(BuiltIn):
             return self._results.result(totals, [problem])
         if problem := self._admission.outcomes_of_few_sites(question, totals):
             return self._results.result(totals, [problem]).model_copy(update={"events": None})
-        return question.replace(
-            **self._fitter.start(totals), **coding.arrays, **self._admission.start_of_review(question)
-        )
+        self._pooled_moments = units.pooled_moments(self._description, totals)
+        review = self._admission.start_of_review(question)
+        return self._with_moments(question.replace(**self._fitter.start(totals), **coding.arrays, **review))
+
+    def _with_moments(self, question: Question) -> Question:
+        """Add the moments for the comparison of units, if the question begins the fit."""
+        if self._pooled_moments is None or "review" in question:
+            return question
+        return question.replace(**{units.MOMENTS: self._pooled_moments})
 
     def _fit(self, stage: Fitting, totals: Arrays) -> Question | RegressionResult:
         """Advance the fit and then the test of heterogeneity, and return the next question or the result."""

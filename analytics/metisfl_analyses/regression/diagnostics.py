@@ -48,8 +48,7 @@ def confounding(
     """
     if "site_excess" not in totals:
         return []
-    if "meat" in totals:  # Weights and clusters change the variance of a site's score by about this factor.
-        dispersion = float(totals["meat"][0] / totals["information"][0])
+    dispersion = _dispersion_of_scores(totals, dispersion)
 
     if "within_score" not in totals:
         if model.is_small_enough_to_diagnose:
@@ -63,7 +62,8 @@ def confounding(
         outcomes_differ = site_effects.outcomes_differ(totals, dispersion)
         return [Problem(reason=ProblemReason.SITES_CONFOUND, message=message)] if outcomes_differ else []
 
-    confounded = site_effects.confounded(totals, fit, dispersion)[model.hidden_coefficients :]
+    would_move, would_vanish = site_effects.confounded(totals, fit, dispersion)
+    confounded = (would_move | would_vanish)[model.hidden_coefficients :]
     if not (names := model.names(confounded & ~coding.hidden)):
         return []
     message = (
@@ -71,6 +71,21 @@ def confounding(
         f"differ by more than half a standard error, or not exist; {remedy} to adjust for the site"
     )
     return [Problem(reason=ProblemReason.SITES_CONFOUND, message=message, terms=names)]
+
+
+def moved_by_sites(
+    model: RegressionModel, coding: Coding, totals: Arrays, fit: newton.Fit, dispersion: float
+) -> list[str]:
+    """Return the shown terms of a pooled Glm whose estimates site intercepts would move."""
+    if "within_score" not in totals:
+        return []
+    would_move, _ = site_effects.confounded(totals, fit, _dispersion_of_scores(totals, dispersion))
+    return model.names(would_move & ~coding.hidden)
+
+
+def _dispersion_of_scores(totals: Arrays, dispersion: float) -> float:
+    """Return the factor on the variance of a site's score, which weights and clusters change."""
+    return float(totals["meat"][0] / totals["information"][0]) if "meat" in totals else dispersion
 
 
 def collinear(

@@ -15,6 +15,7 @@ from metisfl.spec.analyses import Errors, Family, Sites
 from metisfl_analyses.built_in import (
     Floats,
     RowReader,
+    listed,
     named,
     symmetric,
     triangle,
@@ -222,7 +223,8 @@ class Glm(RegressionModel):
         deviance = max(-2 * float(totals["likelihood"]), 0.0)
         freedom = rows - parameters(totals, fit, self)
         covariance = fit.covariance
-        site_problems = self._site_problems(stage, totals, fit, mean_deviance=deviance / freedom, freedom=freedom)
+        dispersion = self._dispersion(totals, freedom) if self.has_events else deviance / freedom
+        site_problems = self._site_problems(stage, totals, fit, dispersion)
         if self.is_robust:
             covariance = covariance @ symmetric(totals["meat"]) @ covariance
         elif self.family is Family.GAUSSIAN:
@@ -251,6 +253,7 @@ class Glm(RegressionModel):
             problems=problems,
             fields=fields,
             freedom=freedom if uses_t else None,
+            obstacle=self._undecided_sites(stage, totals, fit, dispersion),
         )
 
     def _own_intercept(self, eta: Floats, y: Floats, weights: Floats) -> float:
@@ -263,14 +266,27 @@ class Glm(RegressionModel):
             return float(np.log(weights @ y / (weights @ np.exp(eta - shift))) - shift)
         return site_effects.logistic_intercept(eta, y, weights)
 
-    def _site_problems(
-        self, stage: Fitting, totals: Arrays, fit: newton.Fit, mean_deviance: float, freedom: int
-    ) -> list[Problem]:
+    def _undecided_sites(self, stage: Fitting, totals: Arrays, fit: newton.Fit, dispersion: float) -> Problem | None:
+        """Return why there is no model, if the study has not set `sites`, and its estimates depend on that."""
+        if self.spec.sites is not None:
+            return None
+        names = diagnostics.moved_by_sites(self, stage.coding, totals, fit, dispersion)
+        if not names:
+            return None
+        # A model with site intercepts cannot have `performance`.
+        adjusting = "remove performance and set" if self.spec.performance else "set"
+        message = (
+            f"the model is withheld, because differences between the sites move the estimates of {listed(names)} by "
+            f"more than half a standard error; {adjusting} `sites: Intercepts` to adjust for the site, or set "
+            "`sites: Pooled` to ignore it"
+        )
+        return Problem(reason=ProblemReason.SITES_CONFOUND, message=message, terms=names)
+
+    def _site_problems(self, stage: Fitting, totals: Arrays, fit: newton.Fit, dispersion: float) -> list[Problem]:
         """Return a problem if the sites are too small for their own intercepts, or if they confound a pooled model."""
         if self.is_stratified and self.both_outcomes and totals["rows"] < _ROWS_PER_SITE * totals["strata"]:
             message = f"the sites have fewer than {_ROWS_PER_SITE} rows on average, so odds ratios are too far from 1"
             return [Problem(reason=ProblemReason.SMALL_SAMPLE, message=message)]
-        dispersion = self._dispersion(totals, freedom) if self.has_events else mean_deviance
         # A model with site intercepts cannot have `performance`.
         remedy = "fit another model with sites Intercepts" if self.spec.performance else "set sites to Intercepts"
         return diagnostics.confounding(self, stage.coding, totals, fit, dispersion, remedy)

@@ -50,6 +50,8 @@ class Estimates:
     """The degrees of freedom, if intervals use the t distribution."""
 
     tests: list[HazardsTest] = field(default_factory=list)
+    obstacle: Problem | None = None
+    """Why the estimates would mislead, so that the result has none."""
 
     @property
     def errors(self) -> Floats:

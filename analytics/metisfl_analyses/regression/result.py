@@ -75,6 +75,9 @@ class RegressionResultBuilder(DisclosureRules):
             return self.result(totals, [self.analysis.too_few_rows(needed_rows)])
 
         estimates = self.model.estimates(stage, totals, fit)
+        if estimates.obstacle is not None:
+            # The result of the corrected model may have to hide the events.
+            return self.result(totals, [estimates.obstacle]).model_copy(update={"events": None})
         terms, problems = self._terms(stage, totals, estimates)
         fields = dict(estimates.fields)
         if fields.get("event_sum") and not self.shows_events(stage.question, totals):

@@ -86,14 +86,14 @@ def outcomes_differ(totals: Arrays, dispersion: float, of_terms: float = 0, expl
     return freedom < 1 or chi_square_p(statistic, freedom) < _SIGNIFICANT
 
 
-def confounded(totals: Arrays, fit: newton.Fit, dispersion: float) -> NDArray[np.bool_]:
-    """Return a mask of the terms whose estimates would move with site intercepts, if the score test finds that sites
-    differ.
+def confounded(totals: Arrays, fit: newton.Fit, dispersion: float) -> tuple[NDArray[np.bool_], NDArray[np.bool_]]:
+    """Return masks of the terms whose estimates would move with site intercepts, and of those that would have none.
 
-    The first step of Newton's method tells how far they would move. The terms of a combination that is constant at each
-    site would have no estimate at all.
+    Both are empty unless the score test finds that sites differ. The first step of Newton's method tells how far an
+    estimate would move. The terms of a combination that is constant at each site would have no estimate at all.
     """
-    is_confounded = np.zeros(len(fit.beta), np.bool_)
+    would_move = np.zeros(len(fit.beta), np.bool_)
+    would_vanish = np.zeros(len(fit.beta), np.bool_)
     score = totals["within_score"]
     information = symmetric(totals["within_information"])
     unbounded = np.pad(fit.unbounded, (len(fit.kept) - len(fit.unbounded), 0))  # It lacks the pieces of a baseline.
@@ -104,13 +104,13 @@ def confounded(totals: Arrays, fit: newton.Fit, dispersion: float) -> NDArray[np
     kept = newton.estimable(information, floor=1e-3 * float(totals["information"][0]))
     covariance = newton.inverse(information, kept)
     if covariance is None:
-        return is_confounded
+        return would_move, would_vanish
 
     shift = covariance @ score
     lost_within_sites = estimated[1:] & ~kept
     if outcomes_differ(totals, dispersion, float(shift @ score), int(lost_within_sites.sum())):
         fit_within_sites = newton.Fit(beta=shift, covariance=covariance, kept=kept, unbounded=unbounded[1:])
         relations = newton.relations(fit_within_sites, information)[lost_within_sites]
-        would_move = shift**2 > _SHIFT**2 * dispersion * fit.covariance.diagonal()[1:]
-        is_confounded[1:] = relations.any(axis=0) | would_move
-    return is_confounded & estimated
+        would_move[1:] = shift**2 > _SHIFT**2 * dispersion * fit.covariance.diagonal()[1:]
+        would_vanish[1:] = relations.any(axis=0)
+    return would_move & ~would_vanish & estimated, would_vanish & estimated

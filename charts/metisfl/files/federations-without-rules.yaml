@@ -550,8 +550,9 @@ spec:
                       - Pooled
                       - Intercepts
                       type: string
-                      description: 'Glm: Pooled, the default, has one intercept. Intercepts adjusts for the site: each site
-                        gets its own intercept, which it does not send.'
+                      description: 'Glm: Pooled has one intercept. Intercepts adjusts for the site: each site gets its own
+                        intercept, which it does not send. By default, the model is pooled, and is withheld if site intercepts
+                        would move an estimate.'
                     heterogeneity:
                       type: boolean
                       description: 'Glm, Cox: each site also fits the model alone. The result has I², τ² and a random-effects

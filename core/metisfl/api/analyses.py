@@ -89,8 +89,9 @@ class ProblemReason(StrEnum):
     SITES_CONFOUND = "SitesConfound"
     """Differences between the sites may bias an estimate. There are three cases. (1) Adding site intercepts would move
     an estimate of a pooled Glm, or of a Cox model with a shared baseline, by more than half a standard error. No terms
-    are named if it is only known that the sites' outcomes differ. (2) The groups that a term compares are at different
-    sites. (3) The treatment differs between the sites more than the propensity model explains."""
+    are named if it is only known that the sites' outcomes differ. Otherwise, a Glm without `sites` is withheld. (2)
+    The groups that a term compares are at different sites. (3) The treatment differs between the sites more than the
+    propensity model explains."""
     SITES_WITHOUT_ESTIMATE = "SitesWithoutEstimate"
     """Some sites cannot estimate a term from their own rows, and are left out of that term's heterogeneity
     statistics."""
@@ -125,6 +126,8 @@ class ProblemReason(StrEnum):
     changed, the results are wrong."""
     ROWS_REPEATED = "RowsRepeated"
     """Several learners read the same path, so its rows may count several times."""
+    UNITS_DIFFER = "UnitsDiffer"
+    """A term seems to have another unit at one site, and the study or the site has accepted that."""
     SMALL_DIFFERENCE = "SmallDifference"
     """Subtracting the counts of two results reveals a count that each of them hides."""
 

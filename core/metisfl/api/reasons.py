@@ -57,7 +57,8 @@ class RunReason(StrEnum):
     ANALYSES_COMPLETE = "AnalysesComplete"
     """Each of spec.analyses has its result."""
     ANALYSIS_FAILED = "AnalysisFailed"
-    """One of spec.analyses has no result: a learner has refused it or has not returned, or its code has failed."""
+    """One of spec.analyses has no result: a learner has refused it or has not returned, or its code has failed. The
+    faults EstimatesMissing and RowsRepeated also have this reason."""
     AGGREGATION_FAILED = "AggregationFailed"
     """The updates of a round could not be aggregated."""
     SELECTION_FAILED = "SelectionFailed"

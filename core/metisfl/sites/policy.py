@@ -144,8 +144,9 @@ class TablePolicy(SpecModel):
     encoders. Set `person` too, if a person can have several texts."""
 
     report_units: bool | None = None
-    """Whether the learner may send the warning `UnitsDiffer`, which tells the controller that the site's values in a
-    column lie far from those of the other sites, even with masks. Without this field, only the site's log says so."""
+    """Whether the learner may tell the controller in which columns the site's values lie far from those of the other
+    sites, even with masks. Without this field, only the site's log names them, and the fault `UnitsDiffer` names no
+    column."""
 
 
 class PolicySpec(SpecModel):

@@ -191,8 +191,8 @@ class AnalysisSpec(SpecModel):
     (HC0), which is the default with weights; Clustered for that estimator with several rows for each table.person."""
 
     sites: Sites | None = None
-    """Glm: Pooled, the default, has one intercept. Intercepts adjusts for the site: each site gets its own intercept,
-    which it does not send."""
+    """Glm: Pooled has one intercept. Intercepts adjusts for the site: each site gets its own intercept, which it does
+    not send. By default, the model is pooled, and is withheld if site intercepts would move an estimate."""
 
     heterogeneity: bool | None = None
     """Glm, Cox: each site also fits the model alone. The result has I², τ² and a random-effects estimate of each term.

@@ -49,7 +49,7 @@ def has_other_unit(values: NDArray[np.float64], others: Spread) -> bool:
 
     Unlike `differs`, this is not true for a few outliers, a constant, a small sample or serial numbers.
     """
-    if len(values) < LEAST_VALUES or not differs(Spread.of(values), others) or _are_serial_numbers(values):
+    if len(values) < LEAST_VALUES or not differs(Spread.of(values), others) or are_serial_numbers(values):
         return False
     outliers = max(min(LEAST_VALUES - 1, len(values) // 4), len(values) // 100)
     nearest_first = np.argsort(np.abs(values - others.mean))
@@ -64,7 +64,7 @@ def has_other_unit(values: NDArray[np.float64], others: Spread) -> bool:
     return has_other_size and (is_far or is_narrower or _is_wider(own, others))
 
 
-def _are_serial_numbers(values: NDArray[np.float64]) -> bool:
+def are_serial_numbers(values: NDArray[np.float64]) -> bool:
     """Return whether whole numbers all differ, although they lie so close together that amounts would repeat."""
     are_whole = (values == np.rint(values)).all()
     return bool(are_whole and 5 * np.ptp(values) < len(values) ** 2 and len(np.unique(values)) == len(values))

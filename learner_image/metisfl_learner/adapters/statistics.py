@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import NoReturn
 
 from metisfl_learner.learner import Learner, LearnerContext, ParameterError, TrainingTask, Weights
+from metisfl_learner.tables.access import stopping_at_faults
 from metisfl_learner.tables.options import FileOptions
 
 
@@ -22,7 +23,8 @@ class StatisticsLearner(Learner):
             raise ParameterError("parameter data is not set; it must be the path of this site's table")
         if context.tables.analyses:
             options = FileOptions().overridden_by(context.parameters)
-            context.tables.read_for_analyses(context.parameters["data"], options, context.logger, context.warn)
+            warn = stopping_at_faults(context.warn, context.stop_unless_accepted)
+            context.tables.read_for_analyses(context.parameters["data"], options, context.logger, warn)
         table = context.table(context.parameters["data"], held_out=0)
         self.train_examples = len(table.train.x)
         self.test_examples = 0

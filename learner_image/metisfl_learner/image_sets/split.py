@@ -7,6 +7,7 @@ import re
 import time
 import unicodedata
 from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -18,7 +19,7 @@ from metisfl_learner.exits import ConfidentialError, DataError
 from metisfl_learner.image_sets.files import CACHE_BYTES, ImageFiles
 from metisfl_learner.image_sets.index import Entry, ImageIndex
 from metisfl_learner.image_sets.near_duplicates import PARAMETER, find_near_duplicates
-from metisfl_learner.images import labelled_images
+from metisfl_learner.images import MOST_UNREADABLE, labelled_images
 from metisfl_learner.learner import LearnerContext, ParameterError, PartitionPlace
 
 _PARTS = 5
@@ -53,9 +54,9 @@ def split_images(
     - `person`: a regular expression that finds the person in a file's path below `folder`, such as "ill/p17_2.png". Its
       groups, or else its whole match, then decide instead of the content. Upper and lower case are the same person.
 
-    Each new or changed file is loaded once. Those that cannot be read are left out with the warning `RowsDropped`.
-    Raises ValueError if that concerns most files, if `person` does not match a file, if there are no images for this
-    learner, and as `class_folders` does.
+    Each new or changed file is loaded once. Those that cannot be read are named in the log and left out. More than 5 %
+    of them are the fault `RowsLost`. Raises ValueError if that concerns most files, if `person` does not match a file,
+    if there are no images for this learner, and as `class_folders` does.
     """
     folder = Path(folder)
     labels = labelled_images(context, folder, classes, nested=bool(person))
@@ -73,7 +74,14 @@ def split_images(
     if context.evaluator:
         train = []
         test = test if context.is_trained_on(folder) else list(keys)
-    entries = _readable(context, "checked", train + test, lambda file: index.decoded(file, load))
+    decoded = partial(index.decoded, load=load)
+    own = train + test
+    entries = _readable(context, "checked", own, decoded)
+    unreadable = len(labels) - len(keys) + len(own) - len(entries)
+    if unreadable > MOST_UNREADABLE * len(own):
+        # A small partition can have many such files by chance, so the whole folder decides.
+        readable = entries if len(own) == len(keys) else _readable(context, "checked", keys, decoded)
+        _stop_if_many_unreadable(context, len(labels) - len(readable), len(labels))
     train, test = ([file for file in files if file in entries] for files in (train, test))
 
     units = "persons" if persons else "images"
@@ -171,10 +179,16 @@ def _divide(keys: Mapping[Path, int], place: PartitionPlace) -> tuple[list[Path]
     return train, [file for file, key in keys.items() if key in own]
 
 
+def _stop_if_many_unreadable(context: LearnerContext, unreadable: int, images: int) -> None:
+    if unreadable > MOST_UNREADABLE * images:
+        message = "more than 5 % of the images cannot be read; replace or remove those that the learner's log names"
+        context.stop_unless_accepted("RowsLost", message, private=f"{unreadable} of {images}")
+
+
 def _readable(
     context: LearnerContext, done: str, files: Collection[Path], read: Callable[[Path], Entry]
 ) -> dict[Path, Entry]:
-    """Return the entry of each file that can be read, and report the others. `done` names the step in the log."""
+    """Return the entry of each file that can be read, and log the others. `done` names the step in the log."""
     entries = {}
     problems = []
     logged_at = time.monotonic()
@@ -194,7 +208,4 @@ def _readable(
         )
     for problem in problems:
         context.logger.warning("%s", problem)
-    if problems:
-        message = "images that cannot be read are not used; the learner's log names them"
-        context.warn("RowsDropped", message, private=f"{len(problems)} of {len(files)}")
     return entries

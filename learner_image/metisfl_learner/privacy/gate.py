@@ -248,7 +248,7 @@ class Gate:
         return self._policy is None or self._policy.allows_regression_details(masked=masked)
 
     def reports_units(self, *, shares_errors: bool) -> bool:
-        """Return whether the controller may hear that the site's values lie far from those of the other sites.
+        """Return whether the controller may hear in which columns the site's values lie far from the others'.
 
         A learner without a policy tells it only if it also shares the texts of its errors, as the study's own do.
         """

@@ -153,24 +153,21 @@ class StatisticsGate:
             raise FatalError(ExitCode.REFUSED, "the federation asks for private statistics, and has no privacy budget")
 
     def _warn_of_constant_columns(self, asked: Moments, answer: Summands) -> None:
-        """Warn of columns that have the same value in all rows, because that value may stand for a missing one."""
+        """Warn of numeric columns that have the same value in all rows, because it may stand for a missing one.
+
+        A category's values are declared, and a site may well have only one, as a school may have one sex.
+        """
         columns = asked.totals(self.terms.table_spec, answer).columns
-        constant_names = [name for name, column in columns.items() if column.is_constant and not self.varies(name)]
-        constant_columns = {
-            name: columns[name] for name in _possible_placeholders(constant_names, self.terms.table_spec)
-        }
-        if not constant_columns:
-            return
-
-        message = "these columns have one value in all of the site's rows: {}; check whether it stands for missing"
-        self.log.warning(message.format("%s"), ", ".join(map(repr, constant_columns)))
-
-        # The name of a category would let the controller guess the value of every row, which masks should hide.
-        is_masked = self.terms.secure_aggregation is not None or self.terms.encryption is not None
-        names = []
-        for name, column in constant_columns.items():
-            names.append("a category" if is_masked and column.categories else repr(name))
-        self.warnings.add("ColumnConstant", message.format(", ".join(dict.fromkeys(names))))
+        constant = [name for name, column in columns.items() if column.is_constant and not self.varies(name)]
+        suspects = _possible_placeholders(constant, self.terms.table_spec)
+        if categories := [repr(name) for name in suspects if columns[name].categories]:
+            self.log.info("these categories have one value in all of the site's rows: %s", ", ".join(categories))
+        if numbers := [repr(name) for name in suspects if not columns[name].categories]:
+            self._warn(
+                "ColumnConstant",
+                f"these columns have one value in all of the site's rows: {', '.join(numbers)}; check whether it "
+                "stands for missing",
+            )
 
 
 def _possible_placeholders(constant: Sequence[str], table: TableSpec) -> list[str]:

@@ -14,7 +14,7 @@ from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS
 from metisfl_learner.connection.client import SumStream
-from metisfl_learner.exits import shareable_text
+from metisfl_learner.exits import ExitCode, FatalError, FaultError, shareable_text
 from metisfl_learner.privacy.protection import Protection
 from metisfl_learner.tables.contribution import Contribution
 from metisfl_learner.tasks.warnings import WarningSender
@@ -80,6 +80,8 @@ class SumsSession:
             words = self.protection.protect_sum(task.task_id, self._question, self._words)
             attestation = self.protection.attest_sum(task.task_id)
             return pb.SumMessage(task_id=task.task_id, values=words.tobytes(), attestation=attestation)
+        except FaultError as error:
+            raise FatalError(ExitCode.FAULT, str(error)) from error
         except ValueError as error:
             self.log.warning("no answer to the query: %s", error)
             # This never includes the cells that an error of a table quotes.

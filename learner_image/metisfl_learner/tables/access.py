@@ -6,8 +6,10 @@ from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field, replace
 from functools import partial
 from os import PathLike, fspath
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, TypeAlias
 
+from metisfl import faults
 from metisfl.disclosure import persons
 from metisfl.host.extras import TABLES, lacking
 from metisfl.logs import ContextLogger
@@ -89,7 +91,7 @@ class TableAccess:
     """Whether the site's policy lets it answer a model without its rows of a small subgroup."""
 
     reports_units: bool = field(default=False, kw_only=True)
-    """Whether the controller may hear of columns that seem to have another unit here."""
+    """Whether the controller may hear the names of columns that seem to have another unit here."""
 
     splitting: Splitting = field(default_factory=Splitting)
     input_names: InputNames = NO_NAMES
@@ -123,6 +125,12 @@ class TableAccess:
         """Whether rows of a table were held out. `moved_rows` compares those across restarts."""
         return self._divided > 0
 
+    @property
+    def _magnitudes_file(self) -> Path | None:
+        """The record of what this learner has contributed to the statistics; None if it keeps none."""
+        state_dir = self.splitting.state_dir
+        return state_dir / "table-magnitudes.json" if state_dir and not self.evaluator else None
+
     def read(
         self,
         source: Any,
@@ -155,7 +163,7 @@ class TableAccess:
             warn(reason, message, private=private)
 
         if self.evaluator:
-            share = self.splitting.of_evaluator(share, source, evaluate_on, warn)
+            share = self.splitting.of_evaluator(share, source, evaluate_on, log)
         by_position = self.splitting.by_position and spec.person is None and spec.time is None
         own_rows, excluded = self._own_rows(self._partition(rows, part, log), spec, log)
         split = TableSplit.of(own_rows, spec, share, self.split_key, by_position=by_position)
@@ -214,10 +222,14 @@ class TableAccess:
 
     def _wait_for_statistics(self, site: SiteRows, rows: TableRows, key: Hashable | None) -> NoReturn:
         """End the learner's constructor with StatisticsNeeded. The rows of a file are kept for the next instance."""
+        from metisfl_learner.tables.other_unit import record_magnitudes
+
         if not site.rows and not self.evaluator:
             if site.table.time is not None:
                 raise ValueError(f"{_why_one_sided(site.split, site.table)}; make this learner an evaluator")
             raise ValueError("the first table that a learner reads must have training rows, for the statistics")
+        if self._magnitudes_file is not None:
+            record_magnitudes(self._magnitudes_file, self.splitting.uids[0], site.magnitudes())
         if key:
             self.kept[key] = rows
         if self.used_rows:
@@ -344,6 +356,7 @@ class TableAccess:
             WholeFile(whole_split, row_digests),
             masked=self.masked,
             warn=warn,
+            names_columns=self.reports_units,
             digest_file=record_file,
             leaves_out_subgroups=self.leaves_out_subgroups,
         )
@@ -393,14 +406,39 @@ class TableAccess:
             warn("TableNotCounted", message, private=rows.name)
 
         statistics = StatisticsDocument.model_validate_json(self.statistics)
-        if not self.alone and (names := site.compare(statistics)) and self.reports_units:
+        if not self.alone:
+            self._compare_units(site, statistics, warn)
+        return statistics
+
+    def _compare_units(self, site: SiteRows, statistics: StatisticsDocument, warn: Warn) -> None:
+        """Report a column that has another unit here, or else warn of those that may have one."""
+        from metisfl_learner.tables.other_unit import report_conversion, report_other_unit
+
+        file = self._magnitudes_file
+        is_counted_table = site.rows and site.split.rows.name == self._counted
+        if file and is_counted_table and report_conversion(file, self.splitting.uids, site.magnitudes(), warn):
+            return
+        suspects = site.compare(statistics)
+        inputs, outcomes = site.inputs_and_outcomes(statistics)
+        if report_other_unit(inputs, outcomes, warn, names_column=self.reports_units):
+            return
+        if suspects and self.reports_units:
             warn(
-                "UnitsDiffer",
-                f"this site's values of {listed(map(repr, names))} lie far from those of the other sites. If the "
+                "ValuesDiffer",
+                f"this site's values of {listed(map(repr, suspects))} lie far from those of the other sites. If the "
                 "site is larger or smaller, or has other cases, nothing is wrong. If it has another unit, set its "
                 "parameters table.factor.COLUMN and table.offset.COLUMN, and start a new run",
             )
-        return statistics
+
+
+def stopping_at_faults(warn: Warn, stop_unless_accepted: Warn) -> Warn:
+    """Return the `warn` for reading a learner's table, which treats a reason that is a `Fault` as one."""
+
+    def report(reason: str, message: str, *, private: str = "") -> None:
+        handle = stop_unless_accepted if reason in faults.NAMES else warn
+        handle(reason, message, private=private)
+
+    return report
 
 
 def _why_one_sided(split: TableSplit, spec: TableSpec) -> str:

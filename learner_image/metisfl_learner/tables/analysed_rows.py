@@ -23,11 +23,12 @@ from metisfl.tables.preparation import is_missing
 from metisfl.user_code.entrypoints import explain
 from metisfl.wire.releases import OLDEST_PEER
 from metisfl.wire.sums import Summands
-from metisfl_analyses.building import build_analysis
+from metisfl_analyses.building import build_analysis, comparisons_of
 from metisfl_analyses.sums import Census, CensusOf, Sizes, Step, read_asked
-from metisfl_learner.exits import ConfidentialError
+from metisfl_learner.exits import ConfidentialError, FaultError
 from metisfl_learner.tables.derivation import Derivation
 from metisfl_learner.tables.digests import Digests
+from metisfl_learner.tables.other_unit import report_other_unit
 from metisfl_learner.tables.split import TableSplit
 from metisfl_learner.tables.splitting import Splitting
 from metisfl_learner.warnings.pending_warnings import Warn
@@ -150,8 +151,9 @@ class _Selection:
 class AnalysedRows:
     """Answers the questions of the federation's analyses from a site's rows. It implements `Contribution`.
 
-    `analyses` is `spec.analyses` as JSON. `digest_file` records from which rows this study was answered. The
-    constructor imports the code of analyses of type Custom, and raises ValueError and CodeError.
+    `analyses` is `spec.analyses` as JSON. `digest_file` records from which rows this study was answered. With
+    `names_columns`, the fault UnitsDiffer names its column. The constructor imports the code of analyses of type
+    Custom, and raises ValueError and CodeError.
     """
 
     def __init__(
@@ -163,6 +165,7 @@ class AnalysedRows:
         *,
         masked: bool,
         warn: Warn,
+        names_columns: bool = False,
         digest_file: Path | None = None,
         leaves_out_subgroups: bool = True,
     ) -> None:
@@ -183,6 +186,9 @@ class AnalysedRows:
         self.rows = len(self._own.held_out)
         self._digest_file = digest_file
         self._warn = warn
+        self._names_columns = names_columns
+        self._compared: set[str] = set()
+        """The analyses whose columns were compared with those of the other sites."""
         self._has_answered_census = False
         self._sources = recipe_of(table).sources
         self._used_rows: UsedRows | None = None
@@ -261,7 +267,13 @@ class AnalysedRows:
             self._current = step.analysis, rows, Sizes(self.rows, int(analysis.used(rows).sum()))
 
         _, rows, sizes = self._current
-        return step.answer(analysis.contribute(rows, step.question), sizes)
+        question = step.question
+        if step.analysis not in self._compared:
+            inputs, outcomes = comparisons_of(analysis, rows, question)
+            if inputs:
+                report_other_unit(inputs, outcomes, self._warn, names_column=self._names_columns)
+                self._compared.add(step.analysis)
+        return step.answer(analysis.contribute(rows, question), sizes)
 
     def _used_row_sets(self, analysis: str) -> list[RowSet]:
         """Return the sets of rows that an analysis uses, or none if its code fails. That analysis is then never
@@ -316,7 +328,7 @@ def _confidential() -> Iterator[None]:
     """Turn an exception of an analysis's code into one whose text stays at the site."""
     try:
         yield
-    except AnalysisError:
+    except (AnalysisError, FaultError):
         raise
     except (Exception, SystemExit) as error:
         shared = f"the analysis raised {type(error).__name__}; the learner's log says more"

@@ -368,7 +368,7 @@ def _irregular_columns(
 
     if first_joined_row:
         request.warn(
-            "RowsDropped",
+            "RowsLost",
             "lines that look like rows are between two quotation marks, and are read as the text of one cell; if they "
             f"are rows, remove the marks, or set parameter {PREFIX}quotes=none",
             private=f"first in {first_joined_row}",

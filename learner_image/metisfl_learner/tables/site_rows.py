@@ -2,37 +2,30 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import cached_property, partial
-from typing import NamedTuple
+from typing import Any
 
 import numpy as np
+from numpy.typing import NDArray
 
 from metisfl.api.statistics import ColumnStatistics, StatisticsDocument
 from metisfl.logs import ContextLogger
 from metisfl.spec.derived import recipe_of
 from metisfl.spec.table import TableSpec
 from metisfl.tables.counted import Counted
+from metisfl.tables.preparation import is_missing
 from metisfl.tables.private_statistics import PrivateQuestion, Units
 from metisfl.tables.questions import BucketCounts, read_question
+from metisfl.tables.rescaled import Comparison, share_of
 from metisfl.tables.threads import in_threads
 from metisfl.tables.units import Spread, differs, has_other_unit
 from metisfl.wire.sums import Summands
 from metisfl_learner.tables.split import TableSplit
 from metisfl_learner.tables.texts import bucket_counts
 
-_ROUNDING = 1e-14
-"""The error that rounding can leave in a difference of squares, relative to these squares."""
-
 _MOST_LOGGED = 30
-
-
-class _Difference(NamedTuple):
-    own: Spread
-    others: Spread
-    has_other_unit: bool
 
 
 @dataclass(frozen=True)
@@ -86,12 +79,11 @@ class SiteRows:
         return [name for name in incomplete if not len(self._counted.values(name))]
 
     def compare(self, statistics: StatisticsDocument) -> list[str]:
-        """Log the numbers that lie far from those of the other sites. Returns those that seem to have another unit."""
-        parts = recipe_of(self.table).parts  # Years have neither another unit nor codes for missing values.
-        numeric_columns = [each for each in statistics.columns if each.mean is not None and each.name not in parts]
-        differences = in_threads(partial(self._difference, statistics), numeric_columns, len(self.split.names))
-        found = {column.name: each for column, each in zip(numeric_columns, differences, strict=True) if each}
-        for name in sorted(found, key=lambda name: not found[name].has_other_unit)[:_MOST_LOGGED]:
+        """Log the numbers that lie far from those of the other sites. Returns those that may have another unit."""
+        numbers = self._numbers_beside(statistics)
+        found = {name: comparison for name, comparison in numbers.items() if self._differs(name, comparison)}
+        suspects = [name for name in found if has_other_unit(self._values(name), found[name].others)]
+        for name in sorted(found, key=lambda name: name not in suspects)[:_MOST_LOGGED]:
             self.log.warning(
                 "%s: column '%s' is %s here, and %s at the other sites; unless this site is larger or has other cases, "
                 "check its unit, and whether it has codes for missing values",
@@ -100,43 +92,67 @@ class SiteRows:
                 found[name].own,
                 found[name].others,
             )
-        return [name for name, difference in found.items() if difference.has_other_unit]
+        return suspects
 
-    def _difference(self, statistics: StatisticsDocument, column: ColumnStatistics) -> _Difference | None:
-        """Return how a column differs from that of the other sites; None if it does not differ much."""
-        values = self.split.rows.columns[column.name]
-        values = values.take(self.split.counted) if self.rows else values
-        values = values[~np.isnan(values)]
+    def inputs_and_outcomes(self, statistics: StatisticsDocument) -> tuple[dict[str, Comparison], list[Comparison]]:
+        """Compare the numeric inputs with those of the other sites, and the outcomes, or each of their classes."""
+        numbers = self._numbers_beside(statistics)
+        outcomes = [numbers.pop(name) for name in self.table.outcomes if name in numbers]
+        for column in statistics.columns:
+            if column.name in self.table.outcomes and column.categories:
+                outcomes += self._classes_beside(column)
+        return numbers, outcomes
+
+    def magnitudes(self) -> dict[str, float]:
+        """Return the mean absolute value of each numeric column that has values."""
+        numbers = ((column.name, self._values(column.name)) for column in self.table.columns if column.is_number)
+        return {name: float(np.abs(values).mean()) for name, values in numbers if len(values)}
+
+    def _numbers_beside(self, statistics: StatisticsDocument) -> dict[str, Comparison]:
+        """Compare each numeric column with that of the other sites."""
+        parts = recipe_of(self.table).parts  # Years have neither another unit nor codes for missing values.
+        columns = [each for each in statistics.columns if each.mean is not None and each.name not in parts]
+        comparisons = in_threads(partial(self._number_beside, statistics), columns, len(self.split.names))
+        return {column.name: each for column, each in zip(columns, comparisons, strict=True) if each}
+
+    def _number_beside(self, statistics: StatisticsDocument, column: ColumnStatistics) -> Comparison | None:
+        values = self._values(column.name)
         if len(values) < 2:
             return None
-
-        own = Spread.of(values)
-        is_counted = self.rows and len(values) >= self.table.min_count
+        assert column.mean is not None
+        assert column.deviation is not None
+        total = Spread(column.mean, column.deviation, column.quantiles.get("50"))
         # Noisy statistics stay as they are: without this site's values, little but noise might remain.
-        counted = len(values) if is_counted and statistics.count_error is None else 0
-        mean, deviation = _moments_of_other_sites(column, statistics.rows, counted, own.mean, own.deviation)
-        others = Spread(mean, deviation, column.quantiles.get("50"))
+        is_counted = self._is_counted(values) and statistics.count_error is None
+        return Comparison.of(values, total, column.count or statistics.rows, is_counted=is_counted)
 
+    def _classes_beside(self, column: ColumnStatistics) -> list[Comparison]:
+        """Compare the share of each value of a category, or of values that the statistics have merged."""
+        codes = self._values(column.name)
+        declared = next(each.values for each in self.table.columns if each.name == column.name) or []
+        rows = sum(category.count for category in column.categories)
+        if not (len(codes) and rows):
+            return []
+        comparisons = []
+        for category in column.categories:
+            flags = np.isin(codes, [declared.index(value) for value in category.values]).astype(np.float64)
+            total = share_of(category.count, rows)
+            comparisons.append(Comparison.of(flags, total, rows, is_counted=self._is_counted(codes)))
+        return comparisons
+
+    def _values(self, name: str) -> NDArray[Any]:
+        """Return a column's values in the training rows, or in all rows of an evaluator, without the missing ones."""
+        values = self.split.rows.columns[name]
+        values = values.take(self.split.counted) if self.rows else values
+        return values[~is_missing(values)]
+
+    def _is_counted(self, values: NDArray[Any]) -> bool:
+        return bool(self.rows) and len(values) >= self.table.min_count
+
+    def _differs(self, name: str, comparison: Comparison) -> bool:
+        """Return whether a column lies far from that of the other sites, or is constant only here."""
+        if differs(comparison.own, comparison.others):
+            return True
+        values = self._values(name)
         is_constant = len(values) >= self.table.min_count and values[0] == values[-1] and not np.ptp(values)
-        if differs(own, others) or (deviation and is_constant and not self.varies(column.name)):
-            return _Difference(own, others, has_other_unit(values, others))
-        return None
-
-
-def _moments_of_other_sites(
-    column: ColumnStatistics, rows: int, count: int, mean: float, deviation: float
-) -> tuple[float, float]:
-    """Return the mean and the deviation without this site's `count` values, which can dominate the total. If the total
-    cannot contain them, the site has joined later, and the total is returned as it is."""
-    assert column.mean is not None
-    assert column.deviation is not None
-    total = column.count or rows
-    if count < total:
-        # `shift` is the mean of the other sites minus that of all. `squares` is their sum of squares around the latter.
-        shift = count * (column.mean - mean) / (total - count)
-        squares = total * column.deviation**2 - count * (deviation**2 + (mean - column.mean) ** 2)
-        variance = squares / (total - count) - shift**2
-        rounding = _ROUNDING * (column.deviation**2 + column.mean**2) * total / (total - count)
-        if variance > -rounding:
-            return column.mean + shift, math.sqrt(variance) if variance > rounding else 0.0
-    return column.mean, column.deviation
+        return bool(comparison.others.deviation and is_constant and not self.varies(name))

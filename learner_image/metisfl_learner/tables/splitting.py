@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from metisfl_learner.warnings.pending_warnings import Warn
+from metisfl.logs import ContextLogger
 
 EVALUATE_ON = "table.evaluateOn"
 """The parameter that tells an evaluator which rows to use."""
@@ -71,7 +71,7 @@ class Splitting:
     uids: Sequence[str] = ()
     """The UID of the federation, and then the UIDs of those that it continues."""
 
-    def of_evaluator(self, share: Share, source: Any, choice: str | None, warn: Warn) -> Share:
+    def of_evaluator(self, share: Share, source: Any, choice: str | None, log: ContextLogger) -> Share:
         """Return the rows that an evaluator uses. `choice` is the value of the parameter EVALUATE_ON. Raises
         ValueError."""
         if choice not in (None, _ALL, _HELD_OUT):
@@ -79,11 +79,12 @@ class Splitting:
 
         if self.held_out_only:
             if share.divides and choice != _HELD_OUT:
-                warn(
-                    "EvaluatorRows",
+                log.info(
                     "the evaluator uses only its held-out rows, because its site's policy has differentialPrivacy and "
                     "metrics have no noise; if nobody trains on the file, the site can join with "
-                    f"-p {EVALUATE_ON}={_ALL}",
+                    "-p %s=%s",
+                    EVALUATE_ON,
+                    _ALL,
                 )
             return share
 
@@ -96,17 +97,19 @@ class Splitting:
         path = os.path.normpath(source) if isinstance(source, str | os.PathLike) else ""
         # Without a choice, use all rows if the site named the file itself, or if no learner trains on it.
         if path in map(os.path.normpath, self.site_parameters):
-            warn(
-                "EvaluatorRows",
-                f"the evaluator uses all rows of its site's file; set parameter {EVALUATE_ON} to {_ALL} to confirm "
-                f"this, or to {_HELD_OUT} if learners train on that file",
+            log.info(
+                "the evaluator uses all rows of its site's file; set parameter %s to %s if learners train on that file",
+                EVALUATE_ON,
+                _HELD_OUT,
             )
             return everything
         if path in self.trained_on:
             return share if self.trained_on[path] else everything
-        warn(
-            "EvaluatorRows",
-            f"the evaluator uses only the held-out {100 * share.end:.3g} % of its rows, as learners may train on the "
-            f"others; set parameter {EVALUATE_ON} to {_HELD_OUT} to confirm this, or to {_ALL} if they do not",
+        log.info(
+            "the evaluator uses only the held-out %.3g %% of its rows, as learners may train on the others; set "
+            "parameter %s to %s if they do not",
+            100 * share.end,
+            EVALUATE_ON,
+            _ALL,
         )
         return share

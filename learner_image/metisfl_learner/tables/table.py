@@ -38,19 +38,20 @@ class Examples(NamedTuple):
 def report_missing(
     split: TableSplit, table: TableSpec, log: Callable[[str], None], warn: Warn, unreported: Collection[str] = ()
 ) -> None:
-    """Log the numbers of missing values, and warn of dropped rows and of mostly empty columns. Counts stay in the
-    site's log. No warning names a column in `unreported`."""
+    """Log the numbers of dropped rows and missing values, and warn of mostly empty columns. Counts stay in the site's
+    log. No warning names a column in `unreported`."""
     file = split.rows.name
     rows = len(split.rows.numbers)
     if dropped := rows - len(split.train) - len(split.test) - split.unused:
-        message = "rows without a value in column '{}' are not used".format("' or '".join(required_columns(table)))
-        warn("RowsDropped", message, private=f"{dropped} of {rows} in {file}")
+        required = "' or '".join(required_columns(table))
+        log(f"{file}: {dropped} of {rows} rows have no value in column '{required}', and are not used")
     if split.unused:
         log(f"{file}: {split.unused} of {rows} rows are on the wrong side of the date in table.time, and stay unused")
     counts = {name: np.count_nonzero(is_missing(split.rows.columns[name])) for name in input_columns(table)}
     missing = [f"{count} in '{name}'" for name, count in counts.items() if count]
     if missing:
         log(f"{file}: missing values in {rows} rows: {listed(missing, 500)}")
+    counts |= {name: np.count_nonzero(is_missing(split.rows.columns[name])) for name in required_columns(table)}
     sparse = [f"'{name}'" for name, count in counts.items() if 2 * count > rows and name not in unreported]
     if sparse:
         warn("ValuesMissing", f"more than half of the values are missing in these columns: {listed(sparse, 30)}")

@@ -1,7 +1,7 @@
 """Reads the sheet of an Excel workbook that has the table. Not with pandas, which takes #DIV/0! for a missing value.
 
 The table is on the sheet with the most declared headings. Two sheets that fit equally are refused. A second sheet with
-at least half as many causes the warning `SheetIgnored`.
+at least three quarters as many is the fault `RowsLost`.
 """
 
 from __future__ import annotations
@@ -21,6 +21,9 @@ from metisfl_learner.tables.options import PREFIX
 
 _MAX_ROWS = 1 << 20
 """The largest number of rows that Excel allows in a sheet."""
+
+_NEARLY_FITTING = 0.75
+"""The share of the table's columns from which another sheet seems to hold more of its rows."""
 
 
 def read_workbook(content: bytes, request: ReaderArguments) -> Sheet:
@@ -70,13 +73,12 @@ def _choose_sheet(heads: Mapping[str, Head], request: ReaderArguments) -> str:
     if others and scores[others[0]] == best_score:
         raise TableError(f"sheets {shown(title)} and {shown(others[0])} fit equally. {advice}")
 
-    # Sheets without headings cannot be told apart by them.
-    nearly_fitting = [
-        other for other in others if 2 * scores[other] >= best_score or (request.options.names and scores[other])
-    ]
+    nearly_fitting = [other for other in others if scores[other] >= _NEARLY_FITTING * best_score]
     if nearly_fitting:
         private = f"sheet {shown(title)} is read, and {', '.join(map(shown, nearly_fitting))} is not"
-        request.warn("SheetIgnored", f"another sheet nearly fits the table, and is not read. {advice}", private=private)
+        request.warn("RowsLost", f"another sheet nearly fits the table, and is not read. {advice}", private=private)
+    elif others and scores[others[0]]:
+        request.log(f"sheet {shown(title)} is read, and the other sheets are not")
     return title
 
 

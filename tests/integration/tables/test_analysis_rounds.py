@@ -313,6 +313,7 @@ async def test_a_restarted_site_compares_its_persons_if_it_has_recorded_them(tmp
 
 async def test_after_a_restart_weights_have_the_coefficient_that_their_model_hides(tmp_path, hold):
     model = {"name": "model", "type": "Glm", "family": "Binomial", "outcome": "ill", "terms": ["age", "rare"]}
+    model["sites"] = "Pooled"
     weighted = model | {"family": "Gaussian", "outcome": "age", "terms": ["ill"], "weights": {"from": "model"}}
     entries = (model, weighted | {"name": "before"}, spread("dose"), weighted | {"name": "after"})
     spec = study(*entries, table={"columns": [*COLUMNS, {"name": "rare"}]}, **MASKS)
@@ -539,10 +540,28 @@ def test_groups_that_read_one_table_are_found(groups, expected):
     assert Sources.on_one_machine(spec).sharing_data() == expected
 
 
-async def test_replicas_that_read_one_table_cause_a_warning(tmp_path):
-    async with federation_of(tmp_path, 2, study(learner={"parameters": {"data": "a.csv"}})) as (start, api):
+async def test_replicas_that_read_one_table_stop_the_study_unless_it_accepts_that(tmp_path):
+    spec = study(learner={"parameters": {"data": "a.csv"}})
+    async with federation_of(tmp_path / "stopped", 2, spec) as (_, api):
+        status = await status_when(api, lambda status: status["state"] == "Failed")
+    assert status["message"].startswith("RowsRepeated: several learners have the same parameter data")
+
+    async with federation_of(tmp_path, 2, spec | {"accept": ["RowsRepeated"]}) as (start, api):
         await asyncio.gather(*map(start, range(2)))
-        assert [each["reason"] for each in (await get(api, "federation"))["warnings"]] == ["RowsRepeated"]
+        assert [each["reason"] for each in (await get(api, "analyses"))["dose"]["problems"]] == ["RowsRepeated"]
+
+
+@pytest.mark.parametrize(("accept", "state"), [({}, "Failed"), ({"accept": ["EstimatesMissing"]}, "Complete")])
+async def test_an_analysis_without_estimates_fails_the_study_unless_it_accepts_that(tmp_path, accept, state):
+    model = {"name": "fit", "type": "Glm", "family": "Binomial", "outcome": "ill", "terms": ["age"]}
+    tables = [frame(number).assign(ill=lambda rows, n=number: 1 * (rows.index % 5 <= n)) for number in range(3)]
+    async with federation_of(tmp_path, 3, study(model, spread("dose"), **accept)) as (start, api):
+        await asyncio.gather(*map(start, range(3), tables))
+        results, status = await get(api, "analyses"), await get(api, "federation")
+    assert (status["state"], results["fit"]["terms"]) == (state, [])
+    assert "no estimates for fit" in status["message"]
+    assert ("`sites: Intercepts`" in status["message"]) == (state == "Failed")
+    assert_spread(results["dose"], range(3))
 
 
 async def test_complete_rows_are_the_same_for_all_analyses(tmp_path):

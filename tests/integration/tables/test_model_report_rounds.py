@@ -115,7 +115,7 @@ async def test_deciles_and_small_subgroups_need_a_field_of_the_policy(tmp_path, 
 async def test_a_site_that_sends_no_cells_still_withholds_its_estimate_of_a_few_events(tmp_path):
     rows = ROWS.copy()
     rows.loc[rows.index[(rows.site == 0) & (rows.arm == "drug") & (rows.ill == 1)][4:], "ill"] = 0
-    spec = study(LOGISTIC | {"name": "fit", "heterogeneity": True}, table=TABLE)
+    spec = study(LOGISTIC | {"name": "fit", "heterogeneity": True, "sites": "Pooled"}, table=TABLE)
     rules = {"analyses": ["Glm"], "table": {"minCount": 11}, "showOwnSums": True}
     async with federation_of(tmp_path, 4, spec) as (start, api):
         await asyncio.gather(
@@ -174,5 +174,4 @@ async def test_the_summary_names_two_tables_whose_difference_is_small(tmp_path):
     spec = study(table | {"name": "everyone"}, table | {"name": "ill", "where": "ill == 1"}, table=TABLE)
     async with federation_of(tmp_path, 1, spec) as (start, api):
         await start(0, rows)
-        warnings = (await get(api, "federation"))["warnings"]
-    assert any("everyone and ill: SmallDifference" in warning["message"] for warning in warnings)
+        assert (await get(api, "federation"))["message"].endswith("SmallDifference: everyone and ill")

@@ -50,7 +50,7 @@ async def month(folder, rows, unit=1, **spec):
 
 
 def reasons(status):
-    return {warning.reason for warning in status.warnings} - {"RowsDropped"}
+    return {warning.reason for warning in status.warnings}
 
 
 async def test_a_result_is_passed_on_with_its_scaling_unless_the_final_version_is_asked_for(tmp_path, monkeypatch):

@@ -402,7 +402,7 @@ async def test_a_constant_column_is_reported_and_shared_values_are_exact_quantil
     # With masks, a reader could subtract the constant, and have the sums of two sites.
     assert document["columns"][1].get("quantiles", {}).get("25") == (None if spec else 0.7)
     assert (warning["reason"], warning["learner"]) == ("ColumnConstant", "site-1")
-    assert f": 'dose', {'a category' if spec else repr('ill')};" in warning["message"]
+    assert ": 'dose';" in warning["message"]  # A category may well have one value.
 
 
 @pytest.mark.parametrize("consents", [False, True])

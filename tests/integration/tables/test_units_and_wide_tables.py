@@ -6,6 +6,8 @@ import numpy as np
 import pandas as pd
 import pytest
 
+from metisfl_learner.exits import ExitCode, FatalError, shareable_text
+from tests.integration.tables import analysis_sites
 from tests.integration.tables.statistics_sites import (
     MASKS,
     TABLE,
@@ -43,16 +45,69 @@ async def warnings_of(folder, frames, gate=None, table=TABLE, **spec):
         return {warning["reason"]: warning["message"] for warning in (await get("federation"))["warnings"]}
 
 
-@pytest.mark.parametrize(("rules", "is_told"), [(None, True), ({}, False), ({"table": {"reportUnits": True}}, True)])
-async def test_the_policy_decides_who_hears_of_another_unit_under_masks(rules, is_told, tmp_path, caplog):
-    in_months = alike(0).assign(age=lambda rows: rows.age * 12)
+def same_cases(number):
+    """Unlike `alike`, these sites also have the same outcomes."""
+    return frame(1).sample(400, random_state=number)
+
+
+def in_months(rows):
+    return rows.assign(age=rows.age * 12)
+
+
+POLICIES = pytest.mark.parametrize(
+    ("rules", "is_told"), [(None, True), ({}, False), ({"table": {"reportUnits": True}}, True)]
+)
+
+
+@POLICIES
+async def test_the_policy_decides_who_hears_of_a_suspected_unit_under_masks(rules, is_told, tmp_path, caplog):
     gate = None if rules is None else policy(tmp_path / "site", **rules)
-    warnings = await warnings_of(tmp_path, [in_months, alike(1), alike(2), alike(3)], gate, **MASKS)
+    frames = [same_cases(0).assign(age=lambda rows: rows.age * 2.54), *map(same_cases, (1, 2, 3))]
+    warnings = await warnings_of(tmp_path, frames, gate, **MASKS)
     assert caplog.text.count("check its unit") == 1
-    assert ("UnitsDiffer" in warnings) == is_told
+    assert ("ValuesDiffer" in warnings) == is_told
     if is_told:
-        assert "UnitsDiffer (site-0)" in caplog.text
-        assert "values of 'age' lie" in warnings["UnitsDiffer"]
+        assert "values of 'age' lie" in warnings["ValuesDiffer"]
+
+
+@POLICIES
+async def test_the_policy_decides_whether_an_accepted_unit_names_its_column(rules, is_told, tmp_path):
+    gate = None if rules is None else policy(tmp_path / "site", **rules)
+    frames = [in_months(same_cases(0)), same_cases(1), same_cases(2)]
+    warnings = await warnings_of(tmp_path, frames, gate, accept=["UnitsDiffer"], **MASKS)
+    assert ("'age'" in warnings["UnitsDiffer"]) == is_told
+
+
+async def test_a_site_with_another_unit_stops_and_its_conversion_needs_new_statistics(tmp_path):
+    async with federation_of(tmp_path, 3, TABLE, **MASKS) as (start, _):
+        others = [asyncio.ensure_future(start(n, training_on(same_cases(n)))) for n in (1, 2)]
+        for rows, cause in ((in_months(same_cases(0)), "another unit"), (same_cases(0), "its former values")):
+            with pytest.raises(FatalError, match=f"UnitsDiffer: .*{cause}.*'age'") as stop:
+                await start(0, training_on(rows))
+            assert stop.value.code is ExitCode.FAULT
+        assert not any(task.done() for task in others)
+        for task in others:
+            task.cancel()
+        await asyncio.wait(others)
+
+
+@pytest.mark.parametrize("spec", [{}, MASKS], ids=["clear", "masks"])
+async def test_a_site_with_another_unit_stops_a_regression_until_it_is_accepted(spec, tmp_path):
+    model = {"name": "fit", "type": "Glm", "family": "Binomial", "outcome": "ill", "terms": ["age", "dose"]}
+    study = analysis_sites.study(model | {"sites": "Intercepts"}, **spec)
+    frames = [in_months(same_cases(0)), same_cases(1), same_cases(2)]
+    async with analysis_sites.federation_of(tmp_path, 3, study) as (start, api):
+        odd, *others = map(start, range(3), frames)
+        with pytest.raises(FatalError, match=r"UnitsDiffer: .*'age' is 5\d\d.* here, and 4\d") as stop:
+            await odd
+        assert stop.value.code is ExitCode.FAULT
+        assert "age" not in shareable_text(stop.value, share_text=True)
+        assert not any(task.done() for task in others)
+
+    async with analysis_sites.federation_of(tmp_path, 3, study | {"accept": ["UnitsDiffer"]}) as (start, api):
+        await asyncio.gather(*map(start, range(3), frames))
+        result = (await analysis_sites.get(api, "analyses"))["fit"]
+    assert (len(result["terms"]), result["problems"][0]["reason"]) == (2, "UnitsDiffer")
 
 
 @pytest.mark.parametrize("spec", [{}, MASKS], ids=["clear", "masks"])
@@ -61,7 +116,7 @@ async def test_a_column_that_is_constant_at_the_other_sites_has_no_other_unit(sp
         rare = alike(2).assign(dose=0.0)
         rare.loc[:14, "dose"] = np.random.default_rng(seed).uniform(1, 9, 15)
         frames = [alike(0).assign(dose=0.0), alike(1).assign(dose=0.0), rare]
-        assert "UnitsDiffer" not in await warnings_of(tmp_path / str(seed), frames, **spec)
+        assert "ValuesDiffer" not in await warnings_of(tmp_path / str(seed), frames, **spec)
 
 
 async def test_an_empty_column_causes_one_warning(tmp_path):

@@ -78,7 +78,7 @@ async def test_the_model_is_evaluated_with_its_own_scaling_also_after_a_restart(
         await asyncio.gather(*(learn(addresses["grpc"], 0, Hospital, tmp_path / name, group=name) for name in "ab"))
         ended = await document_of(addresses)
     assert (ended["state"], ended["reason"], ended["maxRounds"]) == ("Complete", "ModelEvaluated", 0)
-    assert {warning["reason"] for warning in ended["warnings"]} == {"RowsDropped"}
+    assert ended["warnings"] == []
     sites = [patients(site).dropna(subset="died") for site in (0, 1)]
     pairs = np.sum([concordant_and_comparable(each[["days", "died"]].to_numpy(), risks(each)) for each in sites], 0)
     expected = {"c_index": pairs[0] / pairs[1], "risk": risks(pd.concat(sites)).mean()}

@@ -92,15 +92,22 @@ def test_a_pooled_model_says_when_the_sites_confound_it(family):
     frame, entry = cohort(), GLM[family] | {"terms": ["age", "stage", "dose"]}
     assert "SitesConfound" not in reasons(run(frame, **entry))
     frame.loc[frame.site == 3, ["ill", "falls", "pressure"]] = [1, 3, 150]
-    assert "age" in reasons(run(frame, **entry))["SitesConfound"]
+    undecided, pooled = run(frame, **entry), run(frame, **entry, sites="Pooled")
+    assert "age" in reasons(undecided)["SitesConfound"]
+    assert reasons(pooled)["SitesConfound"] == reasons(undecided)["SitesConfound"]
+    assert (undecided.terms, undecided.deviance, pooled.has_estimates) == ([], None, True)
+    assert run(frame, **entry, sites="Intercepts").has_estimates
 
 
 def test_a_term_that_is_constant_at_each_site_is_confounded_if_the_sites_differ():
     frame = cohort(sites=6).assign(teaching=lambda each: each.site % 2)
-    entry = GLM["Gaussian"] | {"terms": ["teaching", "age", "stage", "dose"]}
+    entry = GLM["Gaussian"] | {"terms": ["teaching", "age", "stage", "dose"], "sites": "Pooled"}
     assert "SitesConfound" not in reasons(run(frame, min_sites=3, **entry))
     frame.loc[frame.site == 3, "pressure"] += 20
     assert "teaching" in reasons(run(frame, min_sites=3, **entry))["SitesConfound"]
+    # Site intercepts would not move its estimate but remove it, so the study has nothing to choose.
+    alone = run(frame, min_sites=3, **GLM["Gaussian"], terms=["teaching"])
+    assert (reasons(alone)["SitesConfound"], alone.has_estimates) == (["teaching"], True)
 
 
 def test_under_masks_a_pooled_model_has_no_sums_within_the_only_site_at_which_a_term_varies():
@@ -139,7 +146,7 @@ def test_heterogeneity_leaves_out_an_estimate_that_includes_the_effect_of_anothe
 
 
 def test_under_masks_the_estimates_of_three_sites_are_not_summed_without_consent():
-    frame, entry, log = cohort(), GLM["Binomial"] | {"terms": ["age"], "heterogeneity": True}, []
+    frame, entry, log = cohort(), GLM["Binomial"] | {"terms": ["age"], "heterogeneity": True, "sites": "Pooled"}, []
     frame.loc[frame.site == 0, "ill"] = 1.0
     assert {"FewSites", "SitesWithoutEstimate"} <= reasons(run(frame, min_sites=3, log=log, **entry)).keys()
     assert not any("fixed" in totals for _, totals in log)
@@ -301,7 +308,7 @@ def test_weights_say_when_they_do_not_balance_the_groups_within_the_sites():
     frame, entry = cohort(), COX | {"terms": ["drug"], "weights": {"from": "propensity", "estimand": "Overlap"}}
     assert "SitesConfound" not in reasons(run(frame, **entry, propensity=PROPENSITY))
     frame["drug"] = 1.0 * (frame.index % 5 <= frame.site)
-    model = PROPENSITY | {"outcome": "drug"}
+    model = PROPENSITY | {"outcome": "drug", "sites": "Pooled"}
     assert "SitesConfound" in reasons(run(frame, **entry, propensity=model))
     assert "SitesConfound" not in reasons(run(frame, **entry, propensity=model | {"sites": "Intercepts"}))
 
@@ -381,6 +388,7 @@ def test_weighted_curves_have_the_errors_of_the_infinitesimal_jackknife():
 
 def test_weights_can_come_from_a_model_with_site_intercepts():
     frame, entry = cohort(), GLM["Gaussian"] | {"terms": ["arm"]} | WEIGHTED
+    entry["propensity"] = PROPENSITY | {"sites": "Pooled"}
     frame = frame[(frame.site > 0) | (frame.drug == 1) | (frame.index % 3 == 0)].copy()
     frame.loc[frame.site == 0, "pressure"] += 40
     assert reasons(run(frame, **entry))["SitesConfound"] == ["arm=drug"]

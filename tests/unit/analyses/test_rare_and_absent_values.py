@@ -154,7 +154,7 @@ def test_a_hazard_ratio_of_an_arm_without_events_maximises_the_penalised_likelih
         COX,
         COX | {"baseline": {"cuts": ["100"]}},
         LOGISTIC | {"sites": "Intercepts"},
-        LOGISTIC | {"family": "Poisson", "errors": "Robust"},
+        LOGISTIC | {"family": "Poisson", "errors": "Robust", "sites": "Pooled"},
         COX | {"weights": {"from": "propensity"}, "propensity": LOGISTIC | {"outcome": "arm", "terms": ["age"]}},
     ],
 )

@@ -30,7 +30,7 @@ def assert_agrees(result, frame, entry):
 @pytest.mark.parametrize("errors", ["Model", "Robust"])
 @pytest.mark.parametrize("entry", [LOGISTIC, POISSON, LINEAR], ids=["logistic", "poisson", "linear"])
 def test_glm_equals_the_pooled_fit_however_the_rows_are_divided(entry, errors):
-    frame, entry = patients(), entry | {"errors": errors}
+    frame, entry = patients(), entry | {"errors": errors, "sites": "Pooled"}
     for site in (frame.site, frame.ill, np.minimum(frame.index, 5)):
         result = run(frame.assign(site=site), **entry)
         assert_agrees(result, frame, entry)

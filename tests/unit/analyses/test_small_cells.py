@@ -45,7 +45,7 @@ def test_a_model_of_earlier_sites_is_listed_as_not_checked():
 
 
 @pytest.mark.parametrize(("sites", "shown"), [(2, []), (6, ["site-1", "site-2"])])
-@pytest.mark.parametrize("entry", [LOGISTIC, COX], ids=["odds", "cox"])
+@pytest.mark.parametrize("entry", [LOGISTIC | {"sites": "Pooled"}, COX], ids=["odds", "cox"])
 def test_a_site_keeps_the_estimate_of_a_few_events_and_others_cannot_be_subtracted(entry, sites, shown):
     frame = patients(200 * sites, sites=sites)
     frame = with_events(frame, (frame.arm == "drug") & (frame.site == 0), 2)

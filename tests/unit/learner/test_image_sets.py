@@ -12,7 +12,7 @@ from torch import nn
 
 from metisfl_learner.adapters.torch import TorchLearner
 from metisfl_learner.checks.example_sets.description import ExampleSet
-from metisfl_learner.exits import shareable_text
+from metisfl_learner.exits import FaultError, shareable_text
 from metisfl_learner.image_sets import ImageFiles, split_images
 from metisfl_learner.images import image_reader, read_image
 from tests.support.torch_samples import task
@@ -96,11 +96,16 @@ def test_unreadable_files_are_left_out_and_named_only_at_the_site(make_context, 
     assert sum(map(len, split_images(context, folder, CLASSES, load))) == 60
     assert "miller.png is damaged" in caplog.text
     assert "smith.jpg is damaged" in caplog.text
-    assert "RowsDropped" in str(context.warnings.messages)
-    assert "miller" not in str(context.warnings.messages)
+    assert context.warnings.messages == {}
     with pytest.raises(ValueError, match="finds no person in 0/miller") as refusal:
         split_images(context, folder, CLASSES, load, person=r"p\d+")
     assert "miller" not in shareable_text(refusal.value, share_text=True)
+
+    for name in ("jones", "brown"):
+        (folder / f"1/{name}.jpg").write_text(name)
+    with pytest.raises(FaultError, match=r"RowsLost: more than 5 % .*\(4 of 64\)") as stop:
+        split_images(context, folder, CLASSES, load)
+    assert "miller" not in str(stop.value)
 
 
 def test_a_damaged_file_does_not_end_the_predictions_for_a_folder(folder, caplog):

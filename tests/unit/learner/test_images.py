@@ -100,13 +100,13 @@ def test_a_site_numbers_the_classes_as_all_others(tmp_path):
     context = Mock()
     found = class_folders(context, tmp_path / "site", ["ant", "\u00e9lan", "cat"])
     assert found == {tmp_path / "site" / "cat": 2, tmp_path / "site" / "e\u0301lan": 1}
-    context.warn.assert_not_called()
+    context.stop_unless_accepted.assert_not_called()
 
     (tmp_path / "site" / "cat" / "3.heic").write_bytes(HEIC)
     with pytest.raises(ValueError, match="has the classes cat, which are not among"):
         class_folders(context, tmp_path / "site", ["\u00e9lan"])
-    assert context.warn.call_args.args[0] == "RowsDropped"
-    assert "1 file (1 .heic)" in context.warn.call_args.kwargs["private"]
+    assert context.stop_unless_accepted.call_args.args[0] == "RowsLost"
+    assert "1 file (1 .heic)" in context.stop_unless_accepted.call_args.kwargs["private"]
 
 
 @pytest.mark.parametrize("text", ["BMI,age\n" + "22.5,61\n" * 20, "BMI,", "P1 and P2 were excluded\n", "GIF89a is old"])

@@ -96,7 +96,7 @@ def test_small_blank_and_damaged_images_are_not_grouped(grouping, tmp_path):
     (subfolder / "damaged.jpg").touch()
     context = grouping()
     assert split(context, subfolder.parent)[1] == expected
-    assert set(context.warnings.messages) == {"RowsDropped"}
+    assert context.warnings.messages == {}
 
 
 def test_a_group_with_much_of_its_class_is_divided_with_a_warning(grouping, folder):

@@ -136,7 +136,8 @@ class MyLearner(TorchLearner):
         table = context.table(context.parameters["data"], held_out=0.2, divide=True)
         model = build_model(table)
         if NEVER_NEGATIVE and (table.train.y < 0).any():
-            context.warn("NegativeTargets", "the model cannot predict negative targets; set NEVER_NEGATIVE to False")
+            problem = "the model cannot predict negative targets; set NEVER_NEGATIVE to False"
+            context.stop_unless_accepted("NegativeTargets", problem)
         # The fewer rows all sites have, the simpler the model has to stay.
         rows = max(1, len(table.train.y)) * max(1, context.partition.count)
         weight_decay = 0 if LINEAR_CLASSIFIER else (4 if table.classes else 0.6) / rows

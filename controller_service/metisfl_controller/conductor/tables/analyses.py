@@ -19,6 +19,7 @@ from metisfl.api.analyses import (
 from metisfl.api.reasons import RunReason
 from metisfl.api.warnings import WarningReason
 from metisfl.extensions.analysis import AnalysisError
+from metisfl.faults import Fault, stop_message
 from metisfl.federation.terms import table_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
@@ -29,7 +30,7 @@ from metisfl.wire.rpc import AGGREGATOR
 from metisfl.wire.sums import SumError, Summands
 from metisfl_analyses.runner import AnalysisRunner, covering_curves, small_differences, with_site_names
 from metisfl_analyses.sums import Asked, Census, CensusOf, Sizes, Step
-from metisfl_controller.conductor.learners.task_messages import stop_message
+from metisfl_controller.conductor.learners import task_messages
 from metisfl_controller.conductor.tables.sums.host import Services, SumsHost
 from metisfl_controller.conductor.tables.sums.rounds import Quorum
 from metisfl_controller.rounds import messages as m
@@ -39,8 +40,16 @@ from metisfl_controller.state.statistics import StoredSum
 
 _CENSUS = Census().to_json()
 _OBJECTING = Census(objecting=True).to_json()
-_OF_ALL_RESULTS = (ProblemReason.ANALYSES_INCOMPLETE, ProblemReason.ROWS_REPEATED, ProblemReason.TABLE_NOT_COMPARED)
+_OF_ALL_RESULTS = (
+    ProblemReason.ANALYSES_INCOMPLETE,
+    ProblemReason.ROWS_REPEATED,
+    ProblemReason.TABLE_NOT_COMPARED,
+    ProblemReason.UNITS_DIFFER,
+)
 """Warnings of the federation that each result repeats, because results are passed on without the federation."""
+
+_EARLIER_SUMMARY = "AnalysisProblem"
+"""The warning in which a run that release 0.10.0 has stored lists the problems of its results."""
 
 
 class Analyses(SumsHost[Asked]):
@@ -58,6 +67,7 @@ class Analyses(SumsHost[Asked]):
         """The results so far. It is replaced when there is another one."""
         self._entries = {entry.name: entry for entry in spec.analyses}
         self._table = table
+        self._accept = spec.accept or ()
         self._census = CensusOf(spec.analyses, table)
         self._masked = spec.privacy is not None and spec.privacy.secure_aggregation is not None
         self._declaration = table_of(spec) + analyses_json(spec.analyses)
@@ -89,7 +99,7 @@ class Analyses(SumsHost[Asked]):
 
     def last_task(self) -> pb.SumTask | None:
         outcome = self._committed.outcome
-        return None if outcome is None else pb.SumTask(end=pb.SumsEnd(stop=stop_message(outcome).reason))
+        return None if outcome is None else pb.SumTask(end=pb.SumsEnd(stop=task_messages.stop_message(outcome).reason))
 
     async def start(self) -> None:
         """Continue where an earlier controller has stopped, or begin. Raises StateError."""
@@ -110,6 +120,11 @@ class Analyses(SumsHost[Asked]):
     async def _run(self) -> None:
         """Run the analyses that have no result yet, and end the federation. An analysis that fails does not keep the
         later ones from running, unless a contributor is missing."""
+        if self._repeated_rows and not self.has_begun and Fault.ROWS_REPEATED not in self._accept:
+            message = stop_message(Fault.ROWS_REPEATED, self._repeated_rows)
+            self._connections.handle(m.Concluded(False, RunReason.ANALYSIS_FAILED, message))
+            return
+
         failures = []
         for position, entry in enumerate(self._entries.values()):
             try:
@@ -121,19 +136,12 @@ class Analyses(SumsHost[Asked]):
                 if not self.has_begun or self._missing_contributors:
                     break
 
-        self._warn_of_problems()
         await self._committed.save_warnings()
         if failures:
             message = "; ".join(shortened(failures, 3, " without a result"))
             self._connections.handle(m.Concluded(False, RunReason.ANALYSIS_FAILED, message))
         else:
-            count = len(self._entries)
-            noun = "analysis" if count == 1 else "analyses"
-            learners = plural(len(self.rounds.sums[_CENSUS].contributors), "learner")
-            message = f"{count} {noun} of the tables of {learners}"
-            if without_estimates := self.document.without_estimates():
-                message += f"; no estimates for {listed(without_estimates)}"
-            self._connections.handle(m.Concluded(True, RunReason.ANALYSES_COMPLETE, message))
+            self._connections.handle(self._conclusion())
 
     async def _analyse(self, position: int, entry: AnalysisSpec) -> None:
         """Compute the result of one analysis, and store it."""
@@ -311,7 +319,8 @@ class Analyses(SumsHost[Asked]):
         """Store the census, with the warnings that follow from it. The totals of other questions are not stored."""
         if question == _CENSUS:
             self._warn_of_absent(WarningReason.ANALYSES_INCOMPLETE, "analyses", stored.contributors)
-            self._warn_of_repeated_rows()
+            if self._repeated_rows:
+                self._committed.warnings.add(Fault.ROWS_REPEATED, self._repeated_rows)
             await self._committed.save_warnings()
             await self._committed.in_store(lambda: self._stored.write_census(self._declaration, stored))
 
@@ -319,33 +328,49 @@ class Analyses(SumsHost[Asked]):
         """Withdraw the warnings about earlier results. After a change of the spec, all results are computed again, and
         must not repeat what applied to the old ones."""
         for warning in self._committed.warnings:
-            if warning.reason in (*_OF_ALL_RESULTS, WarningReason.ANALYSIS_PROBLEM):
+            if warning.reason in (*_OF_ALL_RESULTS, _EARLIER_SUMMARY):
                 self._committed.warnings.withdraw(warning.reason, warning.learner)
 
-    def _warn_of_repeated_rows(self) -> None:
-        if self._sharing and not self._plan().on_request:
-            self._committed.warnings.add(
-                WarningReason.ROWS_REPEATED,
-                f"several learners have the same parameter data (in {listed(self._sharing)}); if "
-                "that is one file, its rows count several times, so intervals are too narrow and minCount hides too "
-                "little; give each file to one group with one learner",
-            )
+    @property
+    def _repeated_rows(self) -> str:
+        """Says which learners read the same file; empty if none do. In a group, the parent has checked that."""
+        if not self._sharing or self._plan().on_request:
+            return ""
+        return (
+            f"several learners have the same parameter data (in {listed(self._sharing)}); if that is one file, its "
+            "rows count several times, so intervals are too narrow and minCount hides too little; give each file to "
+            "one group with one learner"
+        )
 
-    def _warn_of_problems(self) -> None:
-        """Add one warning that lists each result's own problems, and the results whose difference is small."""
-        summaries = []
-        for name, result in self.document.root.items():
-            reasons = [problem.reason for problem in result.problems if problem.reason not in _OF_ALL_RESULTS]
-            if reasons:
-                distinct_reasons = dict.fromkeys(reasons)
-                summaries.append(f"{name}: {', '.join(distinct_reasons)}")
-        for difference in small_differences(self.document.root):
-            names = f"{', '.join(difference.others)} and {difference.analysis}"
-            summaries.append(f"{names}: {ProblemReason.SMALL_DIFFERENCE}")
+    def _conclusion(self) -> m.Concluded:
+        """Return the end of a federation in which each analysis has a result."""
+        without_estimates = self.document.without_estimates()
+        if without_estimates and Fault.ESTIMATES_MISSING not in self._accept:
+            causes = [f"{name}: {_cause(self.document.root[name])}" for name in without_estimates]
+            problem = f"no estimates for {'; '.join(shortened(causes, 3))}. Correct spec.analyses, and resume"
+            return m.Concluded(False, RunReason.ANALYSIS_FAILED, stop_message(Fault.ESTIMATES_MISSING, problem))
 
-        if summaries:
-            message = f"results must be read with care, and `metisfl results` says why: {'; '.join(summaries)}"
-            self._committed.warnings.add(WarningReason.ANALYSIS_PROBLEM, message)
+        count = len(self._entries)
+        noun = "analysis" if count == 1 else "analyses"
+        learners = plural(len(self.rounds.sums[_CENSUS].contributors), "learner")
+        message = f"{count} {noun} of the tables of {learners}"
+        if without_estimates:
+            message += f"; no estimates for {listed(without_estimates)}"
+        with_problems = [name for name, result in self.document.root.items() if result.problems]
+        if with_problems:
+            message += f"; read the problems of {listed(with_problems)} in the results"
+        if differences := small_differences(self.document.root):
+            pairs = [f"{', '.join(each.others)} and {each.analysis}" for each in differences]
+            message += f"; {ProblemReason.SMALL_DIFFERENCE}: {'; '.join(shortened(pairs, 3))}"
+        return m.Concluded(True, RunReason.ANALYSES_COMPLETE, message)
+
+
+def _cause(result: AnalysisResult) -> str:
+    """Return the reasons of a result's problems, with the remedy if the study has to choose."""
+    for problem in result.problems:
+        if problem.reason is ProblemReason.SITES_CONFOUND:
+            return problem.message
+    return ", ".join(dict.fromkeys(problem.reason for problem in result.problems))
 
 
 def _has_aggregator(sites: list[Learner]) -> bool:

@@ -70,9 +70,8 @@ def test_analyses_say_how_many_learners_and_groups_they_do_not_name():
     services = services_of(spec)
     analyses = Analyses(spec, services)
     analyses._warn_of_absent(WarningReason.ANALYSES_INCOMPLETE, "analyses", {"g0-0"})
-    analyses._warn_of_repeated_rows()
     assert " and 13 more; set selection" in warned(services.connections.committed)
-    assert "g8, g9 and 2 more)" in warned(services.connections.committed)
+    assert "g8, g9 and 2 more)" in analyses._repeated_rows
 
 
 def test_statistics_say_how_many_columns_they_do_not_name():

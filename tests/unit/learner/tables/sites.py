@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +16,7 @@ from metisfl.spec.table import TableSpec
 from metisfl_cli.commands.table import table as table_command
 from metisfl_learner.learner import LearnerContext, PartitionPlace
 from metisfl_learner.tables.access import TableAccess
+from metisfl_learner.warnings.pending_warnings import PendingWarnings
 
 
 def context_for(columns: Any, parameters: dict[str, str] | None = None, **fields: Any) -> LearnerContext:
@@ -32,6 +34,10 @@ def read(
     """The columns, with None for missing values."""
     frame = context_for(columns, parameters).table(source, held_out=0, **options).frame
     return {name: [None if pd.isna(value) else value for value in frame[name]] for name in frame}
+
+
+def accepting(context: LearnerContext, fault: str) -> LearnerContext:
+    return replace(context, warnings=PendingWarnings(accept=frozenset([fault])))
 
 
 def category(name: str, *values: str) -> dict[str, Any]:

@@ -286,7 +286,7 @@ def test_a_sites_description_names_no_type_that_earlier_coordinators_lack(tmp_pa
     assert columns[0] == {"name": "seen", "type": "Other"}
 
 
-@pytest.mark.parametrize(("step", "named"), [("5h", "'dose';"), ("1s", "'seen_hour', 'seen_weekday', 'seen_month'")])
+@pytest.mark.parametrize(("step", "named"), [("5h", "'dose';"), ("1s", "'seen_year', 'dose';")])
 def test_a_short_period_and_the_name_of_the_site_are_no_constant_columns(step, named):
     spec = federation([DATE, {"name": "Site", "type": "Category", "values": ["north", "south"]}, "dose"]).spec
     frame = pd.DataFrame({"seen": pd.date_range("2020-07-01 08:00", periods=50, freq=step), "site": "north", "dose": 0})

@@ -12,9 +12,10 @@ import pyarrow.parquet as pq
 import pyreadstat
 import pytest
 
+from metisfl_learner.exits import FaultError
 from metisfl_learner.tables import files
 from metisfl_learner.tables.errors import TableError
-from tests.unit.learner.tables.sites import category, context_for, drafted, read, text_file, workbook
+from tests.unit.learner.tables.sites import category, drafted, read, text_file, workbook
 
 pytestmark = pytest.mark.extended
 
@@ -110,13 +111,16 @@ def test_a_heading_can_have_a_line_break(headings, end, tmp_path):
     assert drafted(path)[0]["body weight"] is None
 
 
-def test_a_sheet_that_nearly_fits_causes_a_warning(tmp_path):
-    path = workbook(tmp_path, first=[["age", "dose"], [1, 2]], second=[["age", "dosis"], [3, 4]], notes=[["Read me"]])
-    for parameters, reasons in (({}, ["SheetIgnored"]), ({"table.sheet": "first"}, [])):
-        context = context_for(["age", "dose"], parameters)
-        assert context.table(path, held_out=0).frame["age"].tolist() == [1]
-        assert [each.reason for each in context.warnings.latest] == reasons
-        assert not any("second" in each.message for each in context.warnings.latest)
+def test_a_sheet_that_nearly_fits_stops_the_site_until_it_names_one(tmp_path):
+    headings = ["age", "sex", "days", "dose"]
+    sheets = {"first": [headings, [1, 2, 3, 4]], "labs": [["age", "sex", "urea"], [1, 2, 3]], "notes": [["Read me"]]}
+    assert read(workbook(tmp_path, **sheets), headings)["age"] == [1]
+
+    path = workbook(tmp_path, **sheets, second=[["age", "sex", "days", "dosis"], [5, 6, 7, 8]])
+    with pytest.raises(FaultError, match=r"RowsLost: .*table\.sheet.*'second' is not") as stop:
+        read(path, headings)
+    assert "second" not in stop.value.problem
+    assert read(path, headings, {"table.sheet": "first"})["age"] == [1]
 
 
 def test_what_cannot_be_read_is_refused_with_its_cause(tmp_path):

@@ -12,9 +12,10 @@ from metisfl.spec.table import TableSpec
 from metisfl.tables import preparation, threads
 from metisfl.tables.counted import Counted
 from metisfl.tables.questions import CELLS, Grid, Histograms, Moments, Ranges
+from metisfl_learner.exits import FaultError
 from metisfl_learner.tables import delimited, digests
 from metisfl_learner.tables.cells import Cells, plain_numbers
-from tests.unit.learner.tables.sites import category, context_for, read, text_file
+from tests.unit.learner.tables.sites import accepting, category, context_for, read, text_file
 
 pytestmark = pytest.mark.extended
 
@@ -83,6 +84,11 @@ def test_answers_do_not_depend_on_earlier_questions():
     assert counted.columns["n"].tolist() == values.tolist()
 
 
+def numbers_despite_quotes(path):
+    """Return column a of a file in which a quoted cell may look like rows."""
+    return accepting(context_for(["a"]), "RowsLost").table(path, held_out=0).frame["a"].tolist()
+
+
 @pytest.mark.parametrize("end", ["\n", "\r\n"])
 @pytest.mark.parametrize("note", ["x", '"x,y"', '"x\n7,y"', "x\n"])
 def test_a_file_can_be_cut_into_pieces_anywhere(tmp_path, monkeypatch, end, note):
@@ -90,7 +96,7 @@ def test_a_file_can_be_cut_into_pieces_anywhere(tmp_path, monkeypatch, end, note
     for size in range(8, len(text) + 3):
         monkeypatch.setattr(delimited, "_PIECE_BYTES", size)
         for last in ("", end):
-            assert read(text_file(tmp_path, text + last), ["a"]) == {"a": [1, 2, 3, 4]}
+            assert numbers_despite_quotes(text_file(tmp_path, text + last)) == [1, 2, 3, 4]
 
 
 def test_a_byte_order_mark_within_a_file_is_refused_wherever_pieces_begin(tmp_path, monkeypatch):
@@ -114,7 +120,7 @@ def test_a_line_break_within_quotes_adds_no_row_wherever_blocks_end(tmp_path, mo
     text = 'a,note\n1,x\n2,x\n3,x\n4,"ward\n7, then home"\n5,x\n'.replace("\n", end)
     for size in range(8, len(text)):
         monkeypatch.setattr(delimited, "_LARGEST_BLOCK_BYTES", size)
-        assert read(text_file(tmp_path, text), ["a"]) == {"a": [1, 2, 3, 4, 5]}
+        assert numbers_despite_quotes(text_file(tmp_path, text)) == [1, 2, 3, 4, 5]
 
 
 @pytest.mark.parametrize("end", ["", "\n", "\r\n"])
@@ -139,15 +145,19 @@ def test_a_zero_byte_hides_no_row(tmp_path):
 @pytest.mark.parametrize(
     ("rows", "expected"),
     [
-        ('2,",x\n3,",x', ["RowsDropped"]),
-        ('2,"large,x\n\n3,x,x\n4,5","x,y"', ["RowsDropped"]),
+        ('2,",x\n3,",x', ["RowsLost"]),
+        ('2,"large,x\n\n3,x,x\n4,5","x,y"', ["RowsLost"]),
         ('2,"Main Street 1,\nLeeds, UK",x', []),
         ('2,x,"x\n"', []),
     ],
 )
-def test_rows_between_stray_quotes_cause_a_warning(tmp_path, rows, expected, end):
-    context = context_for(["a"])
-    table = context.table(text_file(tmp_path, f"a,b,c\n1,x,x\n{rows}\n9,x,x\n".replace("\n", end)), held_out=0)
+def test_rows_between_stray_quotes_stop_the_site_unless_it_accepts_that(tmp_path, rows, expected, end):
+    path = text_file(tmp_path, f"a,b,c\n1,x,x\n{rows}\n9,x,x\n".replace("\n", end))
+    if expected:
+        with pytest.raises(FaultError, match=r"RowsLost: .*table\.quotes=none"):
+            read(path, ["a"])
+    context = accepting(context_for(["a"]), "RowsLost")
+    table = context.table(path, held_out=0)
     assert table.frame["a"].tolist() == [1, 2, 9]
     assert [each.reason for each in context.warnings.latest] == expected
 

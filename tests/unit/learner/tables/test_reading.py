@@ -199,7 +199,10 @@ def test_held_out_rows_are_random_and_rows_without_a_target_are_dropped(file: An
     assert (10 < len(table.test.y) < 30, set(table.test.y)) == (True, {0, 1})
     assert sorted([*table.train.x[:, 0], *table.test.x[:, 0]]) == list(range(100))
     np.testing.assert_array_equal(context.table(path).test.x, table.test.x)
-    assert [warning.reason for warning in context.warnings.latest] == ["RowsDropped"]
+    assert context.warnings.latest == []
+
+    context.table(file("n,y\n1,1\n2,\n3,\n"), held_out=0)
+    assert [(each.reason, each.message[-3:]) for each in context.warnings.latest] == [("ValuesMissing", "'y'")]
 
 
 def test_a_column_that_is_mostly_empty_causes_a_warning(file: Any) -> None:

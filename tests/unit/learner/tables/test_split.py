@@ -195,7 +195,7 @@ def federation_of(evaluator, **table):
 
 
 @pytest.mark.parametrize(
-    ("group", "site", "arguments", "uses_all", "warns"),
+    ("group", "site", "arguments", "uses_all", "is_unsure"),
     [
         ({"parameters": {"data": "./e.csv"}}, {}, {}, True, False),
         ({"parameters": {"data": "e.csv"}}, {}, {"fold": (0, 5)}, False, False),
@@ -208,7 +208,8 @@ def federation_of(evaluator, **table):
         ({}, {"data": "e.csv"}, {}, True, True),
     ],
 )
-def test_the_rows_of_an_evaluator(group, site, arguments, uses_all, warns, tmp_path, monkeypatch):
+def test_the_rows_of_an_evaluator(group, site, arguments, uses_all, is_unsure, tmp_path, monkeypatch, caplog):
+    caplog.set_level("INFO")
     (tmp_path / "here").mkdir()
     monkeypatch.chdir(tmp_path / "here")
     for name in ("a.csv", "e.csv"):
@@ -219,7 +220,7 @@ def test_the_rows_of_an_evaluator(group, site, arguments, uses_all, warns, tmp_p
     context = execution.context_of(terms, logger("test"), tables, state_dir=None, fixed_seeds=True, parameters=site)
     used = held_out(context.parameters.get("data", "e.csv"), context, **arguments)
     assert used == (set(range(400)) if uses_all else held_out(patients()))
-    assert reasons(context) == ["EvaluatorRows"] * warns
+    assert (reasons(context), "the evaluator uses" in caplog.text) == ([], is_unsure)
     if "table.evaluateOn" not in site:
         assert len(held_out("e.csv", local_context(replace(terms, stable_split=False), site), **arguments)) == 80
 

@@ -77,13 +77,14 @@ def test_statistics_cover_only_the_earlier_rows():
     assert needed.value.contribution.rows == len(periods(visits())[0])
 
 
-def test_rows_without_a_date_and_an_empty_side_are_reported():
+def test_rows_without_a_date_and_an_empty_side_are_reported(caplog):
+    caplog.set_level("INFO")
     frame = visits()
     frame.loc[:2, "day"] = pd.NaT
     context = context_of(declared("2022-01-01"))
     assert sides(context, frame) == [set(range(3, 500)), set()]
-    dropped, one_sided = (warning.message for warning in context.warnings.latest)
-    assert "without a value in column 'day'" in dropped
+    (one_sided,) = (warning.message for warning in context.warnings.latest)
+    assert "3 of 500 rows have no value in column 'day'" in caplog.text
     assert "no rows from 2022-01-01 on" in one_sided
     with pytest.raises(ValueError, match=r"no rows before 2019-01-01.*evaluator"):
         context_of(declared("2019-01-01", statistics="BeforeTraining")).table(frame)
