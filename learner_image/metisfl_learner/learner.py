@@ -511,7 +511,7 @@ class TrainingTask:
     as `minBatchSize`. The method `batches` records its rows automatically."""
 
     max_rounds: int = field(default=0, kw_only=True)
-    """`termination.maxRounds`, for example for a schedule. It is 0 if the controller's release does not send it."""
+    """`termination.maxRounds`, for example for a schedule."""
 
     explicit_settings: tuple[str, ...] = field(default=(), kw_only=True, repr=False)
     """The attributes, such as "epochs", that the Federation sets, even if only to their defaults."""
@@ -710,8 +710,8 @@ class Learner(ABC):
 
     ties: Mapping[str, str] = MappingProxyType({})
     """For models with tied weights, this maps each additional name of a tensor to the tensor's first name, as in
-    `{"head.weight": "embedding.weight"}`. A tied tensor is sent only once, provided that all learners run a release
-    that supports ties. The `weights` passed to `train` and `evaluate` contain the tensor under each of its names."""
+    `{"head.weight": "embedding.weight"}`. A tied tensor is sent only once. The `weights` passed to `train` and
+    `evaluate` contain the tensor under each of its names."""
 
     input_names: Mapping[str, Any] = MappingProxyType({})
     """The names of the model's inputs and outputs, listed in the order in which the model uses them, such as
