@@ -98,11 +98,6 @@ class Aggregator(Learner):
     def load_frozen_weights(self, weights: Weights) -> None:
         """Give the frozen tensors to the group's controller, from which its learners fetch them with their next
         task."""
-        if not self._tensors.declared:
-            raise RuntimeError(
-                "the group's learners have other frozen tensors than the federation, and the group's controller is of "
-                "a release that cannot pass them on: upgrade it, or have all learners load the same pretrained model"
-            )
         self._group.call(lambda: self._controller.replace_frozen(as_file(self._frozen_tensors(weights))))
 
     def _weights(self, version: int | None) -> Weights:
