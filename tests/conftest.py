@@ -123,3 +123,13 @@ def state_home(_state_homes):
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("XDG_STATE_HOME", str(folder))
         yield folder
+
+
+@pytest.fixture
+def notes(caplog):
+    """The log, including the lines that a learner writes only once in a process."""
+    from metisfl_learner.checks.notes import log_once
+
+    log_once.cache_clear()
+    caplog.set_level("INFO", log_once.__module__)
+    return caplog

@@ -35,8 +35,9 @@ class Site(TorchLearner):
     def __init__(self, context: LearnerContext) -> None:
         layers = max(1, round(context.integer("parameters", 0) / _WIDTH**2))
         model = torch.nn.Sequential(*(torch.nn.Linear(_WIDTH, _WIDTH) for _ in range(layers)))
-        examples = torch.randn(2, _WIDTH), torch.arange(2)
-        super().__init__(context, model, examples, examples)
+        inputs = torch.randn(4, _WIDTH, generator=torch.Generator().manual_seed(context.partition.index))
+        labels = torch.arange(2)
+        super().__init__(context, model, (inputs[:2], labels), (inputs[2:], labels))
 
 
 def round_seconds(options: list[str], parameters: int, rounds: int) -> list[float]:

@@ -22,7 +22,8 @@ from metisfl.text import listed
 from metisfl.user_code.script_command import Command
 from metisfl_driver.local.definition import Definition, DefinitionError
 from metisfl_driver.local.folder.run_folder import RunFolder
-from metisfl_learner.exits import ReportedError
+from metisfl_learner.checks.notes import log_once
+from metisfl_learner.exits import FaultError, ReportedError
 from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_learner.tables.errors import TableError
 from metisfl_learner.tasks.local import LocalTerms
@@ -105,6 +106,7 @@ def failures_shown() -> Iterator[None]:
     log = logging.getLogger(metisfl_learner.__name__)
     handler = _EachMessageOnce()
     log.addHandler(handler)
+    logging.getLogger(log_once.__module__).setLevel(logging.INFO)
     # The user's code may add a handler to the root logger, which would repeat the messages.
     log.propagate = False
     try:
@@ -138,8 +140,8 @@ class _EachMessageOnce(logging.Handler):
 
 
 def _user_traceback(error: BaseException) -> str:
-    """Return the traceback from the user's code on. It is empty if the error is in a table or only in our code."""
-    if isinstance(error, TableError):
+    """Return the traceback from the user's code on. It is empty for a fault, an error in a table, or our own."""
+    if isinstance(error, TableError | FaultError):
         return ""
     skipped_paths = (*_PACKAGES, *INTERMEDIARIES)
     start = error.__traceback__

@@ -30,7 +30,8 @@ from metisfl_learner.tasks.execution import prepare
 from metisfl_learner.tasks.local import local_steps
 from metisfl_learner.updates.results import ReceivedModel
 from metisfl_learner.user_code.worker import Worker
-from tests.conformance.rounds import BATCH_SIZE, LEARNING_RATE, context, received
+from tests.conformance.rounds import BATCH_SIZE, EXPLICIT, LEARNING_RATE, context, received
+from tests.support.faults import accepting
 
 ROUNDS = (1, 2, 3, 4, 6)
 """The learner misses round 5, and the run ends with an evaluation. Both discard a complete early training."""
@@ -53,7 +54,9 @@ class Round:
 
 def check_overlap(create: Create, folder: Path, codec: Codec = Codec.FLOAT32) -> None:
     """Compare every upload and evaluation with the oracle's. `codec`: Float32 or Int4."""
-    asyncio.run(_check_session(create, context(folder), codec, _expected(create(context()))))
+    # Some frameworks have a learning rate of their own, whatever the tasks say.
+    site, oracle = (accepting(each, "SettingOverridden") for each in (context(folder), context()))
+    asyncio.run(_check_session(create, site, codec, _expected(create(oracle))))
 
 
 def _expected(learner: Learner) -> list[Round]:
@@ -61,7 +64,7 @@ def _expected(learner: Learner) -> list[Round]:
     learner.check_one_batch()
     following = version
     for number in ROUNDS:
-        task = TrainingTask(number, 1, BATCH_SIZE, _rate(number), seed=number)
+        task = TrainingTask(number, 1, BATCH_SIZE, _rate(number), seed=number, explicit_settings=EXPLICIT)
         metrics = learner.evaluate_before_training(version, task).metrics
         start = following if number in TAKEN_OVER else version
         # A task of its own, because a learner may rely on getting the evaluated model in the same task.
@@ -124,6 +127,7 @@ def _task(each: Round) -> pb.Task:
     task = pb.Task(task_id=str(number), kind=pb.TASK_KIND_EVALUATE, round=number, model_version=number - 1)
     if each.result is not None:
         task.kind, task.evaluate = pb.TASK_KIND_TRAIN, True
+        task.explicit_settings.extend(EXPLICIT)
         for settings, seed in ((task.training, number), (task.next_training, number + 1)):
             settings.CopyFrom(pb.Training(epochs=1, batch_size=BATCH_SIZE, learning_rate=_rate(number), seed=seed))
     return task

@@ -11,12 +11,18 @@ import numpy as np
 from metisfl import logs
 from metisfl.wire.tensor_files import content
 from metisfl_learner import Evaluation, Learner, LearnerContext, PartitionPlace, TrainingTask, Weights
+from tests.support.faults import accepting
 
 ROUNDS, EPOCHS, BATCH_SIZE, LEARNING_RATE = 3, 2, 8, 0.05
+EXPLICIT = ("epochs", "learning_rate")
+"""The settings that count as chosen even where they have their default values."""
 
 
 def tasks() -> list[TrainingTask]:
-    return [TrainingTask(number, EPOCHS, BATCH_SIZE, LEARNING_RATE, seed=number) for number in range(1, ROUNDS + 1)]
+    return [
+        TrainingTask(number, EPOCHS, BATCH_SIZE, LEARNING_RATE, seed=number, explicit_settings=EXPLICIT)
+        for number in range(1, ROUNDS + 1)
+    ]
 
 
 def context(state_dir: Path | None = None) -> LearnerContext:
@@ -45,7 +51,8 @@ def federate(
     state directory takes over after each round. `rounds`: other tasks than `tasks()`."""
 
     def start() -> tuple[Learner, Weights]:
-        learner = create(context(folder / "state"))
+        # Some frameworks have a learning rate of their own, whatever the tasks say.
+        learner = create(accepting(context(folder / "state"), "SettingOverridden"))
         weights = received(learner.initial_weights())
         learner.check_one_batch()
         return learner, weights

@@ -54,6 +54,7 @@ class FaultLearner(Learner):
                 seed=task.seed,
                 checksum=checksum(weights["w"]),
             )
+        _ = task.correction  # The oracle's updates do not depend on it, but a learner that never reads it stops.
         done = work(self.context.learner_id, task.round - 1, task.seed, self.size)
         # They differ in speed, so that updates arrive in any order.
         time.sleep(self.pace * (0.01 + 0.0005 * done.examples))

@@ -12,7 +12,8 @@ __all__ = ["make_context"]
 
 @pytest.fixture
 def warned(monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """The reasons of the warnings that learners report during the test."""
+    """The reasons of the warnings and faults that learners report during the test. No fault stops them."""
     reasons: list[str] = []
-    monkeypatch.setattr(LearnerContext, "warn", lambda self, reason, message, private="": reasons.append(reason))
+    for method in ("warn", "stop_unless_accepted"):
+        monkeypatch.setattr(LearnerContext, method, lambda self, reason, message, private="": reasons.append(reason))
     return reasons

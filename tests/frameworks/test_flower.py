@@ -115,11 +115,11 @@ def test_client_gets_its_settings_under_flowers_names(make_context: Make) -> Non
     assert client.seen == [expected | {name.replace("-", "_"): value for name, value in expected.items()}]
 
 
-def test_only_numbers_are_metrics(make_context: Make) -> None:
+def test_only_numbers_are_metrics(make_context: Make, notes: pytest.LogCaptureFixture) -> None:
     learner = FlowerLearner(make_context(), Client())
     assert learner.train(learner.initial_weights(), task()).metrics == {"steps": 3}
     assert learner.evaluate(learner.initial_weights()).metrics.keys() == {"loss", "R_squared"}
-    assert learner.context.warnings.messages["MetricsDropped"].endswith(": note")
+    assert "are not reported: note" in notes.text
 
 
 def test_app_keeps_its_state_between_tasks(make_context: Make) -> None:
@@ -357,7 +357,7 @@ def test_federation_that_began_with_trainable_buffers_can_be_resumed(tmp_path: P
         federate(with_batch_norm(marks_buffers=False), tmp_path, clipping)
     result = federate(with_batch_norm(marks_buffers=True), tmp_path, clipping, resume=True)
     assert result.model["12"] == pytest.approx([0.01] * 3)
-    assert [warning.reason for warning in result.warnings] == ["BuffersTrainable"]
+    assert [warning.reason for warning in result.warnings] == ["EarlierLayout"]
 
 
 def of_both_releases(earlier: int) -> type[FlowerLearner]:

@@ -17,6 +17,7 @@ from metisfl_cli.commands.new import new
 from metisfl_driver.submission.files import select
 from metisfl_driver.submission.project import Project
 from metisfl_learner import TrainingTask
+from tests.support.faults import accepting, stops
 
 pytest.importorskip("flwr", reason="needs the extra flower, in an environment of its own")
 
@@ -40,6 +41,7 @@ default = "local"
 local.options.num-supernodes = 7
 """
 CONFIG = {"num-server-rounds": 3, "learning-rate": 0.25, "optim.label": "7"}
+ACCEPT = ("--accept", "AppDiffers")
 
 STEP = """
 import numpy as np
@@ -138,7 +140,7 @@ def move(tmp_path, monkeypatch):
 
     def move(strategy, *options, api="new", code="", then="", settings="", client=""):
         package = tmp_path / "app" / "walk"
-        package.mkdir(parents=True)
+        package.mkdir(parents=True, exist_ok=True)
         (package.parent / "pyproject.toml").write_text(PYPROJECT.replace("optim.label", f"{settings}\noptim.label"))
         (package.parent / "rows.csv").write_text("a,b\n1,2\n")
         (package / "__init__.py").touch()
@@ -309,7 +311,8 @@ def test_an_earlier_project_is_told_that_it_can_write_to_the_original(
     wrapper = {"__name__": __name__}
     exec((tmp_path / "moved" / "flower_learner.py").read_text(), wrapper)
     monkeypatch.chdir(tmp_path / folder)
-    assert expected in wrapper["MyLearner"](make_context()).context.warnings.messages["AppFilesShared"]
+    with stops("AppFilesShared", expected):
+        wrapper["MyLearner"](make_context())
 
 
 EVERY_OTHER = """
@@ -372,11 +375,11 @@ def test_a_run_that_outlasts_the_recorded_schedule_is_told_so(move, tmp_path, ma
     assert ("the schedule after round 3" in move(strategy, code=HALVES_LATER).output) == has_schedule
     wrapper = {"__name__": "walk.client"}
     exec((tmp_path / "moved" / "flower_learner.py").read_text(), wrapper)
-    learner = wrapper["MyLearner"](make_context())
+    learner = wrapper["MyLearner"](accepting(make_context(), "AppDiffers"))
     for rounds in (3, 20):
         task = TrainingTask(round=1, epochs=1, batch_size=32, learning_rate=0.05, seed=1, max_rounds=rounds)
         learner.train(learner.initial_weights(), task)
-        assert ("SettingIgnored" in learner.context.warnings.messages) == (has_schedule and rounds > 3)
+        assert ("AppDiffers" in learner.context.warnings.messages) == (has_schedule and rounds > 3)
 
 
 OWN_MEAN = """
@@ -395,13 +398,22 @@ class Own(FedAvg):
         ("Bulyan(num_malicious_clients=1, to_keep=0, **common)", {"api": "old"}, "may choose other updates"),
     ],
 )
-def test_what_may_change_the_training_is_named_now_and_in_every_run(
+def test_what_may_change_the_training_stops_the_move_and_every_run_until_it_is_accepted(
     move, tmp_path, make_context, strategy, options, expected
 ):
-    assert expected in move(strategy, "--no-own-aggregation", **options).output.partition("may train differently")[2]
+    refused = move(strategy, "--no-own-aggregation", **options)
+    assert refused.exit_code == 1
+    assert expected in refused.output
+    assert "add --accept AppDiffers" in refused.output
+    assert not (tmp_path / "moved").exists()
+
+    moved = move(strategy, "--no-own-aggregation", *ACCEPT, **options)
+    assert expected in moved.output.partition("may train differently")[2]
+    assert spec_in(tmp_path)["accept"] == ["AppDiffers"]
     wrapper = {"__name__": __name__}
     exec((tmp_path / "moved" / "flower_learner.py").read_text(), wrapper)
-    assert expected in wrapper["MyLearner"](make_context()).context.warnings.messages["SettingIgnored"]
+    with stops("AppDiffers", expected):
+        wrapper["MyLearner"](make_context())
 
 
 OWN_CODE = {
@@ -475,7 +487,7 @@ WORSE = "worse = metrics.get('dice', 1) < self.best; self.best = metrics.get('di
 def test_own_server_code_is_named_unless_it_has_no_effect(move, api, base, after_training, after_evaluation, expected):
     code = OWN_CODE[api].format(base=base, after_training=after_training, after_evaluation=after_evaluation)
     options = ["--no-own-aggregation"] if "otherwise" in (expected or "") else []
-    moved = move("evaluating(Own())" if api == "new" else "Own(**common)", *options, api=api, code=code)
+    moved = move("evaluating(Own())" if api == "new" else "Own(**common)", *options, *ACCEPT, api=api, code=code)
     assert ("flower_rule.py" in moved.output) == ("raised" in (expected or ""))
     assert moved.exit_code == 0, moved.output
     differences = moved.output.partition("may train differently")[2].partition("wrote")[0].splitlines()[1:]
@@ -501,7 +513,7 @@ def with_own_aggregation(move, api, after_training, after_evaluation="pass", sit
     code = OWN_CODE[api].format(base="FedAvg", after_training=after_training, after_evaluation=after_evaluation)
     code = code.replace("self.fraction_evaluate, self.on_fit_config_fn = 1,", "self.on_fit_config_fn =")
     strategy = f"keeping(Own({'**common' if api == 'old' else ''}), [np.linspace(1, 2, 5), np.zeros(5)])"
-    moved = move(strategy, "--sites", sites, api=api, code=code + KEEPS_MODEL)
+    moved = move(strategy, "--sites", sites, *ACCEPT, api=api, code=code + KEEPS_MODEL)
     assert moved.exit_code == 0, moved.output
     return moved
 
@@ -616,7 +628,7 @@ def test_an_aggregation_that_needs_real_results_is_named_only_if_it_is_not_run(
     move, api, after_evaluation, options, expected
 ):
     code = OWN_CODE[api].format(base="FedAvg", after_training="len(0)", after_evaluation=after_evaluation)
-    moved = move("evaluating(Own())" if api == "new" else "Own(**common)", *options, api=api, code=code)
+    moved = move("evaluating(Own())" if api == "new" else "Own(**common)", *options, *ACCEPT, api=api, code=code)
     assert ("flower_rule.py" in moved.output) == (not options)
     differences = moved.output.partition("may train differently")[2].partition("wrote")[0].splitlines()[1:]
     assert [expected in line for line in differences] == ([True] if expected else []), differences
@@ -685,7 +697,7 @@ def step(arrays, config, context):
 @pytest.mark.slow
 def test_the_server_clears_the_clients_files_before_they_train(move, tmp_path, monkeypatch):
     code = PREPARES.format(start=CLEARS)
-    move("preparing(FedAvg(**common))", "--sites", "2", api="old", code=code, client=COUNTS_IN_FILES)
+    move("preparing(FedAvg(**common))", *ACCEPT, "--sites", "2", api="old", code=code, client=COUNTS_IN_FILES)
     monkeypatch.chdir(tmp_path / "moved")
     (tmp_path / "moved" / "state" / "0").write_text("an earlier run")
     result = metisfl.run(tmp_path / "moved", output=tmp_path / "out", progress=False)
@@ -707,7 +719,7 @@ def test_the_server_clears_the_clients_files_before_they_train(move, tmp_path, m
     ],
 )
 def test_only_a_server_that_deletes_files_at_its_start_is_named(move, tmp_path, start, options, expected, has_folder):
-    moved = move("preparing(FedAvg())", *options, code=PREPARES.format(start=start))
+    moved = move("preparing(FedAvg())", *options, *ACCEPT, code=PREPARES.format(start=start))
     differences = moved.output.partition("may train differently")[2]
     assert expected in differences
     assert ("deletes files" in differences) == bool(expected)
@@ -811,7 +823,7 @@ class Own(FedAvg):
 
 @pytest.mark.parametrize(("target", "expected"), [(0.5, "may stop early"), (2, "")])
 def test_a_strategy_with_its_own_loop_is_named_only_if_it_stops_early(move, target, expected):
-    moved = move("Own()", code=OWN_LOOP.format(target=target))
+    moved = move("Own()", *ACCEPT, code=OWN_LOOP.format(target=target))
     assert moved.exit_code == 0, moved.output
     differences = moved.output.partition("may train differently")[2]
     assert expected in differences

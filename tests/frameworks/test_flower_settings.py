@@ -31,6 +31,7 @@ from flwr.clientapp import ClientApp
 from flwr.clientapp.mod import fixedclipping_mod, message_size_mod
 
 from metisfl_learner.adapters.flower import FlowerLearner, RecordedMessages, RecordedServer
+from tests.support.faults import accepting, stops
 
 START = [np.zeros(1)]
 DEFAULTS = TrainingTask(round=1, epochs=1, batch_size=32, learning_rate=0.05, seed=1, max_rounds=9)
@@ -77,10 +78,11 @@ def trained(read, context=None, learner_class=FlowerLearner, server=None, **task
         lambda config, node: yaml.safe_load(yaml.safe_dump(node.run_config))["lr"],
     ],
 )
-def test_a_default_that_the_client_reads_is_named(read):
-    value, warnings = trained(read)
-    assert (value, list(warnings)) == (0.05, ["DefaultSettingUsed"])
-    assert "lr = 0.05" in warnings["DefaultSettingUsed"]
+def test_a_default_that_the_client_reads_stops_it_until_that_is_accepted(read):
+    with stops("AppDiffers", "lr = 0.05"):
+        trained(read)
+    value, warnings = trained(read, accepting(site(), "AppDiffers"))
+    assert (value, list(warnings)) == (0.05, ["AppDiffers"])
 
 
 def test_the_clients_fallback_wins_only_over_a_value_that_nobody_chose():
@@ -125,12 +127,12 @@ def test_a_default_that_the_user_may_have_written_replaces_the_fallback_and_is_n
     def read(config, node):
         return 1 + config.get(name, fallback)
 
-    for task in (in_cluster(written), {"max_rounds": 0}):  # An earlier controller sends no number of rounds.
-        value, warnings = trained(read, **task)
-        assert (value, list(warnings)) == (pytest.approx(1 + default), ["DefaultSettingUsed"])
-        assert f"{name} = {default}; set learner.parameters" in warnings["DefaultSettingUsed"]
-        assert trained(lambda config, node: 1 + config[name] if name in config else 7, **task)[0] == value
-        assert trained(lambda config, node: 1 + config.get(name, default), **task) == (value, {})
+    task = in_cluster(written)
+    value, warnings = trained(read, **task)
+    assert (value, list(warnings)) == (pytest.approx(1 + default), ["DefaultSettingUsed"])
+    assert f"{name} = {default}; set learner.parameters" in warnings["DefaultSettingUsed"]
+    assert trained(lambda config, node: 1 + config[name] if name in config else 7, **task)[0] == value
+    assert trained(lambda config, node: 1 + config.get(name, default), **task) == (value, {})
     assert trained(read, site({name: str(fallback)}), **in_cluster(written)) == (1 + fallback, {})
     assert trained(read, **task_of(Mock(federation=federation_with()))) == (1 + fallback, {})
     assert trained(read, **task_of(Mock(federation=federation_with(training=written)))) == (value, {})
@@ -142,7 +144,6 @@ def test_a_cluster_knows_whether_the_epochs_were_written():
 
     assert trained(read, **in_cluster({})) == (4, {})
     assert trained(read, **in_cluster({"epochs": 1})) == (1, {})
-    assert trained(read, max_rounds=0)[0] == 1
 
 
 def test_a_moved_app_keeps_its_values_in_a_cluster_without_a_warning():
@@ -287,7 +288,7 @@ def test_an_evaluator_that_divides_the_training_data_is_named(parameters, is_war
     splitting = replace(context.tables.splitting, trained_on={"train.csv": True, "test.csv": False})
     context = replace(context, tables=replace(context.tables, splitting=splitting))
     FlowerLearner(context, app_that_scores_its_partition(), START)
-    assert ("HeldOutExamplesTrained" in context.warnings.messages) == is_warned
+    assert ("ExamplesRepeated" in context.warnings.messages) == is_warned
 
 
 @pytest.mark.parametrize(

@@ -270,8 +270,7 @@ WARM_UP = optax.adam(optax.linear_schedule(0, 0.1, 100))
         (with_dropout, ["EvaluatedInTrainingMode"]),
         (partial(learner, loss=lambda params, x, y, rng: loss(params, x, y)), ["EvaluatedInTrainingMode"]),
         (partial(learner, loss=lambda params, x, y, rng: loss(params, x, y), metrics=accuracy), []),
-        (partial(learner, optimizer=WARM_UP), ["ScheduleRestarts"]),
-        (partial(learner, optimizer=WARM_UP, keep_optimizer=True), []),
+        (partial(learner, optimizer=WARM_UP), []),
         (partial(learner, params={**parameters(), "batch_stats": X[0]}), ["StatisticsInParameters"]),
     ],
 )
@@ -363,6 +362,16 @@ def test_columns_of_data_frames_are_declared(make_context: Context) -> None:
     assert not learner(make_context()).input_names
     with pytest.raises(ValueError, match="test has other columns than train: another order, with 'd' at index 0"):
         learner(make_context(), train=(table, Y), test=(table.iloc[:, ::-1], Y))
+
+
+@pytest.mark.parametrize(("keep", "steps_of_schedule"), [(None, [3, 4, 5]), (False, [0, 1, 2])])
+def test_a_schedule_continues_in_the_next_round_by_default(make_context: Context, keep, steps_of_schedule) -> None:
+    optimizer, rows = optax.sgd(lambda step: 1.0 * step), (np.ones(3, np.float32),)
+    site = JaxLearner(make_context(), np.float32([0]), lambda w, x: w[0], optimizer, rows, rows, keep_optimizer=keep)
+    start = site.initial_weights()
+    site.train(start, task(1, epochs=1, batch_size=1))
+    (trained,) = site.train(start, task(2, epochs=1, batch_size=1)).weights.values()
+    assert trained == [-sum(steps_of_schedule)]
 
 
 def test_another_optimizer_does_not_get_kept_state_of_the_same_shapes(make_context: Context, tmp_path: Path) -> None:

@@ -19,7 +19,9 @@ from metisfl.wire.model_files import Model
 from metisfl_learner import LearnerContext, TaskCancelled, TrainingTask
 from metisfl_learner.checks.ignored_settings import DEFAULT_LEARNING_RATE
 from metisfl_learner.learner import Progress
+from tests.conformance import rounds
 from tests.support.clinical import calibration_error, harrells_c
+from tests.support.faults import accepting, stops
 
 keras = pytest.importorskip("keras", reason="needs the extra keras")
 
@@ -37,6 +39,12 @@ Context = Callable[..., LearnerContext]
 RANDOM = np.random.default_rng(3)
 X = RANDOM.normal(size=(23, 4)).astype(np.float32)
 Y = RANDOM.integers(0, 3, 23)
+
+
+@pytest.fixture
+def make_context(make_context: Context) -> Context:
+    """Contexts in which a model may keep its compiled learning rate, whatever the tasks say."""
+    return lambda *place, **parameters: accepting(make_context(*place, **parameters), "SettingOverridden")
 
 
 def compiled(*more: Any, **changes: Any) -> Any:
@@ -332,27 +340,33 @@ def test_rate_that_was_changed_in_the_code_replaces_the_kept_one(make_context: C
         assert float(learner.model.optimizer.learning_rate.numpy()) == pytest.approx(rate)
 
 
-def test_warm_up_by_step_continues_or_warns(make_context: Context, warned: list[str]) -> None:
-    for keep, rate in ((True, 0.2), (False, 0.1)):
+def test_warm_up_by_step_continues_by_default(make_context: Context, warned: list[str]) -> None:
+    for keep, rate in ((None, 0.2), (True, 0.2), (False, 0.1)):
         optimizer = keras.optimizers.SGD(keras.optimizers.schedules.PolynomialDecay(0.0, 100, 1.0))
         learner = KerasLearner(make_context(), compiled(optimizer=optimizer), (X, Y), (), keep_optimizer=keep)
         learner.check_one_batch()
         first, second = (task(number, learning_rate=DEFAULT_LEARNING_RATE) for number in (1, 2))
         learner.train(learner.train(learner.initial_weights(), first).weights, second)
         assert float(optimizer.learning_rate) == pytest.approx(rate)
-        assert warned == ([] if keep else ["ScheduleRestarts"])
+        assert warned == []
+
+
+def test_a_compiled_rate_that_contradicts_the_federations_stops_the_learner() -> None:
+    learner = KerasLearner(rounds.context(), compiled(), (X, Y), ())
+    with stops("SettingOverridden", "learning_rate_of_task=True"):
+        learner.train(learner.initial_weights(), task(learning_rate=0.3))
 
 
 def test_callback_that_monitors_validation_gets_a_warning(make_context: Context, warned: list[str]) -> None:
     KerasLearner(make_context(), compiled(), (X, Y), (), [keras.callbacks.EarlyStopping()]).check_one_batch()
-    assert warned == ["MonitorUnavailable"]
+    assert warned == ["SettingIgnored"]
 
 
 @pytest.mark.parametrize("best_only", [False, True])
 def test_checkpoint_needs_validation_only_to_choose_the_best(make_context, warned, best_only) -> None:
     checkpoint = keras.callbacks.ModelCheckpoint("model.keras", save_best_only=best_only)
     KerasLearner(make_context(), compiled(), (X, Y), (), [checkpoint]).check_one_batch()
-    assert warned == (["MonitorUnavailable"] if best_only else [])
+    assert warned == (["SettingIgnored"] if best_only else [])
 
 
 def test_class_weight_and_frozen_batch_normalization_are_those_of_fit(make_context: Context) -> None:
@@ -420,7 +434,7 @@ def test_f1_score_is_reported_for_each_class(make_context: Context) -> None:
 
 
 def test_metric_with_too_many_values_is_reported_as_their_mean() -> None:
-    assert numbers({"loss": 2.0, "f1": np.arange(1001.0)}, pytest.fail) == {"loss": 2, "f1_mean": 500}
+    assert numbers({"loss": 2.0, "f1": np.arange(1001.0)}) == {"loss": 2, "f1_mean": 500}
 
 
 @pytest.mark.parametrize(
@@ -562,17 +576,17 @@ def test_held_out_loss_is_the_mean_over_tokens(make_context: Context, mask_zero:
 
 
 @pytest.mark.parametrize(
-    ("policy", "optimizer", "warns"),
+    ("policy", "optimizer", "underflows"),
     [("float16", "adam", True), ("float16", "sgd", False), ("mixed_float16", "adam", False)],
 )
-def test_float16_variables_train_or_get_a_warning(
-    make_context: Context, caplog: pytest.LogCaptureFixture, policy: str, optimizer: str, warns: bool
-) -> None:
+def test_float16_variables_train_or_stop(make_context: Context, policy: str, optimizer: str, underflows: bool) -> None:
     model = compiled(keras.layers.Dense(4, dtype=policy), optimizer=optimizer)
     learner = KerasLearner(make_context(), model, (X, Y), (X, Y))
-    learner.check_one_batch()
-    assert ("float16 variables" in caplog.text) == warns
-    if not warns:
+    if underflows:
+        with stops("Float16Optimizer"):
+            learner.check_one_batch()
+    else:
+        learner.check_one_batch()
         before = learner.initial_weights()
         after = learner.train(before, task()).weights
         assert learner.evaluate(after).metrics["loss"] < learner.evaluate(before).metrics["loss"]
@@ -586,7 +600,7 @@ def test_another_optimizer_does_not_get_kept_state_of_the_same_shapes(make_conte
 
     train(keras.optimizers.SGD(0.1, momentum=0.9), tmp_path / "used")
     (found, warned), (expected, _) = (train(keras.optimizers.RMSprop(), tmp_path / name) for name in ("used", "new"))
-    assert warned == ["OptimizerChanged", "SettingIgnored"]  # The optimiser does not use the task's rate.
+    assert warned == ["OptimizerChanged", "SettingOverridden"]  # The optimiser does not use the task's rate.
     np.testing.assert_equal(found, expected)
 
 
@@ -600,15 +614,15 @@ def test_the_loss_scale_survives_a_task_whose_loss_is_nan(make_context: Context)
     assert not learner.context.warnings.messages
 
 
-def test_steps_of_another_optimizer_get_a_warning_about_the_term(make_context: Context) -> None:
+def test_steps_of_another_optimizer_stop_without_the_term(make_context: Context) -> None:
     model = compiled()
     learner = KerasLearner(make_context(), model, (X, Y), (X, Y))
     weights = learner.train(learner.initial_weights(), task(proximal_mu=0.5)).weights
     assert not learner.context.warnings.messages
     model.compile(keras.optimizers.SGD(0.01), model.loss)
     model.optimizer.build(model.trainable_variables)
-    learner.train(weights, task(2, proximal_mu=0.5))
-    assert list(learner.context.warnings.messages) == ["TermNotApplied"]
+    with stops("TermNotApplied"):
+        learner.train(weights, task(2, proximal_mu=0.5))
 
 
 def test_the_cpu_beside_a_gpu_gets_a_warning(make_context: Context, monkeypatch: pytest.MonkeyPatch) -> None:

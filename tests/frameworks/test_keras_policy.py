@@ -67,7 +67,7 @@ def test_short_batches_are_merged_or_skipped(tmp_path, data, work):
 
 def test_a_data_set_with_only_short_batches_is_refused(tmp_path):
     with pytest.raises(PolicyError, match="minBatchSize"):
-        site_with(tmp_path, Batches(2), minBatchSize=4)[0].train(steps=1)
+        site_with(tmp_path, Batches(2), minBatchSize=4)[0].train(steps=1, batch_size=2)
 
 
 @pytest.mark.parametrize(("steps", "sent"), [(3, True), (4, False)])

@@ -22,6 +22,7 @@ from metisfl_learner.adapters.torch import TorchLearner
 from metisfl_learner.context.devices import free_memory_of
 from metisfl_learner.state.checkpoints import Checkpoints
 from tests.conformance.rounds import context, federate
+from tests.support.faults import accepting, stops
 from tests.support.lightning_samples import fit, float16
 from tests.support.merging_layers import RATE, Merging, X, Y, check_merging
 from tests.support.site_gate import GatedSite, really_used
@@ -157,7 +158,9 @@ def test_tasks_give_the_results_of_torch_learner(module, settings):
     def train(kind):
         model = module()
         model.network.append(nn.BatchNorm1d(3))
-        return kind(context(), model, DATA, DATA).train(arrays(model), task(**settings))
+        return kind(accepting(context(), "LightningHooksIgnored"), model, DATA, DATA).train(
+            arrays(model), task(**settings)
+        )
 
     found, expected = train(LightningLearner), train(TorchLearner)
     assert_equal(found.weights, expected.weights)
@@ -243,9 +246,10 @@ def test_several_optimizers_with_rates_of_their_own_are_corrected_once():
     assert train([1, 0, -1]) - train([0, 0, 0]) == pytest.approx([-0.5, 0, 0.5], abs=1e-6)
 
 
-def test_torch_learner_warns_that_it_ignores_the_hooks():
-    learner = TorchLearner(context(), Plain(), DATA, DATA)
-    assert "LightningLearner" in learner.context.warnings.messages["LightningHooksIgnored"]
+def test_torch_learner_ignores_the_hooks_only_with_a_loss_of_its_own():
+    with stops("LightningHooksIgnored", "LightningLearner"):
+        TorchLearner(context(), Plain(), DATA, DATA)
+    assert not TorchLearner(context(), Plain(), DATA, DATA, nn.CrossEntropyLoss()).context.warnings.messages
 
 
 class WithOutputs(Plain):
@@ -324,7 +328,7 @@ def test_steps_that_lightning_does_not_see_get_a_warning_about_the_term(wrapped)
 
     module = Manual()
     module.network[2] = nn.DataParallel(module.network[2])
-    learner = LightningLearner(context(), module, LOADER)
+    learner = LightningLearner(accepting(context(), "TermNotApplied"), module, LOADER)
     learner.train(learner.initial_weights(), task(proximal_mu=0.5))
     assert ("'network.2.weight'" in learner.context.warnings.messages.get("TermNotApplied", "")) != wrapped
 

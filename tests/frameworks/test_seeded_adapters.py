@@ -29,7 +29,7 @@ def torch_with_loader(context):
 
 
 def sklearn_network(context):
-    return SklearnLearner(context, MLPClassifier((4,)), VARIED, VARIED, range(2))
+    return SklearnLearner(context, MLPClassifier((4,)), VARIED, (-VARIED[0], VARIED[1]), range(2))
 
 
 def lightning_with_dropout(context):

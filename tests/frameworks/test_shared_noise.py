@@ -13,13 +13,13 @@ from tests.support.shared_noise import PERSONS, ROWS, check_share, trained
 
 
 @pytest.mark.parametrize(("persons", "optimizer"), [(None, optax.sgd), (PERSONS, optax.adam)])
-def test_jax_submits_the_clipped_sum(persons, optimizer, tmp_path, caplog):
+def test_jax_submits_the_clipped_sum(persons, optimizer, tmp_path, notes):
     def create(context):
         rows, weights = ROWS.astype(np.float32), {"w": np.zeros(ROWS.shape[1], np.float32)}
         return JaxLearner(context, weights, lambda at, x: (x @ at["w"]).mean(), optimizer, (rows,), (rows[:0],))
 
     check_share(create, ROWS, tmp_path, persons)
-    assert ("without the learner's optimizer" in caplog.text) == (optimizer is not optax.sgd)
+    assert ("without the learner's optimizer" in notes.text) == (optimizer is not optax.sgd)
 
 
 def test_transformers_submit_the_clipped_gradients_of_their_adapters(tmp_path):

@@ -104,13 +104,13 @@ def test_a_language_models_loss_is_the_mean_over_tokens(make_context, micro_batc
 
 
 @pytest.mark.parametrize("label", [{"label": -1}, {"label": None}, {}], ids=str)
-def test_a_test_split_without_labels_is_not_used(make_context, label):
+def test_a_test_split_without_labels_is_not_used(make_context, notes, label):
     splits = {"train": texts(20, labels=1), "test": [{"input_ids": [1, 2], **label}] * 7}
     learner = TransformersLearner(make_context(), classifier(), splits | {"validation": texts(5, labels=0)})
     assert (learner.train_examples, learner.test_examples) == (20, 5)
     learner = TransformersLearner(make_context(), classifier(), splits)
     assert (learner.train_examples, learner.test_examples) == (18, 2)
-    assert "UnlabelledTestSplit" in learner.context.warnings.messages
+    assert "every tenth training example is held out" in notes.text
 
 
 def test_text_columns_are_removed_only_for_the_collators_of_transformers(make_context):

@@ -158,7 +158,6 @@ _OTHERS = {
         _NOISY,
         allows_batch_norm=False,
         loop=SharedNoise(batch_size=256, learning_rate=0.3, shares=2, seeds=8),
-        warnings=("OptimizerNotUsed",),
     ),
     # The following add updates to a version in ways of their own, so each is tested with the coarsest download.
     "Int8+Masks": Option(_INT8 | _MASKS),

@@ -87,6 +87,7 @@ class Hospital(Learner):
             "persons": privacy.persons is not None,
         }
         done = {"rows": self._train.tolist(), "steps": steps, "update": update.tolist(), "privacy": claimed}
+        done["hasTerms"] = [bool(task.proximal_mu), task.correction is not None]
         self._note("trained", task=task.seed, values=list(task.values), gradientStep=task.gradient_step, **done)
         self.context.warn("OddRow", "a row is odd", private=data.PLANTED_CELL)
         trained = {"w": weights["w"] + update, "task": weights["task"]}

@@ -90,7 +90,7 @@ def test_the_table_has_exactly_the_reasons_that_are_warned_with() -> None:
     assert used == {*WarningReason, *Fault}, "each needs a row in api/warnings.py or faults.py, and each row a use"
 
 
-NEVER_WITHHELD = {"AdapterNotChecked", "ExportNeedsCode", "ExportNotChecked", "TooManyWarnings"}
+NEVER_WITHHELD = {"ExportNeedsCode", "ExportNotChecked", "TooManyWarnings"}
 """An export has no federation, and only warnings that are sent count as too many."""
 
 

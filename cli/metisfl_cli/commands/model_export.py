@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 import click
 
+from metisfl import faults
 from metisfl.text import listed
 from metisfl_cli.extras import require
 from metisfl_cli.options import model_option
@@ -267,7 +268,8 @@ def _export_learner(request: _Request, result: StoredResult, federation: Federat
     from metisfl_learner.user_code.loading import EntrypointError, load_class
 
     assert result.model is not None
-    terms = chosen_learner(federation, request.learner)
+    # Nothing is trained, so no fault stops the export of a model that exists.
+    terms = replace(chosen_learner(federation, request.learner), accept=faults.NAMES)
     weights = read_weights(result, _notify)
     preparation = read_preparation(result.model)
     _warn_of_other_parameters(federation, terms, request.parameters, result.provenance)

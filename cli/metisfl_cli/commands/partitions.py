@@ -7,6 +7,7 @@ from pathlib import Path
 
 import click
 
+from metisfl import faults
 from metisfl_cli.extras import require
 from metisfl_cli.parameters import parameters_option
 
@@ -43,8 +44,8 @@ def partitions(context: click.Context, file: Path, parameters: dict[str, str]) -
     with failures_shown():
         learner_class = load_class(entrypoint)
         for terms in learners:
-            # Nothing is trained, so the learner need not be ready for differential privacy.
-            learner_context = local_context(replace(terms, differential_privacy=None), parameters)
+            # Nothing is trained, so the learner need not be ready for differential privacy, and no fault matters.
+            learner_context = local_context(replace(terms, differential_privacy=None, accept=faults.NAMES), parameters)
             learner = construct(entrypoint, learner_class, learner_context)
             shares.append(DataShare.of(terms.learner_id, learner))
     for line in drawn(shares):

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from metisfl.faults import Fault, stop_message
 from metisfl.host.files import TextError, read_text
 from metisfl.spec import SpecError, parse_federation
 from metisfl.spec.fields import PARAMETER_KEY_PATTERN
@@ -70,6 +71,9 @@ def write_project(
             app = _ask_app(Path(scratch), components, config, nodes, own_aggregation)
     except OSError as error:
         raise click.ClickException(f"cannot copy the app: {error}") from error
+    if app.server.differences and Fault.APP_DIFFERS not in accept:
+        problem = "\n  - ".join(["the moved app may train differently than in Flower:", *app.server.differences])
+        raise click.ClickException(stop_message(Fault.APP_DIFFERS, problem, accept_with="add --accept AppDiffers"))
     is_in_place = folder.resolve() == app_folder
     parameters = _parameters(app, config)
     code = _code_files(app, components, config, None if is_in_place else app_folder)
@@ -275,7 +279,7 @@ def _report(app: MovedApp, parameters: dict[str, str], *, are_sites_chosen: bool
         "carried over": carried,
         "flower_rule.py runs the app's own aggregation (--no-own-aggregation turns this off)": _needs_of_rule(app),
         "not carried over": left_out,
-        "may train differently; runs warn until you empty `differences` in flower_learner.py": server.differences,
+        "may train differently, as spec.accept allows": server.differences,
     }
     for heading, lines in sections.items():
         if lines:

@@ -12,8 +12,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from metisfl_learner.learner import LearnerContext
-from metisfl_learner.warnings.pending_warnings import Warn
+from metisfl_learner.checks.notes import log_once
 
 EVALUATION_BATCH = 512
 """The number of examples in an evaluation batch."""
@@ -87,7 +86,7 @@ def is_undefined(name: str, value: Any) -> bool:
     return "loss" not in name.lower() and math.isnan(value)
 
 
-def metric_names(metrics: Mapping[str, Any], warn: Warn) -> dict[str, float]:
+def metric_names(metrics: Mapping[str, Any]) -> dict[str, float]:
     """Return the metrics as numbers under names that a federation allows: "top-5 accuracy" becomes "top_5_accuracy".
 
     Names that would become equal are spelled out: "ER+" and "ER-" become "ER_plus" and "ER_minus". Raises ValueError if
@@ -103,8 +102,7 @@ def metric_names(metrics: Mapping[str, Any], warn: Warn) -> dict[str, float]:
             raise ValueError(
                 f"the metrics {colliding} cannot get different names of letters, digits and _; rename them"
             )
-        warn(
-            "MetricsRenamed",
+        log_once(
             f"the metrics {colliding} would have the same name, and are reported as {', '.join(spelled.values())}; to "
             "choose their names, use only letters, digits and _",
         )
@@ -122,9 +120,8 @@ def _spelled_out(name: str) -> str:
     return "_".join(word or _SPELLED.get(other, f"u{ord(other):x}") for word, other in parts)
 
 
-def warn_of_restarting_schedule(context: LearnerContext) -> None:
-    """Warn that the learning rate schedule restarts in every round, because the optimiser's step count is not kept."""
-    context.warn(
-        "ScheduleRestarts",
-        "the optimizer's schedule starts at step 0 in every round; pass keep_optimizer=True to continue it",
-    )
+def keeps_optimizer(asked: bool | None, has_schedule: bool) -> bool:
+    """Return whether an optimiser's state is kept between rounds. By default it is if it counts a schedule's steps."""
+    if asked is None and has_schedule:
+        log_once("the optimizer is kept between rounds, so that its schedule continues; keep_optimizer=False resets it")
+    return has_schedule if asked is None else asked

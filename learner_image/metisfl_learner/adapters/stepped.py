@@ -41,15 +41,16 @@ def stepped_tensors(on_step: Callable[[], None] = lambda: None) -> Iterator[Mapp
 
 
 def warn_of_unsent(tensors: Sequence[Any], warn: Callable[[str, str], object]) -> None:
-    """Warn that these tensors are trained but are not part of the model.
-
-    They have no names, so the warning lists their shapes.
-    """
+    """Warn that the user's own loop trains these tensors outside the model. It may keep them on purpose."""
     if tensors:
-        shapes = listed((str(list(tensor.shape)) for tensor in tensors), 4)
-        warn(
-            "TrainedOutsideModel",
-            f"an optimiser trains tensors outside the model, with the shapes {shapes}. They are not sent, so each site "
-            "has its own, and the saved model may not reach the reported metrics; add them to the model, for example "
-            "with a torch.nn.ModuleDict",
-        )
+        warn("TrainedOutsideModel", about_unsent(tensors))
+
+
+def about_unsent(tensors: Sequence[Any]) -> str:
+    """Describe tensors that are trained but are not part of the model. They have no names, so it lists their shapes."""
+    shapes = listed((str(list(tensor.shape)) for tensor in tensors), 4)
+    return (
+        f"an optimiser trains tensors outside the model, with the shapes {shapes}. They are not sent, so each site "
+        "has its own, and the saved model may not reach the reported metrics; add them to the model, for example "
+        "with a torch.nn.ModuleDict"
+    )

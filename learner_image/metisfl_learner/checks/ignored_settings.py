@@ -1,4 +1,4 @@
-"""Warns of parameters and fields of `spec.training` that were given and have no effect on a learner.
+"""Notices parameters and fields of `spec.training` that were given and have no effect on a learner.
 
 A parameter is unread if the code has not read it by the end of its first training and evaluation. The warning is
 removed if the code reads it later. Copying all of `context.parameters` counts as reading every parameter. A field of
@@ -8,7 +8,7 @@ removed if the code reads it later. Copying all of `context.parameters` counts a
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
+from collections.abc import Collection
 from difflib import get_close_matches
 
 from metisfl_learner.context.parameters import Parameters
@@ -21,6 +21,9 @@ them."""
 
 _FIELDS = {"epochs": "epochs", "steps": "steps", "batch_size": "batchSize", "learning_rate": "learningRate"}
 """The fields of `spec.training`, by the attributes of a TrainingTask."""
+
+_MISSPELT = 0.85
+"""The similarity from which an unread name is taken for a misspelling. One letter in six may be missing."""
 
 
 def is_same(one: float, other: float) -> bool:
@@ -49,17 +52,21 @@ def _is_given(task: TrainingTask, name: str) -> bool:
     return task.steps is None and task.epochs > 1
 
 
-def warn_if_given(
-    context: LearnerContext, task: TrainingTask, name: str, cause: str, own: Iterable[float] = ()
+def check_setting(
+    context: LearnerContext, task: TrainingTask, name: str, cause: str, own: Collection[float] = ()
 ) -> None:
-    """Warn that the training setting `name`, an attribute of the task, has no effect because of `cause`.
+    """Handle the training setting `name`, an attribute of the task, which has no effect because of `cause`.
 
-    There is no warning if the federation has not set it, or if its value is among `own`, the values that the training
-    uses instead.
+    `own` has the values that the training uses instead. If the federation has set another one, that is a fault. If they
+    are unknown, they may be the same, so it is a warning.
     """
     if not _is_given(task, name) or any(is_same(value, getattr(task, name)) for value in own):
         return
-    warn_of_ignored(context, name, f"training.{_FIELDS[name]} has no effect, because {cause}")
+    message = f"training.{_FIELDS[name]} has no effect, because {cause}"
+    if own:
+        context.stop_unless_accepted("SettingOverridden", f"{message}; remove that field, or use the same value")
+    else:
+        warn_of_ignored(context, name, message)
 
 
 def warn_of_ignored(context: LearnerContext, name: str, message: str) -> None:
@@ -72,7 +79,7 @@ class ParameterCheck:
     """Warns of the parameters that a learner's code has not read, once it has both trained and evaluated.
 
     The controller shows those that no learner reads. An evaluator tells only the controller, and logs nothing, because
-    it also gets the parameters for training.
+    it also gets the parameters for training. The methods raise FaultError for a misspelt parameter.
     """
 
     def __init__(self, context: LearnerContext, *, evaluates: bool) -> None:
@@ -98,6 +105,8 @@ class ParameterCheck:
         unread = sorted(parameters.keys() - parameters.asked)
         if unread == self._reported_unread:
             return
+        if not self._context.evaluator:
+            self._stop_if_misspelt(unread, not_set=parameters.asked - parameters.keys())
         self._reported_unread = unread
 
         if not unread:
@@ -108,6 +117,14 @@ class ParameterCheck:
         self._context.warnings.add("ParameterNotRead", message, settings=tuple(unread))
         if not self._context.evaluator:
             self._context.logger.warning("%s", message)
+
+    def _stop_if_misspelt(self, unread: list[str], not_set: set[str]) -> None:
+        for name in unread:
+            for meant in get_close_matches(name, not_set, n=1, cutoff=_MISSPELT):
+                self._context.stop_unless_accepted(
+                    "ParameterMisspelt",
+                    f"the parameter {name} has no effect, and the learner uses its default for {meant}; rename it",
+                )
 
 
 def _with_suggestion(name: str, parameters: Parameters) -> str:

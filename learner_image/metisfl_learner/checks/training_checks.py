@@ -1,4 +1,4 @@
-"""Warns of a training that did not do what its task asked for, whatever the cause."""
+"""Notices a training that did not do what its task asked for, whatever the cause."""
 
 from __future__ import annotations
 
@@ -8,8 +8,9 @@ from typing import Any
 
 import numpy as np
 
-from metisfl_learner.checks.ignored_settings import given_settings, warn_if_given
+from metisfl_learner.checks.ignored_settings import check_setting, given_settings
 from metisfl_learner.checks.lost_steps import has_lost_steps
+from metisfl_learner.checks.notes import log_once
 from metisfl_learner.learner import Array, Learner, LearnerContext, TrainingTask, Weights
 
 _SAMPLE = 1024
@@ -22,10 +23,10 @@ _TERMS = {"proximal_mu": "FedProx's proximal penalty", "correction": "SCAFFOLD's
 def check_steps(
     learner: Learner, task: TrainingTask, received: Weights, trained: Weights, without_terms: Collection[str] = ()
 ) -> None:
-    """Warn if a training changed no weight, lost its steps to rounding, or lacked a FedProx or SCAFFOLD term.
+    """Warn if a training changed no weight, lost its steps to rounding, or has integers that are too large for a mean.
 
-    It also warns of integers that are too large for a mean. Adapters call this after training. `without_terms` names
-    the tensors to whose gradients the task's terms were never added.
+    Adapters call this after training. `without_terms` names the tensors to whose gradients the task's FedProx or
+    SCAFFOLD term was never added. Raises FaultError if one of them was trained.
     """
     large_tensor = next((name for name in trained if has_large_integers(trained[name])), None)
     if large_tensor:
@@ -59,13 +60,14 @@ def check_steps(
     missed_tensors = (name for name in trainable if name in without_terms and _differ(received[name], trained[name]))
     if (asked_terms := _asked_terms(task)) and (tensor := next(missed_tensors, None)):
         remedy = "take the steps with the optimizer of Keras's compile(), or with Lightning's self.optimizers()"
-        _warn_of_terms(learner.context, asked_terms, f"it was never added to the gradients of '{tensor}'; {remedy}")
+        _stop_without_terms(
+            learner.context, asked_terms, f"it was never added to the gradients of '{tensor}'; {remedy}"
+        )
 
 
-def warn_of_unused_optimizer(context: LearnerContext) -> None:
-    """Warn a learner with shared noise whose own steps would differ from those of plain SGD."""
-    context.warn(
-        "OptimizerNotUsed",
+def log_unused_optimizer() -> None:
+    """Tell a learner with shared noise whose own steps would differ from those of plain SGD."""
+    log_once(
         "with differentialPrivacy.sharedNoise, a round is one step of plain SGD with training.learningRate on all "
         "trainable tensors, without the learner's optimizer, schedule and gradient limit; for momentum or Adam, set "
         "aggregation.serverOptimizer",
@@ -82,12 +84,12 @@ def has_large_integers(array: Array) -> bool:
 
 
 def warn_of_earlier_layout(context: LearnerContext) -> None:
-    """Warn a learner that continues a model stored by an earlier release: see `LearnerContext.earlier_layout`."""
+    """Warn a learner that continues a model whose tensors have other roles: see `LearnerContext.earlier_layout`."""
     context.warn(
         "EarlierLayout",
-        "this federation began with a release that confused some of this model's parameters, statistics and constants, "
-        "and keeps that layout, so clipping, server optimizers and codecs treat these tensors wrongly; to correct "
-        "that, start a new federation with this model as initialModel",
+        "this federation began with code that confused some of this model's parameters, statistics and constants, and "
+        "keeps that layout, so clipping, server optimizers and codecs treat these tensors wrongly; to correct that, "
+        "start a new federation with this model as initialModel",
     )
 
 
@@ -106,7 +108,7 @@ class _ObservedTask(TrainingTask):
 
 @contextmanager
 def observed_task(context: LearnerContext, task: TrainingTask) -> Iterator[TrainingTask]:
-    """Yield a copy of the task that records which attributes `train` reads, and warn afterwards of those it ignored.
+    """Yield a copy of the task that records which attributes `train` reads, and check afterwards those it ignored.
 
     A setting, or a FedProx or SCAFFOLD term, that was never read cannot have been applied. `supports` does not show
     this, because a subclass of an adapter inherits it even if it has its own training loop.
@@ -125,12 +127,12 @@ def observed_task(context: LearnerContext, task: TrainingTask) -> Iterator[Train
         return
     unread_terms = [name for name in asked_terms if name not in read_names]
     if unread_terms:
-        _warn_of_terms(context, unread_terms, f"train() never read task.{unread_terms[0]}; apply it in each step")
+        _stop_without_terms(context, unread_terms, f"train() never read task.{unread_terms[0]}; apply it in each step")
     if "epochs" in read_names:
         read_names.add("steps")  # A task with steps also has the number of epochs that they take.
     for name in settings:
         if name not in read_names:
-            warn_if_given(context, task, name, f"the learner trains with its own settings, and never reads task.{name}")
+            check_setting(context, task, name, f"the learner trains with its own settings, and never reads task.{name}")
 
 
 def _asked_terms(task: TrainingTask) -> list[str]:
@@ -143,9 +145,9 @@ def _asked_terms(task: TrainingTask) -> list[str]:
     return terms
 
 
-def _warn_of_terms(context: LearnerContext, terms: list[str], cause: str) -> None:
+def _stop_without_terms(context: LearnerContext, terms: list[str], cause: str) -> None:
     names = " and ".join(_TERMS[term] for term in terms)
-    context.warn("TermNotApplied", f"the model was trained without {names}: {cause}")
+    context.stop_unless_accepted("TermNotApplied", f"the model was trained without {names}: {cause}")
 
 
 def _differ(one: Array, other: Array) -> bool:

@@ -162,7 +162,7 @@ def _keys_of_groups(
     divided = [group for group in found.oversized if len({keys[file] % _PARTS == 0 for file in group}) > 1]
     if divided:
         context.warn(
-            "HeldOutExamplesTrained",
+            "ExamplesRepeated",
             "so many images of a class look almost the same that they are on both sides of the split. If they show "
             f"the same thing, the metrics are too good; add other images. Otherwise, set {PARAMETER} to ignored",
             private=f"{sum(map(len, divided))} of {len(keys)}, such as {divided[0][0]}",

@@ -31,7 +31,7 @@ from metisfl_learner.connection.certificates import CertificateStore
 from metisfl_learner.connection.client import GrpcClient
 from metisfl_learner.connection.retry import Retries
 from metisfl_learner.context.persons import SitePersons
-from metisfl_learner.exits import ExitCode, FatalError, unexpected
+from metisfl_learner.exits import ExitCode, FatalError, FaultError, unexpected
 from metisfl_learner.learner import Capability, Learner
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.ledger import Ledger
@@ -327,7 +327,10 @@ def _prepare(
     persons = prepared.description.persons
     examples = prepared.description.train_examples if persons is None else persons.train.rows
     _claim_rows(settings, group, examples, persons)
-    return prepared if learner_class.framework == AGGREGATOR else _compare_examples(settings, prepared)
+    try:
+        return prepared if learner_class.framework == AGGREGATOR else _compare_examples(settings, prepared)
+    except FaultError as error:
+        raise EntrypointError(str(error), error) from error
 
 
 def _compare_examples(settings: Settings, prepared: PreparedLearner) -> PreparedLearner:

@@ -17,7 +17,8 @@ from metisfl.wire.input_names import InputNames
 from metisfl.wire.tensor_files import mapped
 from metisfl_learner.adapters.common import metric_names
 from metisfl_learner.checks.example_sets.comparison import compare_with_earlier
-from metisfl_learner.checks.ignored_settings import DEFAULT_BATCH_SIZE, DEFAULT_LEARNING_RATE, is_same
+from metisfl_learner.checks.ignored_settings import DEFAULT_BATCH_SIZE, DEFAULT_LEARNING_RATE, is_same, warn_of_ignored
+from metisfl_learner.checks.notes import log_once
 from metisfl_learner.checks.training_checks import check_steps, warn_of_earlier_layout
 from metisfl_learner.learner import (
     Evaluation,
@@ -181,7 +182,7 @@ class ScriptLearner(Learner):
             self._commit_state(state, trained)
 
         batches, passes = self._work_done(task, rank_0_reply["steps"], epochs)
-        metrics = metric_names(training_metrics([rank_0_reply, *other_replies]), self.context.warn)
+        metrics = metric_names(training_metrics([rank_0_reply, *other_replies]))
         values = self._job.exchange.read_values(ValuesFile.FROM_SCRIPT, rank_0_reply)
         return TrainingResult(trained, self.train_examples, batches, metrics, epochs=passes, values=values)
 
@@ -220,7 +221,7 @@ class ScriptLearner(Learner):
         replies = [{name: value for name, value in reply.items() if name != "state"} for reply in replies]
         result = site_evaluation(replies, self.test_examples, self.context.warn)
         if not result.get("metric_examples"):
-            result["metrics"] = metric_names(result["metrics"], self.context.warn)
+            result["metrics"] = metric_names(result["metrics"])
         return Evaluation(result.pop("examples", self.test_examples), **result)
 
     def export_model(self, weights: Weights, folder: Path, *, merge: bool = False) -> None:
@@ -327,7 +328,7 @@ class ScriptLearner(Learner):
         earlier = self._examples
         self._examples = self._job.examples()
         if earlier and self._examples:
-            compare_with_earlier(self._examples, earlier, self.context.warn)
+            compare_with_earlier(self._examples, earlier, self.context)
         self._frozen_pending = bool(self._frozen)
 
     def _read(self, kind: Tensors, names: Iterable[str]) -> Weights:
@@ -355,13 +356,14 @@ class ScriptLearner(Learner):
             "batchSize": task.batch_size not in (DEFAULT_BATCH_SIZE, self._described["batch_size"]),
             "learningRate": "learningRate" not in reply["read"]
             and not is_same(task.learning_rate, DEFAULT_LEARNING_RATE),
-            "seed": self.context.seed is not None and "seed" not in reply["read"],
         }
         if not self.context.federation_uid:
             del ignored["steps"]  # `metisfl check` asks for one step, whatever the spec says.
         names = " and ".join(f"training.{name}" for name, is_ignored in ignored.items() if is_ignored)
         if names:
-            self.context.warn("ScriptSettingsIgnored", f"the script's loop has its own settings, and ignores {names}")
+            warn_of_ignored(self.context, "script", f"the script's loop has its own settings, and ignores {names}")
+        if self.context.seed is not None and "seed" not in reply["read"]:
+            log_once("the script does not read training.seed, so a run repeats exactly only if it has seeds of its own")
 
     def _close(self) -> str:
         """End the script. Return why the code after its loop has not run to its end, or an empty string if it has, or

@@ -283,7 +283,7 @@ def prepare(
             examples=_describe_examples(learner, context) if first else LearnerExamples(),
         )
         if first:
-            compare_train_and_test(prepared.examples, context.warn)
+            compare_train_and_test(prepared.examples, context)
 
         # Reading these properties raises now if a setting is invalid.
         _ = prepared.encoder, context.threads, context.cancel_seconds
@@ -296,6 +296,8 @@ def prepare(
         return prepared
     except (LearnerError, ParameterError, CodecError, LayoutError) as error:
         raise EntrypointError(f"entrypoint {entrypoint}: {error}", error) from error
+    except FaultError as error:
+        raise EntrypointError(str(error), error) from error
 
 
 def pool_examples(learner: Learner, parts: Sequence[Any]) -> None:
@@ -452,7 +454,7 @@ def _call_evaluate(prepared: PreparedLearner, task: pb.Task, model: Buffer, prog
 
     checks.require_type("evaluate()", outcome, Evaluation)
     _with_state("evaluate()", lambda: prepared.own_state.warn_if_changed(restored_state))
-    prepared.parameter_check.after_evaluation()
+    _call("evaluate()", prepared.parameter_check.after_evaluation)
     return outcome
 
 
@@ -482,9 +484,13 @@ def fit(
     _seed(prepared, task)
     learner = prepared.learner
     prepared.own_state.restore()
+
+    def observed_training() -> TrainingResult:
+        with observed_task(prepared.context, training) as observed:
+            return learner.train_without_copy(prepared.weights(model), observed)
+
     started_at = clock()
-    with observed_task(prepared.context, training) as observed:
-        outcome = _call("train()", lambda: learner.train_without_copy(prepared.weights(model), observed), learner)
+    outcome = _call("train()", observed_training, learner)
 
     checks.require_type("train()", outcome, TrainingResult)
     report = checks.training_report(outcome, training, clock() - started_at)
@@ -492,7 +498,7 @@ def fit(
         report.model = task.instruction.model
         report.values.extend(checks.sent_values(outcome))
     if prepared.learner.framework != AGGREGATOR:  # Its parameters are for the learners behind it.
-        prepared.parameter_check.after_training()
+        _call("train()", prepared.parameter_check.after_training)
     if prepared.trained_examples is not None:
         prepared.trained_examples.save()
 

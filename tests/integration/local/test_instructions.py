@@ -63,7 +63,7 @@ class Site(TorchLearner):
     def __init__(self, context):
         model = torch.nn.Linear(1, 1, bias=False)
         torch.nn.init.zeros_(model.weight)
-        x = torch.arange(8.0)[:, None]
+        x = torch.arange(8.0)[:, None] + 8 * context.partition.index
         super().__init__(context, model, (x[:4], x[:4]), (x[4:], x[4:]), torch.nn.MSELoss())
 
     def train(self, weights, task):

@@ -49,12 +49,13 @@ def batches() -> DataLoader[Any]:
 
 class Torch(TorchLearner):
     def __init__(self, context: LearnerContext) -> None:
-        super().__init__(context, network(), batches(), batches())
+        super().__init__(context, network(), batches())
 
 
 class Sklearn(SklearnLearner):
     def __init__(self, context: LearnerContext) -> None:
-        super().__init__(context, LogisticRegression(), wine(), wine(), classes=range(3))
+        x, y = wine()
+        super().__init__(context, LogisticRegression(), (x, y), (-x, y), classes=range(3))
 
 
 def test_pytorch(tmp_path: Path) -> None:

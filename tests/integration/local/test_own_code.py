@@ -2,6 +2,8 @@
 
 import json
 
+import pytest
+
 import metisfl
 from metisfl_driver.local.python_api import definition_of
 from tests.support.last_value import LastValue
@@ -16,7 +18,7 @@ json.dump({"arguments": sys.argv[1:], "hash": hash("label"), "ward": os.environ[
 
 class Site(NumpyLearner):
     def __init__(self, context):
-        x = np.random.permutation(400).reshape(-1, 1)
+        x = np.random.default_rng().permutation(400).reshape(-1, 1)
         super().__init__(context, {"w": np.zeros(1)}, (x[100:], x[100:]), (x[:100], x[:100]))
 
     def gradient(self, weights, x, y):
@@ -38,8 +40,14 @@ def test_replicas_that_split_one_table_without_a_seed(tmp_path, monkeypatch):
     }
     federation = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "own"}, "spec": spec}
 
+    with pytest.raises(metisfl.RunError, match="ExamplesShared: "):
+        metisfl.run(federation, output="stopped", progress=False)
+    for file in tmp_path.glob("started-*.json"):
+        file.unlink()
+
+    spec["accept"] = ["ExamplesShared", "HeldOutExamplesTrained"]
     first = metisfl.run(federation, output="out", overrides={"training.learningRate": "0.3"}, progress=False)
-    assert {each.reason for each in first.warnings} == {"ExamplesRepeated", "HeldOutExamplesTrained"}
+    assert {each.reason for each in first.warnings} == set(spec["accept"])
     one, other = (json.loads(file.read_text()) for file in tmp_path.glob("started-*.json"))
     assert one.pop("hash") != other.pop("hash")
     assert one == other == {"arguments": [], "ward": "north"}

@@ -30,8 +30,8 @@ def predicted(weights, x):
 
 class Line(NumpyLearner):
     def __init__(self, context):
-        x = np.linspace(0, 1, 20, dtype=np.float32)[:, None]
-        super().__init__(context, {"w": np.zeros(1, np.float32)}, (x, SLOPE * x[:, 0]), (x, SLOPE * x[:, 0]))
+        x = np.random.default_rng(context.partition.index).random((20, 1), np.float32)
+        super().__init__(context, {"w": np.zeros(1, np.float32)}, (x, SLOPE * x[:, 0]), (-x, -SLOPE * x[:, 0]))
     def gradient(self, weights, x, y):
         return {"w": x.T @ (predicted(weights, x) - y) / len(y)}
     def measure(self, weights, x, y):

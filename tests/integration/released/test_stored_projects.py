@@ -24,7 +24,7 @@ ALL_PROJECTS = [
     (version, name) for version in VERSIONS for name in (PROJECTS if version == "0.10.0" else FIRST_PROJECTS)
 ]
 NUMBER = re.compile(r"-?\d+\.?\d*")
-WRONG_SPLIT = {"ClassesDiffer", "ExamplesRepeated", "HeldOutExamplesTrained", "SplitChanged"}
+WRONG_SPLIT = {"ClassesDiffer", "ExamplesRepeated", "ExamplesShared", "HeldOutExamplesTrained", "SplitChanged"}
 
 
 @pytest.fixture

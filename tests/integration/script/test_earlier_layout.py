@@ -24,7 +24,7 @@ def test_an_upgraded_learner_continues_and_another_model_is_still_refused(tmp_pa
 
     class Upgraded(TorchLearner):
         def __init__(self, context):
-            super().__init__(context, network(checkpoint_wrapper), DATA, DATA, send="trainable")
+            super().__init__(context, network(checkpoint_wrapper), DATA, (-DATA[0], DATA[1]), send="trainable")
             learners.append(self)
 
     class Earlier(Upgraded):
@@ -39,7 +39,7 @@ def test_an_upgraded_learner_continues_and_another_model_is_still_refused(tmp_pa
 
     class Other(TorchLearner):
         def __init__(self, context):
-            super().__init__(context, network(checkpoint_wrapper).double(), DATA, DATA, send="trainable")
+            super().__init__(context, network(checkpoint_wrapper).double(), DATA, send="trainable")
 
         def check_one_batch(self):
             pass

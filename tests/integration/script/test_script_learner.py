@@ -89,10 +89,10 @@ def test_epochs_rows_and_settings_of_a_round(start, tmp_path):
     assert waiting.cpu_percent(interval=2) < 10
 
 
-def test_a_script_that_does_not_read_the_seed_gets_a_warning(start):
+def test_a_script_that_does_not_read_the_seed_is_told_so_in_the_log(start, notes):
     learner = start(sys.executable, SCRIPT, seed=0)
     learner.train(ZEROS, task(1))
-    assert "ignores training.seed" in learner.context.warnings.messages["ScriptSettingsIgnored"]
+    assert "does not read training.seed" in notes.text
 
 
 def test_steps_that_a_script_ignores_do_not_hide_its_short_last_batch(start):

@@ -80,7 +80,7 @@ class Site(TorchLearner):
 class TiedSite(TorchLearner):
     def __init__(self, context: LearnerContext) -> None:
         words = torch.from_numpy(np.random.default_rng(context.partition.index).integers(0, 50, (2, 24)))
-        super().__init__(context, Tied(), (words[0], words[1]), (words[0], words[1]))
+        super().__init__(context, Tied(), (words[0], words[1]), (words[1], words[0]))
 
 
 def kind(base: type[TorchLearner], **attributes: Any) -> type[TorchLearner]:

@@ -219,9 +219,9 @@ class Site(TorchLearner):
         model = nn.Sequential(nn.Dropout(0.2), nn.Linear(4, 2))
         if kind == "centred":
             model.register_forward_pre_hook(lambda _, inputs: inputs[0] - x.mean(0))
-        sampler = WeightedRandomSampler(y + 1.0, 200) if kind == "sampled" else SubsetRandomSampler(range(150))
+        sampler = WeightedRandomSampler(y[:150] + 1.0, 200) if kind == "sampled" else SubsetRandomSampler(range(150))
         loss = nn.CrossEntropyLoss(weight=1 / y.bincount() if kind == "weighted" else None)
-        train = DataLoader(TensorDataset(x, y), 50, sampler=sampler)
+        train = DataLoader(TensorDataset(x[:150], y[:150]), 50, sampler=sampler)
         super().__init__(context, model, train, (x[150:], y[150:]), loss)
 """
 
@@ -258,7 +258,9 @@ class Site(TorchLearner):
 def test_an_augmentation_with_its_own_generator_neither_stops_the_central_baseline_nor_hides_class_weights(tmp_path):
     pytest.importorskip("torch")
     (tmp_path / "augmenting.py").write_text(AUGMENTING_SITE)
-    project = Project.create(tmp_path, learner={"entrypoint": "augmenting:Site"}, learnerGroups=GROUPS)
+    project = Project.create(
+        tmp_path, learner={"entrypoint": "augmenting:Site"}, learnerGroups=GROUPS, training={"batchSize": 50}
+    )
     sweep(project, "--vary", "learner.parameters.kind=dataset,loader,weighted", "--baseline", "central", status=1)
 
     central = {row["learner.parameters.kind"]: row for row in rows(project) if row["method"] == "central"}
@@ -270,7 +272,9 @@ def test_an_augmentation_with_its_own_generator_neither_stops_the_central_baseli
 def test_the_central_baseline_of_a_torch_learner_is_right_or_refused_with_a_remedy(tmp_path):
     pytest.importorskip("torch")
     (tmp_path / "torch_site.py").write_text(TORCH_SITE)
-    project = Project.create(tmp_path, learner={"entrypoint": "torch_site:Site"}, learnerGroups=GROUPS)
+    project = Project.create(
+        tmp_path, learner={"entrypoint": "torch_site:Site"}, learnerGroups=GROUPS, training={"batchSize": 50}
+    )
     kinds = "learner.parameters.kind=plain,weighted,centred,sampled"
     text = sweep(project, "--vary", kinds, "--baseline", "central", status=1)
 

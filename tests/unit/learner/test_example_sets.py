@@ -1,8 +1,9 @@
-"""Misleading examples cause a warning, and honest ones cause none."""
+"""Misleading examples cause a fault or a warning, and honest ones cause neither."""
 
 import multiprocessing
 import os
 import random
+from contextlib import nullcontext
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -18,8 +19,11 @@ from metisfl_learner.checks.example_sets.comparison import compare_train_and_tes
 from metisfl_learner.checks.example_sets.counting import count_examples
 from metisfl_learner.checks.example_sets.description import ExampleSet, LearnerExamples, class_names
 from metisfl_learner.checks.example_sets.records import TrainedExamples, compare_with_peers
+from metisfl_learner.exits import ExitCode, FaultError
 from metisfl_learner.tasks.execution import prepare
+from metisfl_learner.user_code.loading import EntrypointError
 from tests.conformance.rounds import context
+from tests.support.faults import accepting, stops
 
 pytestmark = pytest.mark.extended
 
@@ -69,8 +73,12 @@ def split(seed, form=FORMS["arrays"]):
 
 
 def reasons(compare, *examples):
+    """The fault with which a comparison stops, or else its warnings."""
     site = context()
-    compare(*examples, site.warn)
+    try:
+        compare(*examples, site)
+    except FaultError as error:
+        return [error.fault]
     return list(site.warnings.messages)
 
 
@@ -202,15 +210,30 @@ def test_no_worker_is_left_if_a_data_set_has_no_fingerprints():
 @pytest.mark.parametrize(("classes", "expected"), [("abc", []), ("ab", []), ("bc", ["ClassesDiffer"])])
 def test_a_missing_class_is_named_if_it_shifts_labels(classes, expected):
     train, test = Augmented(ALL[40:], classes="abc"), DataLoader(Augmented(ALL[:40], classes=classes))
-    prepared = prepare("test", lambda site: TorchLearner(site, torch.nn.Linear(3, 3), train, test), context())
-    assert list(prepared.context.warnings.messages) == expected
+    site = accepting(context(), "ClassesDiffer")
+    prepare("test", lambda site: TorchLearner(site, torch.nn.Linear(3, 3), train, test), site)
+    assert list(site.warnings.messages) == expected
+
+
+def test_a_learner_that_would_evaluate_on_its_training_examples_does_not_start():
+    with pytest.raises(EntrypointError, match=r"^HeldOutExamplesTrained: ") as raised:
+        prepare("test", lambda site: TorchLearner(site, torch.nn.Linear(3, 2), (X, Y), (X, Y)), context())
+    assert raised.value.code == ExitCode.FAULT
+
+
+def test_a_new_partition_is_not_compared_with_the_earlier_one_of_a_peer(tmp_path):
+    second = replace(context(), learner_id="site-1")
+    compare_with_peers(described(X[:80], X[160:]), context(), tmp_path)
+    compare_with_peers(described(X[80:160], X[160:]), second, tmp_path)
+    compare_with_peers(described(X[40:120], X[160:]), second, tmp_path)
+    assert not second.warnings.messages
 
 
 @pytest.mark.parametrize(
     ("train", "test", "expected"),
     [
         (X[80:160], X[160:], []),
-        (X[:80], X[160:], ["ExamplesRepeated"]),
+        (X[:80], X[160:], ["ExamplesShared"]),
         (X[120:], X[80:120], ["HeldOutExamplesTrained"]),
         (None, X, ["HeldOutExamplesTrained"]),
     ],
@@ -218,8 +241,9 @@ def test_a_missing_class_is_named_if_it_shifts_labels(classes, expected):
 def test_learners_may_share_only_held_out_examples(tmp_path, train, test, expected):
     compare_with_peers(described(X[:80], X[160:]), context(), tmp_path)
     second = replace(context(), learner_id="site-1")
-    compare_with_peers(described(train, test), second, tmp_path)
-    assert list(second.warnings.messages) == expected
+    with stops(*expected) if expected else nullcontext():
+        compare_with_peers(described(train, test), second, tmp_path)
+    assert not second.warnings.messages
 
 
 def test_only_a_training_in_the_same_federation_is_compared(tmp_path):

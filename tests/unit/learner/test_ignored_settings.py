@@ -3,6 +3,7 @@
 import copy
 import io
 import json
+from contextlib import nullcontext
 from dataclasses import replace
 
 import pytest
@@ -19,7 +20,9 @@ from metisfl_learner.context.parameters import Parameters
 from metisfl_learner.learner import Progress
 from metisfl_learner.tasks import execution
 from metisfl_learner.updates.results import ReceivedModel
+from metisfl_learner.user_code.checks import LearnerError
 from tests.conformance.rounds import context
+from tests.support.faults import accepting, stops
 
 DATA = TensorDataset(torch.arange(32.0).view(16, 2), torch.arange(16) % 2)
 
@@ -43,9 +46,8 @@ class OwnLoop(TorchLearner):
         ({"batch_size": 4, "learning_rate": 0.1, "epochs": 2}, {}, []),
         ({}, {"train": DataLoader(DATA, 8)}, []),
         ({"batch_size": 8}, {"train": DataLoader(DATA, 8)}, []),
-        ({"batch_size": 4}, {"train": DataLoader(DATA, 8)}, ["batchSize"]),
+        ({"batch_size": 4}, {"train": DataLoader(DATA, batch_sampler=[[0, 1], [2, 3]])}, ["batchSize"]),
         ({"learning_rate": 0.1}, {"optimizer": lambda p, rate: torch.optim.SGD(p, rate / 10)}, []),
-        ({"learning_rate": 0.1}, {"optimizer": lambda p, _: torch.optim.SGD(p, 0.01)}, ["learningRate"]),
         ({"batch_size": 4, "learning_rate": 0.1, "epochs": 2}, {"kind": OwnLoop}, ["epochs", "batchSize"]),
     ],
 )
@@ -54,19 +56,42 @@ def test_fields_of_training_without_an_effect_are_named(settings, options, named
     assert [name for name in ("epochs", "batchSize", "learningRate") if f"training.{name}" in message] == named
 
 
-def test_a_classifier_in_the_loss_is_named_and_a_personal_tensor_is_not():
+@pytest.mark.parametrize(
+    ("settings", "options", "field"),
+    [
+        ({"batch_size": 4}, {"train": DataLoader(DATA, 8)}, "batchSize"),
+        ({"learning_rate": 0.1}, {"optimizer": lambda p, _: torch.optim.SGD(p, 0.01)}, "learningRate"),
+    ],
+)
+def test_a_field_whose_value_is_replaced_by_another_stops_the_learner(settings, options, field):
+    with pytest.raises(LearnerError, match=f"^SettingOverridden: training.{field} has no effect"):
+        warnings_of(settings, **options)
+
+
+def test_a_classifier_in_the_loss_stops_the_learner_and_a_personal_tensor_does_not():
     head = nn.Linear(2, 5)
-    found = warnings_of(
-        {},
-        loss=lambda outputs, targets: nn.functional.cross_entropy(head(outputs), targets),
-        optimizer=lambda parameters, rate: torch.optim.SGD([*parameters, *head.parameters()], rate),
-    )
-    assert "[5, 2], [5]" in found["TrainedOutsideModel"]
+    with pytest.raises(LearnerError, match=r"^ParameterNotInState: .*\[5, 2\], \[5\]"):
+        warnings_of(
+            {},
+            loss=lambda outputs, targets: nn.functional.cross_entropy(head(outputs), targets),
+            optimizer=lambda parameters, rate: torch.optim.SGD([*parameters, *head.parameters()], rate),
+        )
     assert warnings_of({}, optimizer=torch.optim.SGD, send=["weight"]) == {}
 
 
+@pytest.mark.parametrize(
+    ("given", "is_misspelt"),
+    [({"hiden": "8"}, True), ({"hiden": "8", "hidden": "2"}, False), ({"hidden_late": "8"}, False)],
+)
+def test_a_parameter_stops_the_learner_if_it_has_missed_one_of_almost_that_name(given, is_misspelt):
+    site = replace(context(), parameters=Parameters(given))
+    site.integer("hidden", 4)
+    with stops("ParameterMisspelt", "hiden .* hidden") if is_misspelt else nullcontext():
+        ParameterCheck(site, evaluates=False).after_training()
+
+
 def test_a_parameter_is_named_until_it_is_read():
-    site = replace(context(), parameters=Parameters({"hiden": "8", "threshold": "0.5"}))
+    site = replace(accepting(context(), "ParameterMisspelt"), parameters=Parameters({"hiden": "8", "threshold": "0.5"}))
     check = ParameterCheck(site, evaluates=True)
     site.integer("hidden", 4)
     check.after_training()
@@ -76,7 +101,7 @@ def test_a_parameter_is_named_until_it_is_read():
     assert site.warnings.messages["ParameterNotRead"].endswith(": hiden (did you mean hidden?)")
     site.integer("hiden", 4)
     check.after_training()
-    assert [warning.withdrawn for warning in site.warnings.latest] == [True]
+    assert [warning.reason for warning in site.warnings.latest if warning.withdrawn] == ["ParameterNotRead"]
 
 
 def through_checkpoint(parameters):

@@ -104,8 +104,8 @@ def test_a_group_with_much_of_its_class_is_divided_with_a_warning(grouping, fold
     context = grouping()
     train, test = split(context, folder)
     assert scenes(train) & scenes(test) == {"99"}
-    assert "look almost the same" in context.warnings.messages["HeldOutExamplesTrained"]
-    assert "40" not in context.warnings.messages["HeldOutExamplesTrained"]
+    assert "look almost the same" in context.warnings.messages["ExamplesRepeated"]
+    assert "40" not in context.warnings.messages["ExamplesRepeated"]
 
 
 def test_a_restart_opens_no_image(grouping, folder, tmp_path, monkeypatch):

@@ -142,7 +142,8 @@ class CachedMethod(Plain):
         return x, x[:, :3].argmax(1)
 
     def load_client(self):
-        self.set_examples(self.examples(), self.examples())
+        x, y = self.examples()
+        self.set_examples((x, y), (-x, y))
 
 
 class HidesPartition(Plain):
@@ -481,7 +482,7 @@ def test_a_copy_of_random_weights_is_not_replaced_by_the_federation(tmp_path):
 
 class EvaluatesInPlace(RandomWeights):
     def load_client(self):
-        self.set_examples(*2 * [(torch.randn(8, 4), torch.arange(8) % 3)])
+        self.set_examples(*[(torch.randn(8, 4), torch.arange(8) % 3) for _ in range(2)])
 
     def evaluate_before_training(self, weights, task):
         torch.from_numpy(weights["bias"]).add_(1)

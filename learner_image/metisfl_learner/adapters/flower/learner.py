@@ -17,7 +17,7 @@ from metisfl.wire.tensor_files import DTYPES
 from metisfl_learner.adapters.buffers import buffers
 from metisfl_learner.adapters.common import metric_names
 from metisfl_learner.adapters.flower.node import Node
-from metisfl_learner.adapters.flower.original import warn_of_shared_files
+from metisfl_learner.adapters.flower.original import stop_at_shared_files
 from metisfl_learner.adapters.flower.pyproject import app_config
 from metisfl_learner.adapters.flower.recorded_server import RecordedServer
 from metisfl_learner.adapters.flower.records import Reply, call_evaluate_fn
@@ -25,8 +25,8 @@ from metisfl_learner.adapters.flower.settings import with_explicit_settings
 from metisfl_learner.adapters.flower.values import other_metrics
 from metisfl_learner.adapters.flower.weights import Model, by_name, in_dtypes_of
 from metisfl_learner.adapters.stepped import stepped_tensors, warn_of_unsent
-from metisfl_learner.checks.ignored_settings import warn_of_ignored
-from metisfl_learner.checks.training_checks import check_steps
+from metisfl_learner.checks.notes import log_once
+from metisfl_learner.checks.training_checks import check_steps, warn_of_earlier_layout
 from metisfl_learner.learner import Evaluation, Learner, LearnerContext, TrainingResult, TrainingTask, Weights
 from metisfl_learner.state.seeds import seed_generators
 
@@ -97,7 +97,7 @@ class FlowerLearner(Learner):
     ) -> None:
         super().__init__(context)
         if server is not None:
-            warn_of_shared_files(context)
+            stop_at_shared_files(context)
         self.__node = Node(context, client, app_config(context, type(self), client), server, self.__own_config)
         self.__schedule_end = server.schedule_end if server else None
         self.__skipped_evaluations = server.skipped_evaluations if server else ()
@@ -105,7 +105,7 @@ class FlowerLearner(Learner):
         if context.evaluator:
             self.__evaluate_fn = evaluate_fn or self.__node.server_evaluate_fn()
         elif server is not None and server.differences:
-            warn_of_ignored(context, "server", f"not carried over from Flower: {'; '.join(server.differences)}")
+            context.stop_unless_accepted("AppDiffers", f"not carried over from Flower: {'; '.join(server.differences)}")
         self._last_reported_examples = 0
         self._task = TrainingTask(round=0, epochs=1, batch_size=_BATCH_WITHOUT_TASK, learning_rate=0.0, seed=0)
         """The latest training task, whose settings evaluations get too. Before the first, it has placeholders."""
@@ -118,19 +118,14 @@ class FlowerLearner(Learner):
         else:
             self.not_trainable = list(map(str, not_trainable))
         if self.not_trainable and context.all_trainable and not context.plain_mean:
-            context.warn(
-                "BuffersTrainable",
-                "this federation began with a model whose buffers count as parameters, so a server optimizer, overlap "
-                "or a lossy codec would change them; to use those, start a new federation with this model as "
-                "initialModel",
-            )
+            warn_of_earlier_layout(context)
         if context.all_trainable:
             self.not_trainable = []
 
         self.test_examples = 1 if self.__evaluate_fn else self._evaluate_on_client(self._weights).examples
         if context.evaluator and not self.__evaluate_fn and self.__node.divides_training_data():
             context.warn(
-                "HeldOutExamplesTrained",
+                "ExamplesRepeated",
                 "the evaluator runs the Flower client as partition 0 of 1, so it may score rows that the learners "
                 "train on; pass the server's evaluate_fn to FlowerLearner, or give the evaluator a parameter that "
                 "names its own data",
@@ -150,7 +145,7 @@ class FlowerLearner(Learner):
         seed_generators(self.context, task.seed)
         if self.__schedule_end and max(task.round, task.max_rounds) > self.__schedule_end:
             message = f"the app's schedule stops in round {self.__schedule_end}; move the app again with more rounds"
-            warn_of_ignored(self.context, "schedule", message)
+            self.context.stop_unless_accepted("AppDiffers", message)
         asked = with_explicit_settings(task)
         self._task = self._rounded_to_epochs(asked)
 
@@ -158,7 +153,7 @@ class FlowerLearner(Learner):
         settings.forget_defaults()
         with stepped_tensors(task.progress.advance) as stepped:
             reply = self._call_client(MessageType.TRAIN, weights, self._task)
-        settings.warn_of_defaults()
+        settings.check_defaults()
         if not self.__overrides_config:
             settings.warn_of_unread_fields(asked)
 
@@ -175,7 +170,7 @@ class FlowerLearner(Learner):
         done = settings.effective(self._task)
         batches = done.batch_count(reply.examples)
         values = {**other_metrics(reply.metrics), **reply.values} if self.__node.exchanges_values else {}
-        metrics = self.__numbers_of({name: metric for name, metric in reply.metrics.items() if name not in values})
+        metrics = _numbers_of({name: metric for name, metric in reply.metrics.items() if name not in values})
         return TrainingResult(trained, reply.examples, batches, metrics, epochs=done.epochs, values=values)
 
     def evaluate_before_training(self, weights: Weights, task: TrainingTask) -> Evaluation:
@@ -185,11 +180,11 @@ class FlowerLearner(Learner):
     def evaluate(self, weights: Weights) -> Evaluation:
         if self.__evaluate_fn:
             metrics = call_evaluate_fn(self.__evaluate_fn, self._task_for_evaluation().round, weights)
-            return Evaluation(self.test_examples, self.__numbers_of(metrics))
+            return Evaluation(self.test_examples, _numbers_of(metrics))
         reply = self._evaluate_on_client(weights)
         if self._task_for_evaluation().round not in self.__skipped_evaluations:
             self.__node.keep_state(trained=False)
-        return Evaluation(reply.examples, self.__numbers_of(reply.metrics))
+        return Evaluation(reply.examples, _numbers_of(reply.metrics))
 
     def config(self, task: TrainingTask) -> Config:
         """Return the dictionary of settings that the Flower client receives in `context.run_config` and with each
@@ -207,8 +202,8 @@ class FlowerLearner(Learner):
         - "num-server-rounds": `termination.maxRounds`.
 
         A parameter overrides a field that the Federation sets, which overrides the app's value. If none of them gives
-        a value, `config["lr"]` is the field's default and causes a warning, and `config.get("lr", 0.01)` is 0.01.
-        If the user may have set the field to its default, as in a cluster, that default replaces 0.01, with a warning.
+        a value, `config["lr"]` stops the learner with the fault AppDiffers, and `config.get("lr", 0.01)` is 0.01.
+        If the user may have set the field to its default, as in a cluster, both give that default, with a warning.
 
         With the constructor's argument `server`, this method is only called if you override it. Its values then replace
         those that the server has sent.
@@ -267,13 +262,13 @@ class FlowerLearner(Learner):
             self.has_personal_weights = True
         return reply
 
-    def __numbers_of(self, metrics: Mapping[str, Any]) -> dict[str, float]:
-        """Return the metrics that are numbers, and warn of the others. Clients may return texts and lists, too."""
-        numbers = {name: value for name, value in metrics.items() if isinstance(value, Real)}
-        if dropped := sorted(metrics.keys() - numbers.keys()):
-            message = f"these metrics of the Flower app are not numbers, and are not reported: {', '.join(dropped)}"
-            self.context.warn("MetricsDropped", message)
-        return metric_names(numbers, self.context.warn)
+
+def _numbers_of(metrics: Mapping[str, Any]) -> dict[str, float]:
+    """Return the metrics that are numbers, and log the others. Clients may return texts and lists, too."""
+    numbers = {name: value for name, value in metrics.items() if isinstance(value, Real)}
+    if dropped := sorted(metrics.keys() - numbers.keys()):
+        log_once(f"these metrics of the Flower app are not numbers, and are not reported: {', '.join(dropped)}")
+    return metric_names(numbers)
 
 
 def _is_raised_by_evaluate(error: NotImplementedError) -> bool:

@@ -9,10 +9,11 @@ from pathlib import Path
 from metisfl_learner.learner import LearnerContext
 
 
-def warn_of_shared_files(context: LearnerContext) -> None:
-    """Warn if relative paths lead into the original app, as they do in the projects that release 0.9.0 has written."""
+def stop_at_shared_files(context: LearnerContext) -> None:
+    """Stop if relative paths lead into the original app, as they do in the projects that release 0.9.0 has written."""
     if cause := _why_shared(Path.cwd()):
-        context.warn("AppFilesShared", f"what the app saves may overwrite the original app's files: {cause}")
+        message = f"what the app saves may overwrite the original app's files: {cause}"
+        context.stop_unless_accepted("AppFilesShared", message)
 
 
 @cache

@@ -46,10 +46,10 @@ class RecordedServer:
     """The strategy's `arrayrecord_key`, `configrecord_key` and `weighted_by_key`."""
 
     differences: Sequence[str] = ()
-    """The ways in which the project may train otherwise than the app. Every run warns of them."""
+    """The ways in which the project may train otherwise than the app. Runs must accept the fault AppDiffers."""
 
     schedule_end: int | None = None
-    """If the config depends on the round, the last round that `train` covers. A longer run warns."""
+    """If the config depends on the round, the last round that `train` covers. A longer run has that fault too."""
 
     skipped_evaluations: Sequence[int] = ()
     """The rounds after which the server asks for no evaluation. The client still evaluates these versions, but what it

@@ -16,8 +16,8 @@ from metisfl.training_names import FIELDS, field_named, is_number_of_rounds, par
 from metisfl_learner.checks.ignored_settings import (
     DEFAULT_BATCH_SIZE,
     DEFAULT_LEARNING_RATE,
+    check_setting,
     is_same,
-    warn_if_given,
     warn_of_ignored,
 )
 from metisfl_learner.context.parameters import Parameters, unobserved
@@ -130,15 +130,20 @@ class Settings:
         """Forget the defaults that were read so far, which may have been placeholders."""
         self.read = {name: setting for name, setting in self.read.items() if setting.source != "default"}
 
-    def warn_of_defaults(self) -> None:
-        """Warn of the values that the client has read, and that nobody is known to have chosen."""
-        if defaults := [f"{name} = {each.value:g}" for name, each in self.read.items() if each.source == "default"]:
-            self._context.warn(
-                "DefaultSettingUsed",
-                f"the client gets defaults of spec.training, which may not be the app's values: {', '.join(defaults)}; "
-                "set learner.parameters of these names to the values that you want, or move the app with "
-                "`metisfl new --from`",
-            )
+    def check_defaults(self) -> None:
+        """Stop if the client has read a value that nobody has chosen, and warn if that is not known."""
+        defaults = {name: setting for name, setting in self.read.items() if setting.source == "default"}
+        if not defaults:
+            return
+        values = ", ".join(f"{name} = {setting.value:g}" for name, setting in defaults.items())
+        message = (
+            f"the client gets defaults of spec.training, which may not be the app's values: {values}; set "
+            "learner.parameters of these names to the values that you want, or move the app with `metisfl new --from`"
+        )
+        if all(setting.is_uncertain for setting in defaults.values()):
+            self._context.warn("DefaultSettingUsed", message)
+        else:
+            self._context.stop_unless_accepted("AppDiffers", message)
 
     def warn_of_unread_fields(self, task: TrainingTask) -> None:
         """Warn of the fields that the Federation sets, even to their defaults, and whose values the client lacks."""
@@ -156,7 +161,7 @@ class Settings:
             else:
                 continue
             if field == "epochs" and task.steps:
-                warn_if_given(self._context, task, "steps", cause)
+                check_setting(self._context, task, "steps", cause)
             else:
                 warn_of_ignored(self._context, field, f"training.{to_camel(field)} has no effect, because {cause}")
 

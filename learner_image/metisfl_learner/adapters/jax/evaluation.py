@@ -68,7 +68,7 @@ class HeldOut:
 
         sums = self._pooling.sums(params, state, batches())
         means = {name: _weighted_mean(pairs) for name, pairs in means_and_weights.items()}
-        metrics = metric_names(means, context.warn)
+        metrics = metric_names(means)
         counts = zip(metrics, covered.values(), strict=True)
         in_part = {name: examples for name, examples in counts if 0 < examples < self.count}
         return Evaluation(self.count, metrics, metric_examples=in_part, sums=sums)

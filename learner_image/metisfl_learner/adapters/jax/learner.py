@@ -9,7 +9,7 @@ import jax
 import numpy as np
 
 from metisfl_learner.adapters.columns import column_names
-from metisfl_learner.adapters.common import ExampleMeans, class_labels, joined, warn_of_restarting_schedule
+from metisfl_learner.adapters.common import ExampleMeans, class_labels, joined, keeps_optimizer
 from metisfl_learner.adapters.jax.devices import placed
 from metisfl_learner.adapters.jax.evaluation import HeldOut
 from metisfl_learner.adapters.jax.examples import Examples, as_arrays, count, take
@@ -28,8 +28,8 @@ from metisfl_learner.adapters.jax.weights import (
     weights_of,
 )
 from metisfl_learner.adapters.kept_arrays import KeptOptimizer
-from metisfl_learner.checks.ignored_settings import warn_if_given
-from metisfl_learner.checks.training_checks import check_steps, warn_of_unused_optimizer
+from metisfl_learner.checks.ignored_settings import check_setting
+from metisfl_learner.checks.training_checks import check_steps, log_unused_optimizer
 from metisfl_learner.learner import (
     Array,
     Capability,
@@ -56,7 +56,7 @@ class JaxLearner(Learner):
 
     If `optimizer` is a function such as `optax.sgd`, the learner calls it with the federation's learning rate. If
     `optimizer` is an already created optimiser such as `optax.adam(1e-3)`, it keeps its own learning rate. The
-    optimiser's state is reset in each round, unless you pass `keep_optimizer=True`.
+    optimiser's state is kept between rounds only if it has a schedule. `keep_optimizer` overrides that.
 
     `metrics(params, *batch)` returns a dictionary of metrics, each a mean over a batch of held-out examples. If you
     omit `metrics`, only the loss is reported. If a metric is a mean over something other than examples, such as tokens,
@@ -93,7 +93,7 @@ class JaxLearner(Learner):
         metrics: Callable[..., Mapping[str, Any]] | None = None,
         state: Tree = None,
         *,
-        keep_optimizer: bool = False,
+        keep_optimizer: bool | None = None,
         pooled_metrics: Iterable[str] = (),
         predict: Callable[..., Any] | None = None,
     ) -> None:
@@ -118,7 +118,9 @@ class JaxLearner(Learner):
         # Compiled once for all rounds, and once more for a last batch that is smaller.
         self._step = jax.jit(self._steps.step)
         self._private_steps = PrivateSteps(self._steps, self._train)
-        self._kept_optimizer = KeptOptimizer(context) if keep_optimizer else None
+        start = jax.eval_shape(lambda: self._steps.start(self._params, None, learning_rate=0.0))
+        is_kept = keeps_optimizer(keep_optimizer, has_schedule(start.optimizer_state))
+        self._kept_optimizer = KeptOptimizer(context) if is_kept else None
         self.__weight_copies: list[int] | None = None
         self._batch_size: int | None = None
 
@@ -149,14 +151,14 @@ class JaxLearner(Learner):
         # With shared noise, the learner takes no step. It only submits the clipped gradients of one batch.
         if task.privacy is not None and task.privacy.is_shared:
             if not self._steps.is_plain_sgd:
-                warn_of_unused_optimizer(self.context)
+                log_unused_optimizer()
             (rows,) = task.batches(self.train_examples)
             clipped_sum = self._private_steps.clipped_sum(current, rows, task.privacy)
             task.privacy.submit(named_arrays(clipped_sum))
             return TrainingResult(weights, self.train_examples)
 
         if self._has_own_rate:
-            warn_if_given(self.context, task, "learning_rate", "the optimizer was created with its own")
+            check_setting(self.context, task, "learning_rate", "the optimizer was created with its own")
         settings = StepSettings(
             key=jax.random.key(seed),
             learning_rate=task.learning_rate,
@@ -215,7 +217,7 @@ class JaxLearner(Learner):
         return {position: np.asarray(leaves[position]) for position in self.__weight_copies}
 
     def _check_training(self) -> None:
-        """Try a step, for which only shapes are computed, and warn of settings that will not work as intended."""
+        """Try a step, for which only shapes are computed, and stop at settings that will not work."""
         start = self._steps.start(self._params, self._state, learning_rate=0.0)
         two_examples = take(self._train, slice(2))
         settings = StepSettings(key=jax.random.key(0), learning_rate=0.0)
@@ -223,10 +225,8 @@ class JaxLearner(Learner):
 
         if self.context.private_training:
             self._private_steps.check(start)
-        if self._kept_optimizer is None and has_schedule(start.optimizer_state):
-            warn_of_restarting_schedule(self.context)
         if isinstance(self._params, Mapping) and "batch_stats" in self._params:
-            self.context.warn(
+            self.context.stop_unless_accepted(
                 "StatisticsInParameters",
                 "`params` contains batch_stats, so training does not update them as running statistics; pass them as "
                 "`state`",

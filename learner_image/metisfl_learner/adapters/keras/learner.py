@@ -9,7 +9,7 @@ from typing import Any
 import keras
 import numpy as np
 
-from metisfl_learner.adapters.common import class_labels, joined, warn_of_restarting_schedule
+from metisfl_learner.adapters.common import class_labels, joined, keeps_optimizer
 from metisfl_learner.adapters.keras import evaluation_size, examples, metrics
 from metisfl_learner.adapters.keras.batches import TrainingData
 from metisfl_learner.adapters.keras.devices import record_placement
@@ -22,7 +22,7 @@ from metisfl_learner.adapters.keras.optimizer_state import OptimizerState, inner
 from metisfl_learner.adapters.keras.pooling import pooled_sums
 from metisfl_learner.adapters.keras.token_loss import mean_over_tokens
 from metisfl_learner.adapters.keras.weights import load_weights, named_variables, weights_of
-from metisfl_learner.checks.ignored_settings import warn_if_given
+from metisfl_learner.checks.ignored_settings import check_setting, warn_of_ignored
 from metisfl_learner.checks.training_checks import check_steps
 from metisfl_learner.learner import (
     Capability,
@@ -46,8 +46,9 @@ class KerasLearner(Learner):
     The learner uses the loss, metrics, optimiser and learning rate that you passed to `compile`. If you pass
     `learning_rate_of_task=True`, it uses `spec.training.learningRate` instead of the compiled learning rate. It also
     does so if the federation uses the SCAFFOLD algorithm and your optimiser is plain SGD, with neither momentum nor a
-    learning-rate schedule. The optimiser's state is reset in each round, unless you pass `keep_optimizer=True`.
-    `callbacks` and `class_weight` are passed to `fit`. The epoch numbers in `fit` continue from round to round.
+    learning-rate schedule. The optimiser's state is kept between rounds if it has a LearningRateSchedule, and is
+    otherwise reset. `keep_optimizer` overrides that. `callbacks` and `class_weight` are passed to `fit`. The epoch
+    numbers in `fit` continue from round to round.
 
     `train` and `test` are the training and held-out data. Each is a tuple `(x, y)` or `(x, y, sample_weight)`, a
     tf.data.Dataset, a PyDataset or a PyTorch DataLoader. `test` may be empty. `pooled_metrics` lists metrics such as
@@ -55,9 +56,8 @@ class KerasLearner(Learner):
     over `test`.
 
     A learning rate that a callback has set is kept for the next round, so the LearningRateScheduler callback works as
-    if all rounds were one call of `fit`. In contrast, a LearningRateSchedule object that you pass to the optimiser
-    restarts in each round, unless you pass `keep_optimizer=True`. Callbacks that count epochs without improvement, such
-    as ReduceLROnPlateau, restart their count in each round. They cannot monitor validation metrics such as `val_loss`.
+    if all rounds were one call of `fit`. Callbacks that count epochs without improvement, such as ReduceLROnPlateau,
+    restart their count in each round. They cannot monitor validation metrics such as `val_loss`.
 
     Keras's metric "accuracy" gives wrong values if the model outputs a single logit, if it is a multi-label model, or
     if the loss uses `ignore_class`. In these cases, the learner does not report that metric, and a warning names the
@@ -77,7 +77,7 @@ class KerasLearner(Learner):
         test: Examples,
         callbacks: Sequence[keras.callbacks.Callback] = (),
         *,
-        keep_optimizer: bool = False,
+        keep_optimizer: bool | None = None,
         learning_rate_of_task: bool = False,
         class_weight: Mapping[int, float] | None = None,
         pooled_metrics: Iterable[str] = (),
@@ -90,7 +90,6 @@ class KerasLearner(Learner):
         self._test = test
         self._callbacks = callbacks
         self._pooled_metrics = PooledMetrics(pooled_metrics).names
-        self._keep_optimizer = keep_optimizer
         self._learning_rate_of_task = learning_rate_of_task
         self._terms: KerasStepTerms | None = None
         self._batch_size: int | None = None
@@ -108,7 +107,7 @@ class KerasLearner(Learner):
             model.optimizer.build(model.trainable_variables)
         record_placement(context, model)
 
-        self._optimizer_state = OptimizerState(context, model, keep_optimizer)
+        self._optimizer_state = OptimizerState(context, model, keeps_optimizer(keep_optimizer, has_schedule(model)))
         self._fitting = KerasFitting(context, model, data, callbacks, class_weight)
         self._accuracy_fault = metrics.accuracy_fault(model, train if self.train_examples else test)
         declare(self, "input_names", input_names(model, train, test))
@@ -126,19 +125,17 @@ class KerasLearner(Learner):
 
         if self._accuracy_fault:
             self.context.warn("AccuracyLeftOut", f"the metric 'accuracy' is not reported: {self._accuracy_fault}")
-        schedule_restarts = not self._keep_optimizer and has_schedule(self.model)
-        if schedule_restarts and not self.context.evaluator:
-            warn_of_restarting_schedule(self.context)
         if _underflows_in_float16(self.model) and not self.context.evaluator:
-            self.context.warn(
+            self.context.stop_unless_accepted(
                 "Float16Optimizer",
                 "the model has float16 variables, in which the optimizer's squared gradients become 0, so its steps "
                 "are far too large or NaN; build the model with the policy 'mixed_float16' or 'float32', and load the "
                 "same weights",
             )
         if any(map(_monitors_validation_metric, self._callbacks)):
-            self.context.warn(
-                "MonitorUnavailable",
+            warn_of_ignored(
+                self.context,
+                "callbacks",
                 "a callback monitors a val_ metric, which it never gets, as fit has no validation data; monitor a "
                 "metric of training, or stop the federation with spec.termination",
             )
@@ -163,9 +160,10 @@ class KerasLearner(Learner):
         uses_task_rate = self._learning_rate_of_task or (task.correction is not None and _is_plain_sgd(self.model))
         if not uses_task_rate:
             cause = "the model has that of compile(), unless you pass learning_rate_of_task=True"
-            warn_if_given(self.context, task, "learning_rate", cause, [self._fitting.compiled_rate])
+            own_rates = [] if has_schedule(self.model) else [self._fitting.compiled_rate]
+            check_setting(self.context, task, "learning_rate", cause, own_rates)
         if self._own_batch_sizes:
-            warn_if_given(self.context, task, "batch_size", "the data set has its own", [max(self._own_batch_sizes)])
+            check_setting(self.context, task, "batch_size", "the data set has its own", [max(self._own_batch_sizes)])
 
         full_rate = task.learning_rate if uses_task_rate else self._fitting.compiled_rate
         self._set_terms(weights, task, full_rate)
@@ -211,7 +209,7 @@ class KerasLearner(Learner):
         """Convert Keras's logs to metrics whose names begin with `prefix`. An accuracy that is wrong is left out."""
         left_out = metrics.ACCURACY if self._accuracy_fault else ()
         reported = {name: value for name, value in logs.items() if name not in left_out}
-        return metrics.numbers(reported, self.context.warn, prefix)
+        return metrics.numbers(reported, prefix)
 
     def _seed(self, seed: int) -> None:
         """Seed Keras's global random generator and those of the model's layers."""

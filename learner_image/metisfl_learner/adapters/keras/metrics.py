@@ -11,13 +11,12 @@ import numpy as np
 from metisfl.wire.limits import MAX_METRICS
 from metisfl_learner.adapters.common import metric_names
 from metisfl_learner.adapters.keras.examples import Examples, as_numpy, targets
-from metisfl_learner.warnings.pending_warnings import Warn
 
 ACCURACY = ("accuracy", "acc")
 """The names of the accuracy metric for which Keras guesses the formula from the shapes of targets and outputs."""
 
 
-def numbers(logs: Mapping[str, Any], warn: Warn, prefix: str = "") -> dict[str, float]:
+def numbers(logs: Mapping[str, Any], prefix: str = "") -> dict[str, float]:
     """Convert Keras's logs to numbers. A metric with several values, such as F1Score, gives NAME_mean and, if there is
     room, NAME_0, NAME_1, …"""
     arrays = {prefix + name: as_numpy(value).astype(np.float64).ravel() for name, value in logs.items()}
@@ -29,7 +28,7 @@ def numbers(logs: Mapping[str, Any], warn: Warn, prefix: str = "") -> dict[str, 
         free_slots = MAX_METRICS - len(scalars)
         if 1 < array.size <= free_slots:
             scalars |= {f"{name}_{index}": value for index, value in enumerate(array)}
-    return metric_names(scalars, warn)
+    return metric_names(scalars)
 
 
 def accuracy_fault(model: keras.Model, examples: Examples) -> str | None:

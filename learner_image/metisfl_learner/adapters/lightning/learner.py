@@ -23,7 +23,7 @@ from metisfl_learner.adapters.torch.batches import Collate, DatasetBatches, Exam
 from metisfl_learner.adapters.torch.devices import move_to_device
 from metisfl_learner.adapters.torch.module_learner import ModuleLearner
 from metisfl_learner.adapters.torch.tensors.sending import Send
-from metisfl_learner.checks.ignored_settings import warn_if_given
+from metisfl_learner.checks.ignored_settings import check_setting
 from metisfl_learner.checks.training_checks import check_steps
 from metisfl_learner.learner import Evaluation, LearnerContext, TrainingResult, TrainingTask, Weights
 from metisfl_learner.pooling import PooledMetrics
@@ -147,7 +147,7 @@ class LightningLearner(ModuleLearner):
             # Free the optimisers' state now. A Trainer has reference cycles, so it is itself freed late.
             trainer.optimizers = []
 
-        warn_if_given(self.context, task, "learning_rate", "configure_optimizers() sets it", fitting.learning_rates)
+        check_setting(self.context, task, "learning_rate", "configure_optimizers() sets it", fitting.learning_rates)
         trained = self._weights()
         without_terms = {self._tensor_names.of(name) for name in fitting.without_terms(self.model)}
         check_steps(self, task, weights, trained, without_terms)
@@ -177,7 +177,7 @@ class LightningLearner(ModuleLearner):
         self._best_values.add_global(logged, self.context.warn)
         if not logged and not pooled.names:
             self.context.warn("NoMetricsLogged", "validation_step() logs no metrics: call self.log('val_loss', loss)")
-        metrics = _without_prefix(metric_names(logged, self.context.warn))
+        metrics = _without_prefix(metric_names(logged))
         return Evaluation(self.test_examples, metrics, sums=pooled.sums)
 
     def _train_data_for_trainer(self, batches: Iterator[Any], task: TrainingTask) -> Epochs:

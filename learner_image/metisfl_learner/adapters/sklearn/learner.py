@@ -21,7 +21,8 @@ from metisfl_learner.adapters.common import joined
 from metisfl_learner.adapters.exports import require_same_outputs
 from metisfl_learner.adapters.sklearn import estimators, names, private_steps, scalers, warm_start
 from metisfl_learner.adapters.sklearn.first_statistics import MIN_ROWS
-from metisfl_learner.checks.ignored_settings import warn_if_given
+from metisfl_learner.checks.ignored_settings import check_setting, is_same
+from metisfl_learner.checks.notes import log_once
 from metisfl_learner.learner import (
     Array,
     Capability,
@@ -251,7 +252,9 @@ class SklearnLearner(Learner):
             private_steps.descend(estimator, x, y, task, task.privacy)
             return task.privacy.steps
         rates = [getattr(estimator, name) for name in ("learning_rate_init", "eta0") if hasattr(estimator, name)]
-        warn_if_given(self.context, task, "learning_rate", "the estimator has its own settings", rates)
+        if not any(is_same(rate, task.learning_rate) for rate in rates):
+            # This is no fault, because a spec that is also run with differential privacy needs the field.
+            check_setting(self.context, task, "learning_rate", "the estimator has its own settings")
 
         is_counting = estimators.counts(estimator)
         needs_warm_start = not hasattr(estimator, "partial_fit")
@@ -278,8 +281,7 @@ class SklearnLearner(Learner):
         if forbids_single_rows and not has_batch_size:
             name = type(estimator).__name__
             if estimators.steps_per_example(estimator):
-                self.context.warn(
-                    "StepsAveraged",
+                log_once(
                     f"{name} takes a step for each example, which the site policy's minBatchSize forbids, so it takes "
                     "their mean for each batch. That is much slower and may need more epochs: prefer "
                     "LogisticRegression or another estimator with warm_start or batch_size",

@@ -20,9 +20,10 @@ _OFFSET_DEVIATIONS = 5
 
 
 def iterate(context: LearnerContext, estimator: Any, x: Any, y: Array, iterations: int) -> None:
-    """Train for this many iterations over all examples. Warns if the federation may not reach the central result."""
+    """Train for this many iterations over all examples. Warns if the federation may not reach the central result,
+    and raises FaultError if it cannot."""
     if getattr(estimator, "solver", None) == "liblinear":
-        context.warn(
+        context.stop_unless_accepted(
             "GlobalModelIgnored",
             "solver 'liblinear' ignores the global model, so the result is the mean of models that each site has "
             "fitted alone, and further rounds change nothing; use solver 'lbfgs' or 'saga'",

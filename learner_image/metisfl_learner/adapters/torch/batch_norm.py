@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from typing import Any
 
 from torch import nn
@@ -15,18 +15,19 @@ from metisfl_learner.adapters.torch.tensors.structure import Structure
 from metisfl_learner.checks.example_sets.forms import (
     batch_size,
 )
+from metisfl_learner.checks.notes import log_once
 from metisfl_learner.context.usage import Usage
 
 _SHOWN_LAYERS = 8
 
 
-def frozen_norms(structure: Structure, warn: Callable[[str, str], None]) -> list[nn.Module]:
+def frozen_norms(structure: Structure) -> list[nn.Module]:
     """Return the normalisation layers that the user has frozen by putting them into evaluation mode.
 
     The mode alone does not show this intention, because pretrained models are often loaded in evaluation mode. A layer
     counts as frozen if it needs no gradients, or if it was singled out: its parent is in training mode, and none of its
-    siblings seems to be in evaluation mode merely from loading. `warn` gets the names of the frozen layers, and of
-    those for which the intention is unclear.
+    siblings seems to be in evaluation mode merely from loading. The log names the frozen layers, and those
+    for which the intention is unclear.
     """
     if all(layer.training for layer in structure.layers if isinstance(layer, _NormBase)):
         return []
@@ -44,14 +45,12 @@ def frozen_norms(structure: Structure, warn: Callable[[str, str], None]) -> list
             elif parent.training:
                 unclear.append(name)
     if frozen:
-        warn(
-            "BatchNormFrozen",
+        log_once(
             f"these layers are in evaluation mode, so their statistics do not change in training: {_listed(frozen)}. "
             "To train them, call model.train() in the learner's constructor",
         )
     if unclear:
-        warn(
-            "BatchNormNotFrozen",
+        log_once(
             f"these layers are trained, because they seem to be in evaluation mode only from loading, like the layers "
             f"beside them: {_listed(unclear)}. Call model.train() in the learner's constructor, and then eval() on "
             "the layers that you want to freeze",

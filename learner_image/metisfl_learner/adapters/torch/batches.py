@@ -300,7 +300,13 @@ class LoaderBatches:
         return self._loader
 
     def size(self, task: TrainingTask) -> int:
-        return getattr(self._loader.batch_sampler, "batch_size", 1)
+        return max(self.known_sizes, default=1)
+
+    @property
+    def known_sizes(self) -> list[int]:
+        """The loader's batch size, or nothing if its sampler does not give one."""
+        size = getattr(self._loader.batch_sampler, "batch_size", None)
+        return [] if size is None else [size]
 
     def an_epoch(self, task: TrainingTask) -> int:
         size = self.size(task)

@@ -110,7 +110,7 @@ def _export_adapter(model: Any, folder: Path, context: LearnerContext, batch: An
     try:
         loaded = _base_loader(base)(base_name)
     except OSError as error:
-        context.warn("AdapterNotChecked", f"the adapter was not compared with the trained model: {error}")
+        context.warn("ExportNotChecked", f"the adapter was not compared with the trained model: {error}")
         return
     if not quantized.is_quantized(loaded):
         loaded.to(base.dtype)

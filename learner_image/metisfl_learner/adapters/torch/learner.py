@@ -29,7 +29,13 @@ from metisfl_learner.adapters.torch.losses import BatchLoss, LossFunction, Torch
 from metisfl_learner.adapters.torch.means import Mean, Means, WeightedFloat, mean_of
 from metisfl_learner.adapters.torch.metrics import Collected, Metric, are_masks, mean_over_examples
 from metisfl_learner.adapters.torch.module_learner import ModuleLearner
-from metisfl_learner.adapters.torch.optimizers import GradientDescent, OptimizerFactory, ignores_rate, require_factory
+from metisfl_learner.adapters.torch.optimizers import (
+    GradientDescent,
+    OptimizerFactory,
+    ignores_rate,
+    learning_rates,
+    require_factory,
+)
 from metisfl_learner.adapters.torch.precision import (
     KeptScale,
     convert_to_float32,
@@ -56,8 +62,8 @@ from metisfl_learner.checks.example_sets.forms import (
     batch_size,
     lists_targets,
 )
-from metisfl_learner.checks.ignored_settings import warn_if_given
-from metisfl_learner.checks.training_checks import check_steps, warn_of_unused_optimizer
+from metisfl_learner.checks.ignored_settings import check_setting
+from metisfl_learner.checks.training_checks import check_steps, log_unused_optimizer
 from metisfl_learner.learner import (
     Capability,
     Evaluation,
@@ -185,7 +191,7 @@ class TorchLearner(ModuleLearner):
             mixed_precision = mixed_precision or required_precision
 
         super().__init__(context, model, send)
-        self._loss = BatchLoss(loss, context.warn)
+        self._loss = BatchLoss(loss, context)
         self._lr_schedule = None if scheduler is None else Schedule(scheduler, scheduler_interval)
         self._max_grad_norm = max_grad_norm
         self._metrics = metrics or {}
@@ -205,12 +211,12 @@ class TorchLearner(ModuleLearner):
 
         if not (isinstance(self, Reusable) and train is None and test is None):
             TorchLearner.set_examples(self, train, test)  # A subclass may use this name for another purpose.
-        if hasattr(model, "training_step") and hasattr(model, "configure_optimizers"):
-            context.warn(
+        if loss is None and hasattr(model, "training_step") and hasattr(model, "configure_optimizers"):
+            context.stop_unless_accepted(
                 "LightningHooksIgnored",
                 f"TorchLearner only calls forward() of {type(model).__name__}, and ignores its training_step(), "
                 "validation_step() and configure_optimizers(). metisfl_learner.adapters.lightning.LightningLearner "
-                "runs them",
+                "runs them. To train without them, pass `loss`",
             )
 
     def set_examples(self, train: Examples | None, test: Examples | None) -> None:
@@ -266,7 +272,8 @@ class TorchLearner(ModuleLearner):
             parameters = self._trainable_parameters()
             optimizer = self._optimizer(parameters, task.learning_rate)
             if ignores_rate(self._optimizer, optimizer, parameters, task.learning_rate):
-                warn_if_given(self.context, task, "learning_rate", "the function `optimizer` ignores its argument")
+                cause = "the function `optimizer` ignores its argument"
+                check_setting(self.context, task, "learning_rate", cause, learning_rates(optimizer))
             if self._kept is not None:
                 self._kept.restore(optimizer)
 
@@ -472,7 +479,7 @@ class TorchLearner(ModuleLearner):
     def _frozen_norms(self) -> list[nn.Module]:
         """The frozen normalisation layers. They are found before the first change of mode, so that a subclass may
         freeze layers at the end of its constructor."""
-        return frozen_norms(self._model_structure, self.context.warn)
+        return frozen_norms(self._model_structure)
 
     def _try_to_train(self) -> None:
         """Do what a training task does with one batch, but leave the model as it is."""
@@ -550,7 +557,7 @@ class TorchLearner(ModuleLearner):
             parameters = self._shared_parameters()
             optimizer = self._optimizer(list(parameters.values()), _TRIAL_RATE)
             if not _is_plain_sgd(optimizer, parameters.values()) or self._lr_schedule or self._max_grad_norm:
-                warn_of_unused_optimizer(self.context)
+                log_unused_optimizer()
             (indices,) = task.batches(self.train_examples)
             with self._private_gradients.training():
                 sums = self._private_gradients.clipped_sums(indices.tolist(), privacy)
@@ -591,7 +598,7 @@ class TorchLearner(ModuleLearner):
             loss=lambda outputs, targets: self._loss(outputs, targets).value,
             autocast=self._autocast,
         )
-        return PrivateGradients(gradients, examples, self._micro_batch_size, self.context.warn)
+        return PrivateGradients(gradients, examples, self._micro_batch_size)
 
     def _losses(self, batch: Any) -> Iterator[Mean]:
         """Return a loss for each micro-batch of a batch. Until it is known whether the loss makes examples depend on

@@ -14,7 +14,7 @@ from metisfl_learner.adapters.torch.classification import ClassificationCall, Cl
 from metisfl_learner.adapters.torch.default_loss import DefaultLoss
 from metisfl_learner.adapters.torch.labels import IGNORED
 from metisfl_learner.adapters.torch.means import Mean
-from metisfl_learner.warnings.pending_warnings import Warn
+from metisfl_learner.learner import LearnerContext
 
 LossFunction: TypeAlias = Callable[[Any, Any], Tensor]
 """A function from the model's outputs and the targets of a batch to their mean loss."""
@@ -77,10 +77,10 @@ class BatchLoss:
     """Computes a batch's loss with the given function. Without one, it uses the loss that the model returned, or else
     cross-entropy."""
 
-    def __init__(self, function: LossFunction | None, warn: Warn) -> None:
+    def __init__(self, function: LossFunction | None, context: LearnerContext) -> None:
         self._function = function
-        self._default = DefaultLoss(warn)
-        self._warn = warn
+        self._default = DefaultLoss(context.warn)
+        self._stop = context.stop_unless_accepted
         self._shapes_fit = False
         self.ignored_label = IGNORED
         """The label that the loss of the last batch has ignored."""
@@ -114,7 +114,7 @@ class BatchLoss:
         loss = TorchLoss(value, calls.only)
         self.ignored_label = loss.ignored_label
         if _is_sum(function, loss):
-            self._warn(
+            self._stop(
                 "LossIsSum",
                 "the loss has reduction='sum', and the learner expects a mean: the reported loss grows with the batch "
                 "size, and micro_batch_size makes the gradients too small. Use reduction='mean'",

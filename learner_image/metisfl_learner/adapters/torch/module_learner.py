@@ -13,7 +13,7 @@ from torch import nn
 
 from metisfl.wire.model_files import PERSONAL_FILE, PUBLISHED_FOLDER
 from metisfl_learner.adapters.kept_arrays import KeptArrays
-from metisfl_learner.adapters.stepped import stepped_tensors, warn_of_unsent
+from metisfl_learner.adapters.stepped import about_unsent, stepped_tensors
 from metisfl_learner.adapters.torch.batches import (
     Batches,
     Collate,
@@ -37,12 +37,12 @@ from metisfl_learner.adapters.torch.tensors.sending import (
     Send,
     constant_tensors,
     roles,
-    warn_of_missing_parameters,
-    warn_of_other_values,
+    stop_at_missing_parameters,
+    stop_at_other_values,
 )
 from metisfl_learner.adapters.torch.tensors.structure import Structure
 from metisfl_learner.adapters.torch.tensors.wrappers import SentNames, own_patterns, plain_names
-from metisfl_learner.checks.ignored_settings import warn_if_given
+from metisfl_learner.checks.ignored_settings import check_setting
 from metisfl_learner.checks.training_checks import warn_of_earlier_layout
 from metisfl_learner.learner import Array, Capability, Evaluation, Learner, LearnerContext, TrainingTask, Weights
 from metisfl_learner.members import declare
@@ -84,7 +84,7 @@ class ModuleLearner(Learner):
         context.layouts.differ = current_roles != earlier_roles
         if context.earlier_layout:
             warn_of_earlier_layout(context)
-        warn_of_missing_parameters(model, context.warn)
+        stop_at_missing_parameters(model, context.stop_unless_accepted)
 
         self._constants: dict[str, int] | None = None
         """The checksums of the tensors that training must not change."""
@@ -188,7 +188,7 @@ class ModuleLearner(Learner):
     def _during_training(self, weights: Weights, task: TrainingTask) -> Iterator[Iterator[Any]]:
         """Load the weights and provide the task's batches for the block.
 
-        If the block completes, save the loader's position and the personal tensors, and warn of changes that will not
+        If the block completes, save the loader's position and the personal tensors, and stop at changes that will not
         be sent.
         """
         structure = self._refresh_structure()
@@ -200,7 +200,7 @@ class ModuleLearner(Learner):
             self._constants = checksums(constant_tensors(structure, self._roles))
         self._training_batch_size = self._train.size(task)
         if isinstance(self._train, LoaderBatches):
-            warn_if_given(self.context, task, "batch_size", "the DataLoader has its own", [self._training_batch_size])
+            check_setting(self.context, task, "batch_size", "the DataLoader has its own", self._train.known_sizes)
 
         with stepped_tensors() as stepped:
             if task.steps and isinstance(self._train, LoaderBatches):
@@ -211,14 +211,15 @@ class ModuleLearner(Learner):
             else:
                 yield self._train.for_training(task, 0)
 
-        warn_of_unsent(tensors_outside(self.model, stepped.values()), self.context.warn)
+        if unsent := tensors_outside(self.model, stepped.values()):
+            self.context.stop_unless_accepted("ParameterNotInState", about_unsent(unsent))
         if self._personal is not None:
             self._personal.keep()
         if not self._constants:
             return
         constants = checksums(constant_tensors(self._refresh_structure(), self._roles))
         if changed_names := changed(self._constants, constants):
-            self.context.warn(
+            self.context.stop_unless_accepted(
                 "FrozenTensorChanged",
                 f"training has changed '{changed_names[0]}', which is frozen and not sent in each round, so the "
                 "metrics are not those of the final model; pass send='all'",
@@ -263,7 +264,7 @@ class ModuleLearner(Learner):
 
     def _load_tensors(self, weights: Weights) -> None:
         if differing := state.load(self._model_structure, self._tensor_names.own(weights)):
-            warn_of_other_values(differing[0], self.context.warn)
+            stop_at_other_values(differing[0], self.context.stop_unless_accepted)
 
     def _load(self, weights: Weights) -> None:
         """Load the global weights and the site's personal tensors into the module."""

@@ -32,8 +32,8 @@ from metisfl_learner.adapters.torch.tensors.sending import (
     Send,
     constant_tensors,
     roles,
-    warn_of_missing_parameters,
-    warn_of_other_values,
+    stop_at_missing_parameters,
+    stop_at_other_values,
 )
 from metisfl_learner.adapters.torch.tensors.structure import Structure
 from metisfl_learner.adapters.torch.tensors.wrappers import SentNames, own_patterns, plain_names, unwrapped
@@ -76,7 +76,7 @@ class ScriptModule:
         self.ties: Mapping[str, str] = {names.of(name): names.of(first) for name, first in chosen.ties.items()}
         self.sharded = bool(self._sharded_tensors())
         self.warnings: dict[str, str] = {}
-        warn_of_missing_parameters(module, self.warnings.setdefault)
+        stop_at_missing_parameters(module, self.warnings.setdefault)
 
         # Remember what `end_training` compares with.
         self._constant_checksums = checksums(self._constant_tensors())
@@ -118,7 +118,7 @@ class ScriptModule:
                 # once.
                 unsharded[name] = weights[name].copy() if sharded else weights[name]
         if unsharded and (differing := state.load(self._structure.refresh(), self._names.own(unsharded))):
-            warn_of_other_values(differing[0], self.warnings.setdefault)
+            stop_at_other_values(differing[0], self.warnings.setdefault)
         for optimizer, offsets in self._offsets.items():
             move_copies(optimizer, offsets)
         if not weights.keys().isdisjoint(self.frozen):

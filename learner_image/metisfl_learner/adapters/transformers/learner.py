@@ -68,7 +68,7 @@ class TransformersLearner(TorchLearner):
         tokenizer: Any = None,
         **options: Any,
     ) -> None:
-        train, test = train_and_test(dataset, context.warn)
+        train, test = train_and_test(dataset)
         defaults = {"optimizer": adam_w, "keep_optimizer": True, "send": "trainable", "micro_batch_size": 32}
 
         unwrapped_model = unwrapped(model)

@@ -10,7 +10,7 @@ from torch.utils.data import DataLoader, IterableDataset, Subset
 
 from metisfl_learner.adapters.torch.labels import IGNORED
 from metisfl_learner.checks.example_sets.description import TARGETS
-from metisfl_learner.warnings.pending_warnings import Warn
+from metisfl_learner.checks.notes import log_once
 
 HELD_OUT = 10
 """Every tenth example is held out from a data set without a labelled test split."""
@@ -21,7 +21,7 @@ _WITHHELD = -1
 """The label in the test splits of benchmarks such as GLUE."""
 
 
-def train_and_test(dataset: Any, warn: Warn) -> tuple[Any, Any]:
+def train_and_test(dataset: Any) -> tuple[Any, Any]:
     """Return the training examples and the held-out examples. Raises ValueError for a dictionary without the necessary
     splits."""
     if not isinstance(dataset, Mapping):
@@ -35,8 +35,7 @@ def train_and_test(dataset: Any, warn: Warn) -> tuple[Any, Any]:
     labelled = (name for name in candidates if not _is_unlabelled(dataset[name]) or _is_unlabelled(train))
     if name := next(labelled, None):
         return train, dataset[name]
-    warn(
-        "UnlabelledTestSplit",
+    log_once(
         f"split '{candidates[0]}' has no labels, so every tenth training example is held out instead. To train on all "
         "of them, add a split 'validation' with labels",
     )

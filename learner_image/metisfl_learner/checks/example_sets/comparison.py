@@ -1,4 +1,7 @@
-"""The rules that compare descriptions of examples. Counts and names of classes stay in the learner's log."""
+"""The rules that compare descriptions of examples. Counts and names of classes stay in the learner's log.
+
+A comparison stops the learner by raising FaultError.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,7 @@ import numpy as np
 
 from metisfl_learner.checks.example_sets.description import ExampleSet, LearnerExamples
 from metisfl_learner.checks.example_sets.fingerprints import Fingerprints
-from metisfl_learner.warnings.pending_warnings import Warn
+from metisfl_learner.learner import LearnerContext
 
 _TOLERATED_SHARE = 0.05
 """Real data sets have a few duplicates and corrections, which hardly change a metric."""
@@ -20,11 +23,11 @@ _MIN_DISTINCT = 4
 """Sets with fewer different examples can be equal by chance."""
 
 
-def compare_train_and_test(examples: LearnerExamples, warn: Warn) -> None:
-    """Warn if a learner evaluates on its training examples, or with other labels."""
-    compare_classes(examples.train, examples.test, "the held-out examples", warn)
+def compare_train_and_test(examples: LearnerExamples, context: LearnerContext) -> None:
+    """Stop if a learner evaluates on its training examples, or with other labels."""
+    compare_classes(examples.train, examples.test, "the held-out examples", context)
     if count := shared_examples(examples.test, examples.train):
-        warn(
+        context.stop_unless_accepted(
             "HeldOutExamplesTrained",
             "held-out examples are also training examples, so the metrics are too good; divide the data into two "
             "separate sets",
@@ -32,15 +35,15 @@ def compare_train_and_test(examples: LearnerExamples, warn: Warn) -> None:
         )
 
 
-def compare_with_earlier(examples: LearnerExamples, earlier: LearnerExamples, warn: Warn) -> None:
+def compare_with_earlier(examples: LearnerExamples, earlier: LearnerExamples, context: LearnerContext) -> None:
     """Warn if a learner may now hold out examples that it trained on before a restart.
 
     Examples that were only added, removed or scaled anew cause no warning.
     """
-    compare_classes(examples.train, earlier.train, "those before the restart", warn)
+    compare_classes(examples.train, earlier.train, "those before the restart", context)
     possibly_moved = _max_moved_to_test(examples, earlier)
     if possibly_moved > _TOLERATED_SHARE * examples.test.count and _is_another_split(examples, earlier):
-        warn(
+        context.warn(
             "SplitChanged",
             "the held-out examples have changed since the last start, so the model may have been trained on them, and "
             "metrics can be too good; divide the data with a fixed seed, and start a new run",
@@ -48,27 +51,27 @@ def compare_with_earlier(examples: LearnerExamples, earlier: LearnerExamples, wa
         )
 
 
-def compare_with_peer(examples: LearnerExamples, peer: LearnerExamples, name: str, warn: Warn) -> None:
-    """Warn if two learners have the same examples. They may share held-out examples that neither trains on."""
+def compare_with_peer(examples: LearnerExamples, peer: LearnerExamples, name: str, context: LearnerContext) -> None:
+    """Stop if two learners have the same examples. They may share held-out examples that neither trains on."""
     remedy = "give each learner its own data, or divide it by context.partition_of() with a fixed seed"
     if shared_examples(examples.train, peer.train) or shared_examples(peer.train, examples.train):
-        warn(
-            "ExamplesRepeated",
+        context.stop_unless_accepted(
+            "ExamplesShared",
             f"this learner and {name} train on the same examples, which therefore count several times; {remedy}",
         )
     if shared_examples(examples.test, peer.train) or shared_examples(peer.test, examples.train):
-        warn(
+        context.stop_unless_accepted(
             "HeldOutExamplesTrained",
             f"of this learner and {name}, one trains on examples that the other holds out, so the metrics are too "
             f"good; {remedy}",
         )
 
 
-def compare_classes(train: ExampleSet, other: ExampleSet, other_name: str, warn: Warn) -> None:
-    """Warn if a label means different classes in two sets. Classes that are missing at the end shift no label."""
+def compare_classes(train: ExampleSet, other: ExampleSet, other_name: str, context: LearnerContext) -> None:
+    """Stop if a label means different classes in two sets. Classes that are missing at the end shift no label."""
     for label, (own, theirs) in enumerate(zip(train.classes, other.classes, strict=False)):
         if own != theirs:
-            warn(
+            context.stop_unless_accepted(
                 "ClassesDiffer",
                 f"the training examples and {other_name} number their classes differently, so the metrics are wrong; "
                 "give all data sets the same list of classes, including those of which they have no example",

@@ -28,7 +28,7 @@ class TrainedExamples:
         with _failures_logged(self._context):
             file = next(filter(Path.exists, self._files), None)
             if file is not None:
-                compare_with_earlier(self._examples, LearnerExamples.load(file), self._context.warn)
+                compare_with_earlier(self._examples, LearnerExamples.load(file), self._context)
 
     def save(self) -> None:
         """Store the description. Call this after each training: until the first one, the examples may change without
@@ -41,16 +41,19 @@ class TrainedExamples:
 
 
 def compare_with_peers(examples: LearnerExamples, context: LearnerContext, folder: Path) -> None:
-    """Compare with the other learners of a local run, which share `folder`."""
+    """Compare with the other learners of a local run, which share `folder`. Raises FaultError."""
     own_file = folder / context.federation / f"{context.learner_id}.examples"
     with _failures_logged(context):
         own_file.parent.mkdir(exist_ok=True)
+        is_first_start = not own_file.exists()
         # Each learner writes before it reads, so that of any two, at least one sees the other.
         examples.save(own_file)
+        if not is_first_start:
+            return  # If the data is divided anew, the other files may still describe the earlier partitions.
         for file in sorted(set(folder.glob("*/*.examples")) - {own_file}):
             name = file.stem if file.parent == own_file.parent else f"{file.stem} of {file.parent.name}"
             peer = LearnerExamples.load(file)
-            compare_with_peer(examples, peer, name, context.warn)
+            compare_with_peer(examples, peer, name, context)
 
 
 @contextmanager

@@ -24,7 +24,7 @@ class Line(NumpyLearner):
     def __init__(self, context):
         table = np.loadtxt(f"{context.parameters['data']}/site-{context.partition.index}.csv", delimiter=",")
         x, y = table[:, :1], table[:, 1]
-        super().__init__(context, {"w": np.full(1, 0.5, np.float32)}, (x, y), (x, y))
+        super().__init__(context, {"w": np.full(1, 0.5, np.float32)}, (x, y), (-x, -y))
     def gradient(self, weights, x, y):
         return {"w": x.T @ (x @ weights["w"] - y) / len(y)}
     def measure(self, weights, x, y):

@@ -27,6 +27,7 @@ from metisfl.wire.model_files import Model
 from metisfl_learner import LearnerContext
 from metisfl_learner.adapters.sklearn import SklearnLearner, load_model
 from metisfl_learner.checks.ignored_settings import DEFAULT_LEARNING_RATE
+from tests.support.faults import stops
 from tests.unit.learner.adapters.sklearn_rounds import average, task
 
 pytestmark = pytest.mark.extended
@@ -73,10 +74,13 @@ def test_balanced_weights_with_missing_classes(federated, reasons):
     assert reasons == {"ClassesBalancedLocally"}
 
 
-def test_liblinear_gives_the_mean_of_finished_models_and_a_warning(federated, reasons):
+def test_liblinear_stops_unless_the_mean_of_finished_models_is_accepted(federated, reasons, monkeypatch):
     x, y = load_breast_cancer(return_X_y=True)
     sites, model = np.arange(len(y)) % 2, LogisticRegression(solver="liblinear")
     alone = [clone(model).fit(x[sites == i], y[sites == i]).coef_ for i in (0, 1)]
+    with stops("GlobalModelIgnored", "liblinear"):
+        federated(model, x, y, sites, [0, 1], rounds=2)
+    monkeypatch.setattr(LearnerContext, "stop_unless_accepted", LearnerContext.warn)
     trained = federated(model, x, y, sites, [0, 1], rounds=2)
     assert trained.coef_ == pytest.approx(np.average(alone, axis=0, weights=np.bincount(sites)))
     assert reasons == {"GlobalModelIgnored"}

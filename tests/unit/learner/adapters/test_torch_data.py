@@ -144,12 +144,12 @@ def test_a_dataloader_keeps_its_batches(make_context: Context) -> None:
     loader = DataLoader(TensorDataset(INPUTS, LABELS), batch_size=8, collate_fn=collate)
     learner = TorchLearner(make_context(), network(), loader, loader)
     start = learner.initial_weights()
-    result = learner.train(start, task())
+    result = learner.train(start, task(batch_size=8))
     batches = [(2 * INPUTS[i : i + 8], LABELS[i : i + 8]) for i in (0, 8, 16)]
     assert_equal(result.weights, by_hand(batches * 2))
     assert (result.examples, result.batches, result.epochs) == (23, 6, 2)
     assert learner.evaluate(result.weights).examples == 23
-    steps = learner.train(start, task(steps=4))
+    steps = learner.train(start, task(steps=4, batch_size=8))
     assert_equal(steps.weights, by_hand([*batches, batches[0]]))
     assert (steps.batches, steps.epochs) == (4, pytest.approx(4 / 3))
 
@@ -158,7 +158,7 @@ def test_a_dataloaders_random_order_depends_on_the_task(make_context: Context) -
     loader = DataLoader(TensorDataset(INPUTS, LABELS), batch_size=8, shuffle=True)
     learner = TorchLearner(make_context(), network(), loader, loader)
     start = learner.initial_weights()
-    first, again, other = (learner.train(start, task(seed=seed)).weights for seed in (1, 1, 2))
+    first, again, other = (learner.train(start, task(seed=seed, batch_size=8)).weights for seed in (1, 1, 2))
     assert_equal(first, again)
     assert not (first["0.weight"] == other["0.weight"]).all()
 
@@ -183,7 +183,7 @@ def test_a_dataloaders_examples_are_counted(make_context: Context, loader: Any, 
 
 
 def test_a_task_with_a_dataloader_reports_progress_and_can_be_cancelled(make_context: Context) -> None:
-    asked, seen = task(), []
+    asked, seen = task(batch_size=8), []
 
     def collate(rows: Any) -> Any:
         seen.append(asked.progress.fraction)
@@ -310,7 +310,7 @@ def test_batches_may_have_a_type_of_their_own(make_context: Context) -> None:
         TorchLearner(make_context(), network(), ROWS, ROWS),
     )
     learner.check_one_batch()
-    trained = learner.train(learner.initial_weights(), task())
+    trained = learner.train(learner.initial_weights(), task(batch_size=8))
     assert_equal(trained.weights, by_hand([(INPUTS[i : i + 8], LABELS[i : i + 8]) for i in (0, 8, 16)] * 2))
     found, expected = (each.evaluate(trained.weights) for each in (learner, plain))
     assert (found.examples, found.metrics) == (23, pytest.approx(expected.metrics, rel=1e-5))

@@ -14,6 +14,7 @@ from metisfl_learner import TrainingTask
 from metisfl_learner.adapters.torch import TorchLearner, names_without_batch_norm
 from metisfl_learner.adapters.torch.script_model import ScriptModule
 from metisfl_learner.adapters.torch.tensors.sending import roles
+from tests.support.faults import stops
 from tests.support.renamed_parameters import DATA, X, network, renamed, with_state
 
 TASK = TrainingTask(1, 2, 4, 0.1, seed=0)
@@ -58,14 +59,15 @@ def test_code_that_ignores_the_global_model_is_reported(make_context):
     model = network()
     model.load_state_dict = lambda *_, **__: None
     learner = TorchLearner(make_context(), model, DATA, DATA)
-    learner.evaluate({name: array + 1 for name, array in learner.initial_weights().items()})
-    assert "'0.0.weight' does not have the values" in str(learner.context.warnings.messages["GlobalModelIgnored"])
+    with stops("GlobalModelIgnored", "'0.0.weight' does not have the values"):
+        learner.evaluate({name: array + 1 for name, array in learner.initial_weights().items()})
 
 
 def test_a_trained_parameter_outside_of_the_state_is_reported(make_context):
     model = with_state(network(), lambda state: {name: state[name] for name in state if name != "1.bias"})
     assert "'1.bias'" in ScriptModule(model, "trainable").warnings["ParameterNotInState"]
-    assert "ParameterNotInState" in TorchLearner(make_context(), model, DATA, DATA).context.warnings.messages
+    with stops("ParameterNotInState", "'1.bias'"):
+        TorchLearner(make_context(), model, DATA, DATA)
 
 
 @pytest.mark.parametrize("in_state", [True, False])
@@ -77,8 +79,8 @@ def test_one_changed_value_of_a_frozen_tensor_is_found(make_context, in_state):
         return model if in_state else with_state(model, lambda state: {n: state[n] for n in state if n != "table"})
 
     learner = TorchLearner(make_context(), build(), DATA, DATA, send="trainable")
-    learner.train(learner.initial_weights(), TASK)
-    assert "'table'" in str(learner.context.warnings.messages["FrozenTensorChanged"])
+    with stops("FrozenTensorChanged", "'table'"):
+        learner.train(learner.initial_weights(), TASK)
 
     module = ScriptModule(model := build(), "trainable")
     module.begin_training()

@@ -51,7 +51,7 @@ def test_short_batches_are_merged_or_skipped(tmp_path, data, work):
 )
 def test_a_loader_is_judged_by_its_own_batches(tmp_path, data, policy):
     with pytest.raises(PolicyError, match=next(iter(policy))):
-        site_with(tmp_path, data, **policy)[0].train(steps=2)
+        site_with(tmp_path, data, **policy)[0].train(steps=2, batch_size=data.batch_size)
 
 
 def test_an_example_that_batch_norm_leaves_out_does_not_count(tmp_path):

@@ -1,5 +1,6 @@
 """Frozen layers, the order and size of batches, and float16 in TorchLearner."""
 
+from contextlib import nullcontext
 from dataclasses import replace
 
 import numpy as np
@@ -10,6 +11,7 @@ from torch.utils.data import DataLoader, Subset, TensorDataset
 
 from metisfl_learner.adapters.torch import TorchLearner, names_without_batch_norm
 from tests.conformance.rounds import federate
+from tests.support.faults import stops
 from tests.support.torch_samples import INPUTS, LABELS, assert_equal, network, task
 
 DATA = (INPUTS, LABELS)
@@ -39,21 +41,23 @@ def pretrained():
 
 
 @pytest.mark.parametrize(
-    ("layers", "batches", "reason"),
+    ("layers", "batches", "said"),
     [
-        (lambda: pretrained()[:3], 10, "BatchNormNotFrozen"),
-        (lambda: [nn.Linear(4, 6), *pretrained()[1:3]], 10, "BatchNormNotFrozen"),
-        (lambda: pretrained().requires_grad_(False)[:3], 0, "BatchNormFrozen"),
-        (lambda: [nn.Linear(4, 6), nn.BatchNorm1d(6).eval(), nn.Dropout().eval()], 0, "BatchNormFrozen"),
-        (lambda: [nn.Linear(4, 6).requires_grad_(False).eval(), nn.BatchNorm1d(6).eval()], 0, "BatchNormFrozen"),
+        (lambda: pretrained()[:3], 10, "are trained"),
+        (lambda: [nn.Linear(4, 6), *pretrained()[1:3]], 10, "are trained"),
+        (lambda: pretrained().requires_grad_(False)[:3], 0, "do not change"),
+        (lambda: [nn.Linear(4, 6), nn.BatchNorm1d(6).eval(), nn.Dropout().eval()], 0, "do not change"),
+        (lambda: [nn.Linear(4, 6).requires_grad_(False).eval(), nn.BatchNorm1d(6).eval()], 0, "do not change"),
     ],
     ids=["loaded", "loaded, with a new first layer", "loaded and frozen", "with dropout", "beside a frozen layer"],
 )
-def test_batch_norm_in_a_new_container_is_named_in_a_warning(make_context, layers, batches, reason):
+def test_batch_norm_in_a_new_container_is_named_in_the_log(make_context, notes, layers, batches, said):
     learner = TorchLearner(make_context(), nn.Sequential(*layers(), nn.Linear(6, 3)), DATA, None)
     assert learner.train(learner.initial_weights(), task()).weights["1.num_batches_tracked"] == batches
-    assert list(learner.context.warnings.messages) == [reason]
-    assert ": '1'. " in learner.context.warnings.messages[reason]
+    assert not learner.context.warnings.messages
+    (note,) = notes.messages
+    assert said in note
+    assert ": '1'. " in note
 
 
 def test_batch_norm_is_found_by_type_and_not_by_name():
@@ -79,8 +83,8 @@ def test_batch_norm_in_micro_batches_is_reported(make_context):
 )
 def test_a_summed_loss_is_reported(make_context, loss, targets, is_sum):
     learner = TorchLearner(make_context(), nn.Linear(4, 4), (INPUTS, targets), None, loss)
-    learner.check_one_batch()
-    assert ("LossIsSum" in learner.context.warnings.messages) == is_sum
+    with stops("LossIsSum") if is_sum else nullcontext():
+        learner.check_one_batch()
 
 
 @pytest.mark.parametrize(

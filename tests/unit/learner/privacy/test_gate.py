@@ -170,19 +170,19 @@ class UnknownSteps(ClassifierMixin, BaseEstimator):
     ],
 )
 def test_the_rows_of_estimators_are_counted(tmp_path, estimator, counted, warns):
-    data = np.random.default_rng(0).normal(size=(17, 2)), np.arange(17) % 2
+    x, y = np.random.default_rng(0).normal(size=(17, 2)), np.arange(17) % 2
     site = GatedSite(
-        tmp_path, lambda context: SklearnLearner(context, estimator, data, data, classes=[0, 1]), minBatchSize=8
+        tmp_path, lambda context: SklearnLearner(context, estimator, (x, y), (-x, y), classes=[0, 1]), minBatchSize=8
     )
     site.train()
     assert site.counted == counted
     assert ("StepsNotObserved" in site.context.warnings.messages) == warns
 
 
-def test_an_estimator_that_steps_for_each_row_takes_the_mean_of_a_batch(tmp_path):
+def test_an_estimator_that_steps_for_each_row_takes_the_mean_of_a_batch(tmp_path, notes):
     x, y = np.random.default_rng(0).normal(size=(16, 3)), np.arange(16.0)
     estimator = SGDRegressor(penalty=None, learning_rate="constant", eta0=0.1)
-    site = GatedSite(tmp_path, lambda context: SklearnLearner(context, estimator, (x, y), (x, y)), minBatchSize=8)
+    site = GatedSite(tmp_path, lambda context: SklearnLearner(context, estimator, (x, y), (-x, y)), minBatchSize=8)
     settings = {"round": 1, "epochs": 2, "batch_size": 8, "learning_rate": 0.1, "seed": 5}
     learner = site.prepared.learner
     trained = learner.train(learner.initial_weights(), TrainingTask(**settings, usage=site.gate.usage())).weights
@@ -191,7 +191,7 @@ def test_an_estimator_that_steps_for_each_row_takes_the_mean_of_a_batch(tmp_path
         expected -= 0.1 * (inputs[batch] @ expected - y[batch]) @ inputs[batch] / 8
     np.testing.assert_allclose([*trained["coef_"], *trained["intercept_"]], expected, rtol=1e-12)
     assert trained["t_"] == 1 + 32
-    assert "StepsAveraged" in site.context.warnings.messages
+    assert "their mean for each batch" in notes.text
 
 
 @pytest.mark.parametrize("private", [False, True])

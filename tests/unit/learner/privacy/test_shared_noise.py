@@ -82,21 +82,21 @@ def test_the_penalty_of_an_estimator_shrinks_its_coefficients_as_without_sharing
     assert 1 + change == pytest.approx(1 / (1 + 0.1 * 3), abs=1e-3)
 
 
-def test_a_tied_tensor_has_one_noise_and_an_unused_optimizer_is_reported(tmp_path, caplog):
+def test_a_tied_tensor_has_one_noise_and_an_unused_optimizer_is_reported(tmp_path, notes):
     model = torch.nn.Sequential(torch.nn.Linear(SIZE, 4), torch.nn.Linear(4, 4), torch.nn.Linear(4, 4))
     model[2].weight = model[1].weight
     create = lambda context: in_torch(context, model, optimizer=torch.optim.Adam)  # noqa: E731
     _, result = trained(create, tmp_path, STEP)
     assert np.array_equal(result.share.integers["1.weight"], result.share.integers["2.weight"])
-    assert "without the learner's optimizer" in caplog.text
+    assert "without the learner's optimizer" in notes.text
 
 
-def test_an_optimizer_that_leaves_out_parameters_is_reported(tmp_path, caplog):
+def test_an_optimizer_that_leaves_out_parameters_is_reported(tmp_path, notes):
     model = torch.nn.Linear(SIZE, 1)
     for number, chosen in enumerate([[model.weight, model.bias], [model.bias]]):
         sgd = lambda _, rate, chosen=chosen: torch.optim.SGD(chosen, rate)  # noqa: E731
         trained(partial(in_torch, model=model, optimizer=sgd), tmp_path / str(number), STEP)
-        assert ("on all trainable tensors" in caplog.text) == bool(number)
+        assert ("on all trainable tensors" in notes.text) == bool(number)
 
 
 class InParts(Linear):

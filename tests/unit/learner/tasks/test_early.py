@@ -49,8 +49,8 @@ def test_naive_bayes_counts_the_same_with_overlap():
     class Counting(SklearnLearner):
         def __init__(self, context):
             random = np.random.default_rng(context.partition.index)
-            data = random.integers(0, 9, (40, 3)).astype(float), random.integers(0, 2, 40)
-            super().__init__(context, MultinomialNB(), data, data, [0, 1])
+            x, y = random.integers(0, 9, (40, 3)).astype(float), random.integers(0, 2, 40)
+            super().__init__(context, MultinomialNB(), (x, y), (x + 9, y), [0, 1])
 
     (found, _), (expected, _) = rounds(Counting, 4), rounds(Counting, 4, overlap=False)
     for name in expected:

@@ -18,6 +18,7 @@ from metisfl_learner.tasks.execution import PreparedLearner, evaluate, initialis
 from metisfl_learner.updates.results import ReceivedModel
 from metisfl_learner.user_code.checks import LearnerError
 from metisfl_learner.user_code.loading import EntrypointError
+from tests.support.faults import accepting
 from tests.support.ungated import train
 
 TASK = pb.Task(
@@ -117,7 +118,7 @@ def test_train(make_context: Context) -> None:
 
 
 def test_steps_and_the_proximal_term_reach_the_learner(make_context: Context) -> None:
-    prepared = ready(make_context)
+    prepared = ready(lambda: accepting(make_context(), "TermNotApplied"))
     training = pb.Training(batch_size=3, learning_rate=0.5, seed=9, steps=6, proximal_mu=0.25)
     result = train(prepared, pb.Task(task_id="t", training=training), ReceivedModel(model_of(prepared)), Progress())
     task = prepared.learner.task  # type: ignore[attr-defined]

@@ -23,9 +23,9 @@ class Stateful(TorchLearner):
 
     def __init__(self, context):
         torch.manual_seed(0)
-        data = 3 * torch.randn(16, 5), torch.arange(16) % 2
+        x, y = 3 * torch.randn(16, 5), torch.arange(16) % 2
         model = torch.nn.Sequential(torch.nn.BatchNorm1d(5), torch.nn.Linear(5, 2))
-        super().__init__(context, model, data, data, send=["1.*"], optimizer=torch.optim.Adam, keep_optimizer=True)
+        super().__init__(context, model, (x, y), (-x, y), send=["1.*"], optimizer=torch.optim.Adam, keep_optimizer=True)
 
 
 def sent_in_round(prepared, number):

@@ -188,14 +188,14 @@ class NumpyLine(NumpyLearner):
 
 class NumpyLearnerOfALine(NumpyLine):
     def __init__(self, context: LearnerContext) -> None:
-        super().__init__(context, {"weight": np.zeros((1, 3), np.float32)}, (INPUTS, TARGETS), (INPUTS, TARGETS))
+        super().__init__(context, {"weight": np.zeros((1, 3), np.float32)}, (INPUTS, TARGETS), (-INPUTS, TARGETS))
 
 
 class TorchLearnerOfALine(TorchLearner):
     def __init__(self, context: LearnerContext) -> None:
         data = (torch.tensor(INPUTS), torch.tensor(TARGETS)[:, None])
         loss = lambda outputs, targets: 0.5 * nn.functional.mse_loss(outputs, targets)  # noqa: E731
-        super().__init__(context, nn.Linear(3, 1, bias=False), data, data, loss=loss)
+        super().__init__(context, nn.Linear(3, 1, bias=False), data, loss=loss)
 
 
 BOTH = pytest.mark.parametrize("learner_class", [NumpyLearnerOfALine, TorchLearnerOfALine])

@@ -20,8 +20,8 @@ from metisfl_learner.adapters.torch.generators import seeded
 from metisfl_learner.adapters.torch.privacy.clipping import add_clipped
 from metisfl_learner.adapters.torch.privacy.example_gradients import ExampleGradients, Gradients
 from metisfl_learner.adapters.torch.privacy.single_examples import SingleExamples, groups, joined
+from metisfl_learner.checks.notes import log_once
 from metisfl_learner.private_training import COMPARING_LOSS, PrivateTraining
-from metisfl_learner.warnings.pending_warnings import Warn
 
 _GRADIENT_BYTES = 256 << 20
 """The gradients of a batch's examples are computed in parts of about this size."""
@@ -35,9 +35,7 @@ class PrivateGradients:
     """Computes the clipped and noisy gradients of a model, which must be in training mode. Raises ValueError if it
     cannot be trained privately."""
 
-    def __init__(
-        self, gradients: ExampleGradients, examples: SingleExamples, part_size: int | None, warn: Warn
-    ) -> None:
+    def __init__(self, gradients: ExampleGradients, examples: SingleExamples, part_size: int | None) -> None:
         """Check the model, and choose how to compute its gradients.
 
         `part_size` limits the examples that it gets at once.
@@ -61,8 +59,7 @@ class PrivateGradients:
                 raise ValueError(COMPARING_LOSS)
             self._losses = gradients.batched_losses(joined(singles), singles) if has_several else None
         if self._losses is None:
-            warn(
-                "ExamplesOneAtATime",
+            log_once(
                 "Opacus does not give the gradients of single examples for this model, loss and collate function, so "
                 "the model gets one example at a time, which is slower",
             )

@@ -101,20 +101,20 @@ def constant_tensors(structure: Structure, found: TensorRoles) -> dict[str, Tens
     return outside | {name: tensor for name, tensor in frozen.items() if name not in found.ties}
 
 
-def warn_of_missing_parameters(module: nn.Module, warn: Callable[[str, str], object]) -> None:
-    """Warn if `state_dict()` leaves out a parameter that needs a gradient."""
+def stop_at_missing_parameters(module: nn.Module, stop: Callable[[str, str], object]) -> None:
+    """Call `stop` with a fault if `state_dict()` leaves out a parameter that needs a gradient."""
     names = [name for name, parameter in parameters_outside_state(module).items() if parameter.requires_grad]
     if names:
-        warn(
+        stop(
             "ParameterNotInState",
             f"parameter '{names[0]}' needs a gradient, but was not found in the model's state_dict(), so it is not "
             "federated as a parameter; change state_dict() only when you save the model, and choose tensors with send",
         )
 
 
-def warn_of_other_values(name: str, warn: Callable[[str, str], object]) -> None:
-    """Warn that the module's own loading code has left the tensor `name` with other values than the global model's."""
-    warn(
+def stop_at_other_values(name: str, stop: Callable[[str, str], object]) -> None:
+    """Call `stop` with the fault that the module's own loading code has given the tensor `name` other values."""
+    stop(
         "GlobalModelIgnored",
         f"after load_state_dict(), '{name}' does not have the values of the global model, so training and metrics are "
         "those of another model; check the model's code for loading, and keep tensors at the site with send",

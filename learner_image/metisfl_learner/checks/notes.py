@@ -1,0 +1,13 @@
+"""Says in the log what an adapter has decided, where that is right and needs no warning."""
+
+from __future__ import annotations
+
+from functools import cache
+
+from metisfl import logs
+
+
+@cache
+def log_once(message: str) -> None:
+    """Log a message once in this process, however many rounds or simulated clients give rise to it."""
+    logs.logger(__name__).info("%s", message)
