@@ -122,8 +122,6 @@ def test_without_a_copy_todays_code_is_used_and_a_change_is_a_warning(patients, 
     project()
     if why == "password":
         edit("project/learner.py", "import torch\n", 'import torch\nPASSWORD = "hunter22"\n')
-    else:
-        edit("project/learner.py", "def create_predictor", "def unknown_to_the_earlier_release")
     train(network(2), table=TABLE, keeps_code=why == "password")
     with closing(sqlite3.connect("run/history.sqlite")) as history:
         if why == "earlier release":

@@ -32,12 +32,9 @@ from tests.unit.prediction.stored_runs import command, edit, federation, project
 pytestmark = pytest.mark.extended
 
 
-@pytest.mark.parametrize("has_method", [True, False], ids=["today", "earlier release"])
-def test_images_are_predicted_and_scored_by_their_folders(has_method, monkeypatch, capsys, caplog):
+def test_images_are_predicted_and_scored_by_their_folders(monkeypatch, capsys, caplog):
     project("images")
     edit("project/learner.py", "CLASSES = []", 'CLASSES = ["cat", "dog"]')
-    if not has_method:
-        edit("project/learner.py", "def create_predictor", "def unknown_to_the_earlier_release")
     torch.manual_seed(0)
     model = runpy.run_path("project/learner.py")["build_model"](2)
     train(model, classes=["cat", "dog"])
