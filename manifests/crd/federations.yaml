@@ -842,7 +842,7 @@ spec:
                     description: Seed of the initial weights, the order of batches and dropout. It also replaces every seed
                       that is 0 in selection, aggregation and a simulation's population. Set another one to repeat an experiment
                       independently. It never decides the noise or the samples of differential privacy. External sites follow
-                      it fully only with `metisfl join --fixed-seeds`.
+                      it fully only with `metisfl join --fixed-seeds`. A new local run or simulation uses 0 if it is not set.
                   gradientSteps:
                     description: Makes the model hardly depend on how the examples are divided among the sites. After some
                       rounds of local training, each learner sends the gradient of all its examples, with a little noise,
@@ -2448,10 +2448,10 @@ spec:
                           from an earlier federation, or created from an archive. Its size and class stay as they are, and
                           it is never deleted with the Federation.
                       retain:
-                        default: false
-                        description: Keep the volume when the Federation is deleted. Another Federation can continue from
-                          it with existingClaim.
                         type: boolean
+                        description: Whether to keep the volume when the Federation is deleted. By default, it is kept if
+                          it holds a trained model, unless the run is complete and spec.output has received the result, or
+                          the federation is an aggregator's. Another Federation can continue from it with existingClaim.
                       size:
                         default: 1Gi
                         description: Size of the volume. It must hold several versions of the model and the history. It can
@@ -2468,10 +2468,9 @@ spec:
                           until the volume exists.
                     type: object
                     default:
-                      retain: false
                       size: 1Gi
                     x-kubernetes-validations:
-                    - rule: '!(has(self.existingClaim) && (self.retain == true || has(self.storageClassName)))'
+                    - rule: '!(has(self.existingClaim) && (has(self.retain) && self.retain == true || has(self.storageClassName)))'
                       message: 'existingClaim cannot be combined with storageClassName or retain: an existing claim already
                         has a storage class, and is never deleted'
                     - rule: has(self.existingClaim) == has(oldSelf.existingClaim) && (!has(self.existingClaim) || self.existingClaim
@@ -2517,7 +2516,6 @@ spec:
                   expose:
                     type: ClusterIP
                   storage:
-                    retain: false
                     size: 1Gi
                   keepVersions: 3
               security:

@@ -109,6 +109,7 @@ def _print_listing(submission: Submission) -> None:
 
 def _next_step(applied: dict[str, Any], watches: bool) -> str:
     """Return a line that says what to do after submitting. It is empty if the command goes on to watch the run."""
+    from metisfl.federation.names import controller_name
     from metisfl_driver.cluster.formatting import has_rounds, holds
 
     name_arguments = f"{applied['metadata']['name']} -n {applied['metadata']['namespace']}"
@@ -117,5 +118,7 @@ def _next_step(applied: dict[str, Any], watches: bool) -> str:
     if holds(applied, "Complete"):
         advice_with_rounds = ", and only continues if termination now allows more rounds; to train from the beginning"
         advice = advice_with_rounds if has_rounds(applied) else "; to repeat it"
-        return f"it was complete{advice}, first delete it with its models: kubectl delete mfed {name_arguments}\n"
+        name, namespace = applied["metadata"]["name"], applied["metadata"]["namespace"]
+        command = f"kubectl delete mfed/{name} pvc/{controller_name(name)} -n {namespace} --ignore-not-found"
+        return f"it was complete{advice}, first delete it with its models: {command}\n"
     return "" if watches else f"follow it with: metisfl watch {name_arguments}\n"

@@ -25,8 +25,10 @@ class StorageSpec(SpecModel):
     federation, or created from an archive. Its size and class stay as they are, and it is never deleted with the
     Federation."""
 
-    retain: bool = False
-    """Keep the volume when the Federation is deleted. Another Federation can continue from it with existingClaim."""
+    retain: bool | None = None
+    """Whether to keep the volume when the Federation is deleted. By default, it is kept if it holds a trained model,
+    unless the run is complete and spec.output has received the result, or the federation is an aggregator's. Another
+    Federation can continue from it with existingClaim."""
 
     size: Quantity = "1Gi"
     """Size of the volume. It must hold several versions of the model and the history. It can be increased later if the

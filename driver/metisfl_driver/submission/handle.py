@@ -156,7 +156,8 @@ class SubmittedFederation:
             federations.retry(self._cluster, self.name)
 
     def delete(self) -> None:
-        """Delete the federation with its pods, its code and its models."""
+        """Delete the federation with its pods and its code. The volume with its models stays, unless `spec.output` has
+        received the result, or the spec sets `controller.storage.retain: false`."""
         with as_run_error():
             federations.delete(self._cluster, self.name, self.uid)
 
@@ -164,7 +165,7 @@ class SubmittedFederation:
         advice = "Raise termination.maxRounds to continue it, or" if formatting.has_rounds(found) else "To repeat it,"
         warnings.warn(
             f"'{self.name}' was complete before this submission and has not run since, so this is the "
-            f"earlier result. {advice} delete() it and submit again",
+            f"earlier result. {advice} submit it under another name",
             stacklevel=3,
         )
 

@@ -52,7 +52,7 @@ The operator has no state of its own. This is where it keeps what it needs, and 
 - The partition plan, which assigns shares of the data to groups: an annotation of the volume's claim. The claim exists
   exactly as long as the models that were trained with that plan; the ConfigMap holds a copy.
 - The Federation that uses a retained claim: the annotation `metisfl.dev/held-by`. A retained claim has no owner, so
-  that garbage collection does not delete it.
+  that garbage collection does not delete it (`retention.py`).
 - The digest of the learners' code, and whether an ended run continues: annotations of the controller's ConfigMap. They
   are written together with the spec that caused them.
 - The fields that the spec sets: the annotation `metisfl.dev/spec-fields` of the controller's ConfigMap. After a

@@ -61,7 +61,7 @@ def conditions(situation: Situation) -> list[Condition]:
     if situation.upgrade_available:
         judgements[ConditionType.UPGRADE_AVAILABLE] = situation.upgrade_available
     dated_conditions = [dated(kind, judgement, situation) for kind, judgement in judgements.items()]
-    return [*dated_conditions, *_delivered(situation), *_warnings(situation), *_outcome(situation)]
+    return [*dated_conditions, *model_delivered(situation), *_warnings(situation), *_outcome(situation)]
 
 
 def blocked(
@@ -252,7 +252,7 @@ def _suspended(situation: Situation) -> Judgement:
     return Judgement(False, Reason.NOT_SUSPENDED, "spec.suspend is false")
 
 
-def _delivered(situation: Situation) -> list[Condition]:
+def model_delivered(situation: Situation) -> list[Condition]:
     """Return the condition ModelDelivered in a list, which is empty if the spec has no output.
 
     If the controller does not respond, its last report is used.

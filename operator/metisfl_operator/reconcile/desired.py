@@ -85,6 +85,7 @@ def desired(
     rollout: Rollout | None = None,
     placement: Placement | None = None,
     upgrade: Upgrade | None = None,
+    retains_volume: bool = False,
 ) -> Desired:
     """Return the objects that the federation should have in this stage, fitted to those that exist."""
     rollout = rollout or Rollout()
@@ -96,7 +97,7 @@ def desired(
     # The controller, after the objects that it needs.
     manifests = []
     if federation.spec.controller.storage.existing_claim is None and stage is not Lifecycle.STATE_LOST:
-        manifests.append(volume_claim(owner, federation, plan))
+        manifests.append(volume_claim(owner, federation, plan, retain=retains_volume))
     if edition.source is not None and edition.source.copy is not None:
         manifests.append(edition.source.copy)
     manifests.append(configuration)

@@ -131,14 +131,17 @@ def _loss(situation: Situation, what_happened: str) -> Judgement:
 
 
 def _take_over_claim(kube: Kube, owner: Owner, federation: Federation, observed: Observed) -> None:
-    """Become the owner of a claim that somebody has created from an archive or a snapshot."""
+    """Become the owner or holder of a claim that somebody has created from an archive or a snapshot."""
     claim = kube.get(_CLAIM, owner.namespace, claim_name(owner.name, federation))
     if claim is None:
         return
     annotations = claim["metadata"].get("annotations", {})
     if claim["metadata"].get("ownerReferences") or HOLDER_ANNOTATION in annotations:
         return
-    meta = volume_claim(owner, federation, earlier_plan(federation, observed, owner))["metadata"]
+    spec = federation.spec
+    # It may hold a model, which only its controller can tell.
+    retain = spec.parent is None and spec.controller.storage.retain is not False
+    meta = volume_claim(owner, federation, earlier_plan(federation, observed, owner), retain=retain)["metadata"]
     if PLAN_ANNOTATION in annotations:
         meta["annotations"][PLAN_ANNOTATION] = annotations[PLAN_ANNOTATION]
     kube.overwrite({"kind": _CLAIM, "metadata": meta})

@@ -14,7 +14,7 @@ from metisfl_operator.api_server.kube import Kube
 from metisfl_operator.reconcile.observe import owned_by
 from metisfl_operator.reconcile.problem import Problem
 from metisfl_operator.reconcile.reasons import Reason
-from metisfl_operator.resources.claim import HOLDER_ANNOTATION, holder
+from metisfl_operator.resources.claim import HOLDER_ANNOTATION, has_holder, holder
 from metisfl_operator.resources.configmap import accepted_federation
 from metisfl_operator.resources.metadata import Manifest, Owner
 
@@ -98,9 +98,18 @@ def conflict(kind: str, found: Manifest, owner: Owner) -> Problem:
     """The problem with an object that has a name which the federation needs, and does not belong to it."""
     name = found["metadata"]["name"]
     references = found["metadata"].get("ownerReferences", [])
-    if any(reference.get("kind") == KIND and reference.get("name") == owner.name for reference in references):
+    was_owned = any(reference.get("kind") == KIND and reference.get("name") == owner.name for reference in references)
+    is_kept = _is_kept_for_name(found, owner)
+    if was_owned or (is_kept and "deletionTimestamp" in found["metadata"]):
         words = "still exists from a deleted federation of this name; waiting until it is gone"
         return Problem(Reason.WAITING_FOR_CLEANUP, f"{kind} {name}", words)
+    if is_kept:
+        words = (
+            "was kept from a deleted federation of this name. To continue from its models, create this federation "
+            f"again with controller.storage.existingClaim: {name}. To destroy them and train from the beginning, run "
+            f"`kubectl delete pvc {name} -n {owner.namespace}`"
+        )
+        return Problem(Reason.NAME_CONFLICT, f"{kind} {name}", words)
     advice = "choose another metadata.name"
     if kind == _CLAIM and name == names.controller_name(owner.name):
         advice += ", or continue from it with controller.storage.existingClaim"
@@ -123,7 +132,7 @@ def _is_left_behind(found: Manifest, owner: Owner) -> bool:
 
 
 def _incomplete_restore(kube: Kube, owner: Owner, federation: Federation) -> Problem | None:
-    """Return a problem if the root certificate or the controller's claim was restored without the controller's
+    """Return a problem if the root certificate or the controller's claim was kept or restored without the controller's
     ConfigMap.
 
     That ConfigMap is needed to prove that they belong to this federation.
@@ -136,7 +145,7 @@ def _incomplete_restore(kube: Kube, owner: Owner, federation: Federation) -> Pro
         needed.append(("Secret", names.root_secret(owner.name)))
     for kind, name in needed:
         existing = kube.get(kind, owner.namespace, name)
-        if existing and _is_left_behind(existing, owner) and not _is_retained(existing):
+        if existing and _is_left_behind(existing, owner) and not has_holder(existing, owner):
             problem = conflict(kind, existing, owner)
             hint = f"If it is from a backup, restore ConfigMap {controller} too, and both are taken over"
             return replace(problem, words=f"{problem.words}. {hint}")
@@ -147,12 +156,17 @@ def _is_retained(found: Manifest) -> bool:
     return HOLDER_ANNOTATION in found["metadata"].get("annotations", {})
 
 
+def _is_kept_for_name(found: Manifest, owner: Owner) -> bool:
+    """Whether an object is a retained claim that a federation of this name was the last to use."""
+    return bool(found["metadata"].get("annotations", {}).get(HOLDER_ANNOTATION, "").startswith(f"{owner.name}/"))
+
+
 def _own(kube: Kube, owner: Owner, found: Manifest, original_uid: str) -> None:
     """Make the federation the owner or holder of an object. Raises KubeError, also if it has changed meanwhile."""
     meta = {key: found["metadata"][key] for key in ("name", "namespace", "resourceVersion")}
     if not _is_retained(found):
         meta |= {"ownerReferences": [owner.reference()], "annotations": {RESTORED_ANNOTATION: original_uid}}
-    elif found["metadata"]["annotations"][HOLDER_ANNOTATION].startswith(f"{owner.name}/"):
+    elif _is_kept_for_name(found, owner):
         meta["annotations"] = {HOLDER_ANNOTATION: holder(owner)}
     else:
         return  # Another federation continues from it.

@@ -44,6 +44,7 @@ from metisfl_operator.reconcile.pods_report import pods_report
 from metisfl_operator.reconcile.problem import Judgement, Problem
 from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.reconcile.reporting import write_status
+from metisfl_operator.reconcile.retention import retains_volume, update_claim_owner
 from metisfl_operator.reconcile.schedule import ACTIVE_SECONDS, QUIET_SECONDS, STARTING_SECONDS, next_pass_seconds
 from metisfl_operator.reconcile.settings_requests import answer_request
 from metisfl_operator.reconcile.situation import Situation
@@ -203,6 +204,8 @@ class Reconciler:
             return situation
         owner = situation.owner
         stage = situation.stage
+        retain = retains_volume(situation)
+        update_claim_owner(self.kube, situation, retain=retain)
         wanted = desired(
             federation=situation.federation,
             owner=owner,
@@ -213,6 +216,7 @@ class Reconciler:
             rollout=situation.rollout,
             placement=situation.placement,
             upgrade=situation.upgrade,
+            retains_volume=retain,
         )
 
         problems = list(situation.refused)

@@ -31,8 +31,8 @@ def claim_name(federation_name: str, federation: Federation) -> str:
     return federation.spec.controller.storage.existing_claim or names.controller_name(federation_name)
 
 
-def volume_claim(owner: Owner, federation: Federation, plan: PartitionPlan) -> Manifest:
-    """Return the claim for the controller's volume.
+def volume_claim(owner: Owner, federation: Federation, plan: PartitionPlan, *, retain: bool = False) -> Manifest:
+    """Return the claim for the controller's volume. With `retain`, it has no owner, and outlasts the Federation.
 
     The operator creates it, because a claim from a StatefulSet's template would not be deleted with its owner. The plan
     is stored here, because this object exists exactly as long as the model that was trained with it.
@@ -41,7 +41,7 @@ def volume_claim(owner: Owner, federation: Federation, plan: PartitionPlan) -> M
     meta = metadata(owner, name, names.labels(owner.name, names.CONTROLLER))
     storage = federation.spec.controller.storage
     annotations = {PLAN_ANNOTATION: plan.text()}
-    if storage.retain:
+    if retain:
         del meta["ownerReferences"]
         # Without this, Argo CD would treat the claim as a leftover of its application, and delete it.
         del meta["labels"][names.LABEL_INSTANCE]

@@ -14,13 +14,17 @@ from metisfl_operator.resources.metadata import Manifest, Owner, metadata
 
 def controller_config(federation: Federation, owner: Owner) -> dict[str, str]:
     """The Federation for the controller, as JSON text with a stable order. The plan is a separate file."""
+    # `retain: false` is stored in every Federation of release 0.10.0, whose ConfigMap an upgrade should not change.
+    controller = federation.spec.controller
+    storage = controller.storage.model_copy(update={"retain": controller.storage.retain or None})
+    spec = federation.spec.model_copy(update={"controller": controller.model_copy(update={"storage": storage})})
     document = {
         "apiVersion": federation.api_version,
         "kind": federation.kind,
         "metadata": {"name": owner.name, "namespace": owner.namespace, "uid": owner.identity},
         # Without default values, so that a controller of an older release does not have to know fields that nobody has
         # set.
-        "spec": federation.spec.model_dump(
+        "spec": spec.model_dump(
             mode="json", by_alias=True, exclude_none=True, exclude_defaults=True, exclude=OPERATOR_FIELDS
         ),
     }

@@ -81,7 +81,13 @@ class Lab:
         self.kubectl("patch", "mfed", name, "-n", self.namespace, "--type=merge", "-p", json.dumps({"spec": spec}))
 
     def delete(self, name: str) -> None:
+        """Deletes a Federation as users do, which keeps a volume with a model."""
         self.kubectl("delete", "mfed", name, "-n", self.namespace, "--timeout=60s", timeout=70)
+
+    def discard(self, name: str) -> None:
+        """Deletes a Federation and its volume, without waiting for its pods."""
+        objects = (f"mfed/{name}", f"pvc/{name}-controller")
+        self.kubectl("delete", *objects, "-n", self.namespace, "--ignore-not-found", "--wait=false")
 
     def left(self, name: str) -> list[str]:
         """What is still there of a federation."""
@@ -255,7 +261,7 @@ def run(lab: Lab) -> Iterator[Callable[[dict[str, Any]], str]]:
 
     yield applied
     for name in names:
-        lab.kubectl("delete", "mfed", name, "-n", lab.namespace, "--ignore-not-found", "--wait=false")
+        lab.discard(name)
 
 
 @pytest.fixture(scope="session")

@@ -38,7 +38,7 @@ def test_a_federation_goes_on_from_an_archive(
     manifest, _ = verify(file)
     assert manifest.version >= 2
     stored = {Path(m.name).name: m.sha256 for m in manifest.members if m.name.startswith("models/")}
-    lab.delete("kept")
+    lab.discard("kept")
 
     message = metisfl(kubeconfig, lab.namespace, "restore", str(file), "--image", images["controller"])
     assert message.rstrip().endswith("spec.controller.storage.existingClaim: kept-restored")

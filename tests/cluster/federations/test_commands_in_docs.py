@@ -114,7 +114,7 @@ def test_the_manual_leads_from_images_to_a_model(
 def test_the_manuals_own_learner_trains_in_the_cluster(lab: Any, environment: dict[str, str], folder: Path) -> None:
     run(commands("docs/learners/writing.md", "Your own learner"), environment, folder)
     lab.until_complete("own-learner")
-    lab.delete("own-learner")
+    lab.discard("own-learner")
 
 
 @pytest.mark.slow
@@ -132,4 +132,4 @@ def test_the_tutorials_folder_trains_in_pods(environment: dict[str, str], tmp_pa
 def test_a_site_joins_from_outside(lab: Any, environment: dict[str, str], folder: Path) -> None:
     run(commands("docs/operations/sites.md", "Try it"), environment, folder)
     assert {learner.id for learner in lab.controller("remote-site").learners} >= {"hospital-0"}
-    lab.delete("remote-site")
+    lab.discard("remote-site")

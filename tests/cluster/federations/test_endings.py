@@ -43,6 +43,7 @@ def test_deletion_at_any_moment_and_the_same_name_again(lab: Any, run: Run, exam
         return bool(lab.condition("again", "Suspended")[0] == "True")
 
     endless = example("digits", "again", training=STEADY, termination={"maxRounds": 100_000})
+    endless["spec"]["controller"] = {"storage": {"retain": False}}
     moments: dict[str, Callable[[], Any]] = {
         "before anything is made": lambda: True,
         "while pods start": lambda: lab.pods("again"),

@@ -1,4 +1,4 @@
-"""The promise of the README: one file applied, pods train, the model can be fetched, and nothing is left behind."""
+"""The promise of the README: one file applied, pods train, the model can be fetched, and only its volume is left."""
 
 from __future__ import annotations
 
@@ -41,10 +41,12 @@ def test_both_examples_at_once_in_two_namespaces(
         assert tensors
         assert all(np.isfinite(tensor).all() for tensor in tensors.values())
 
-    lab.delete("digits")
+    lab.discard("digits")
     with operator_away(lab):
         other_lab.delete("breast-cancer")
-        other_lab.until("nothing is left, without the operator", lambda: not other_lab.left("breast-cancer"), 60)
+        volume = ["persistentvolumeclaim/breast-cancer-controller"]
+        other_lab.until("only the volume is left", lambda: other_lab.left("breast-cancer") == volume, 60)
+    other_lab.discard("breast-cancer")
     lab.until("nothing is left", lambda: not lab.left("digits"), 60)
 
 

@@ -48,11 +48,11 @@ def test_one_that_serves_a_namespace_has_rights_there_alone(
         lab.apply(example("breast-cancer", "served"))
         lab.until_complete("served")
         assert other_lab.status("elsewhere") == {}
-        lab.delete("served")
+        lab.discard("served")
     finally:
         operator.upgrade()
     other_lab.until_complete("elsewhere")
-    other_lab.delete("elsewhere")
+    other_lab.discard("elsewhere")
 
 
 @pytest.mark.slow

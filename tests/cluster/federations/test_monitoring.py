@@ -54,4 +54,4 @@ def test_a_plain_prometheus_has_what_the_dashboard_and_the_alerts_need(cluster, 
         query = re.fullmatch(r"query_result\((.*)\)", query)[1].replace("$namespace", lab.namespace)
         query = query.replace("$__range", "5m")
         lab.until("the dashboard lists it", lambda: {"federation": "scraped"} in labels_of(query))
-    lab.delete("scraped")
+    lab.discard("scraped")

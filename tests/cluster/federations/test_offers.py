@@ -30,4 +30,4 @@ def test_sites_approve_a_submitted_study_and_get_its_model(lab, kubeconfig, tmp_
         lab.until_complete("offered")
         group.metisfl("model", "get", "offered", "-n", lab.namespace, "-o", tmp_path / "model.safetensors")
         group.assert_all_have_the_model("offered", tmp_path / "model.safetensors")
-    lab.delete("offered")
+    lab.discard("offered")

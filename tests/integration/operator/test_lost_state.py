@@ -128,8 +128,8 @@ def test_a_restored_claim_is_taken_over_with_the_earlier_partitions(world):
     look(world)
     assert world.replicas()[CLAIM] == 0, "the archive may not have been unpacked yet"
     retry(world)
-    (owner,) = world.space.get("persistentvolumeclaims", CLAIM)["metadata"]["ownerReferences"]
-    assert owner["uid"] == world.controller.uid
+    annotations = world.space.get("persistentvolumeclaims", CLAIM)["metadata"]["annotations"]
+    assert annotations["metisfl.dev/held-by"] == f"demo/{world.controller.uid}"
     assert world.condition("Progressing")[:2] == ("True", "WaitingForController")
     assert world.space.get("configmaps", CLAIM)["data"]["partition-plan.json"] == plan
 

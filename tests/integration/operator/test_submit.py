@@ -144,7 +144,7 @@ def test_a_submission_lists_what_it_changes(world: World, folder: Path) -> None:
     changes = listed()
     assert "group b is removed" in changes
     assert "suspend is false instead of true" in changes
-    assert "controller.storage.retain is false instead of true" in changes
+    assert "controller.storage.retain is unset instead of true" in changes
     assert not any("learnerGroups.b" in change for change in changes)
     assert listed() == []
 

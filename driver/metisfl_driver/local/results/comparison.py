@@ -86,6 +86,7 @@ def _fields(record: RunRecord) -> dict[str, str]:
     fields = flat_fields(record.federation.spec) | flat_values("population", record.population or {})
     if fields.get("population.seed") == fields.get("training.seed", "0"):
         del fields["population.seed"]  # It only follows training.seed.
+    fields.pop("controller.storage.retain", None)  # It changes no result, and earlier releases have another default.
     return fields
 
 
