@@ -24,6 +24,7 @@ from metisfl_driver.local.definition import Definition
 from metisfl_driver.local.folder.marker import RunIdentity
 from metisfl_driver.local.folder.preparation import prepare_run
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
+from metisfl_driver.local.inputs.seed import with_seed
 from metisfl_driver.local.plan import HostSettings, learners_environment
 from metisfl_driver.local.processes.interrupts import Interrupted, Interrupts
 from metisfl_driver.local.results.outcome import FailedProcess, Outcome, result_lines
@@ -53,7 +54,7 @@ def scenario_of(
         population = read_population(population)
     elif population is None:
         population = Population()
-    federation = definition.federation
+    federation = with_seed(definition.federation, resumed=RunFolder(resumed) if resumed else None)
 
     def scenario_with(population: Population) -> Scenario:
         return Scenario(federation, population, Clients.of(population, federation.spec, folder), training)

@@ -16,6 +16,7 @@ from metisfl.archive.manifest import (
     model_file,
     rule_state_file,
 )
+from metisfl.federation.fixed_fields import FixedValues, read_fixed_values
 from metisfl.formats import INSTRUCTED_VERSIONS, UNSENT_TENSORS, state_format
 from metisfl.user_code.kept_code import CodeHistory
 from metisfl.wire.limits import GLOBAL_MODEL
@@ -72,6 +73,15 @@ def stored_code(path: Path) -> CodeHistory:
             return CodeHistory.read(database)
         except ValueError as error:
             raise ArchiveError(f"the copy of the learners' code in {HISTORY} is damaged") from error
+
+
+def stored_fixed_fields(path: Path) -> FixedValues:
+    """The fixed fields that the history has recorded. Raises ArchiveError."""
+    with _open_untrusted(path) as database:
+        try:
+            return read_fixed_values(database)
+        except ValueError as error:
+            raise ArchiveError(f"the fixed fields in {HISTORY} are damaged") from error
 
 
 @contextmanager

@@ -7,14 +7,15 @@ import os
 import shutil
 import tarfile
 import tempfile
-from collections.abc import Callable
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import BinaryIO, Protocol
 
-from metisfl.archive.history import check_history, stored_code
+from metisfl.archive.history import check_history, stored_code, stored_fixed_fields
 from metisfl.archive.manifest import HISTORY, MANIFEST, MAX_MANIFEST_BYTES, MODELS, ArchiveError, Manifest, Member
 from metisfl.archive.writing import PIECE_BYTES, padded
+from metisfl.federation.fixed_fields import FixedValues
 from metisfl.host.durability import sync
 from metisfl.user_code.kept_code import CodeHistory
 
@@ -50,6 +51,19 @@ def read_code(source: ArchiveStream) -> CodeHistory:
 
     Raises ArchiveError and OSError.
     """
+    with _history_of(source) as history:
+        return stored_code(history)
+
+
+def read_fixed_fields(source: ArchiveStream) -> FixedValues:
+    """Return the fixed fields of the federation in an archive. Raises ArchiveError and OSError."""
+    with _history_of(source) as history:
+        return stored_fixed_fields(history)
+
+
+@contextmanager
+def _history_of(source: ArchiveStream) -> Iterator[Path]:
+    """Read an archive up to its history, and yield a temporary file with that."""
     hashed = _HashingReader(source)
     with tempfile.TemporaryDirectory() as folder:
         history = Path(folder) / HISTORY
@@ -57,7 +71,7 @@ def read_code(source: ArchiveStream) -> CodeHistory:
             _read_member(hashed, member, lambda member: history.open("xb") if member.name == HISTORY else None)
             if member.name == HISTORY:
                 break
-        return stored_code(history)
+        yield history
 
 
 def unpack(source: ArchiveStream, directory: Path, sha256: str | None = None) -> Manifest:

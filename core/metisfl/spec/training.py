@@ -50,7 +50,7 @@ class TrainingSpec(SpecModel):
     """Seed of the initial weights, the order of batches and dropout. It also replaces every seed that is 0 in
     selection, aggregation and a simulation's population. Set another one to repeat an experiment independently. It
     never decides the noise or the samples of differential privacy. External sites follow it fully only with `metisfl
-    join --fixed-seeds`."""
+    join --fixed-seeds`. A new local run or simulation uses 0 if it is not set."""
 
     gradient_steps: GradientStepsSpec | None = None
 

@@ -27,6 +27,7 @@ from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError, ne
 from metisfl_driver.local.inputs.data_paths import with_data_paths
 from metisfl_driver.local.inputs.initial_model import with_initial_model
 from metisfl_driver.local.inputs.model_key import create_key, key_file_of
+from metisfl_driver.local.inputs.seed import with_seed
 from metisfl_driver.local.plan import HostSettings
 from metisfl_driver.local.results.outcome import Outcome
 from metisfl_driver.local.results.report import write_report
@@ -157,7 +158,8 @@ class Definition:
 
         key_file = key_file_of(self.federation.spec, folder, key_file, continues=resume or archive is not None)
         address = (address or SiteAddress()).checked(self.federation.spec, folder, resume=resume)
-        uid = prepare_run(folder, self.federation, resume, archive)
+        federation = with_seed(self.federation, folder if resume else None, archive)
+        uid = prepare_run(folder, federation, resume, archive)
         if key_file is not None:
             create_key(key_file)
 
@@ -183,7 +185,7 @@ class Definition:
             if startup_timeout is None and address.is_for_other_machines:
                 startup_timeout = SITES_SECONDS
             return run_federation(
-                federation=self.federation,
+                federation=federation,
                 folder=folder,
                 uid=uid,
                 host=host,

@@ -25,6 +25,7 @@ from metisfl_driver.display.choice import display_for
 from metisfl_driver.local.definition import Definition, DefinitionError
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
 from metisfl_driver.local.inputs.learner_code import LearnerCodeError, code_of, learner_of_program, program_paths
+from metisfl_driver.local.inputs.seed import with_seed
 from metisfl_driver.local.results.outcome import Outcome, result_lines, shown_path
 from metisfl_driver.local.results.record import SummaryError, read_record
 from metisfl_driver.local.results.result import BestModel, RunResult, as_data_frame, metrics_table
@@ -113,12 +114,15 @@ def _check_call(*, resume: bool, has_output: bool, has_archive: bool) -> None:
 
 def earlier_outcome(definition: Definition, folder: RunFolder) -> Outcome | None:
     """Return the outcome of the run in a folder, if it is complete, and had this spec and code. Raises OSError."""
-    spec = definition.federation.spec
+    spec = with_seed(definition.federation, resumed=folder).spec
     with suppress(SummaryError):
         record = read_record(folder.summary)
         document = record.document
         is_complete = record.final and document.state is FederationState.COMPLETE
-        if not is_complete or record.federation.spec != spec or definition.source or not folder.history.exists():
+        # The summaries of earlier releases have another default for the volume, which only exists in a cluster.
+        controller = record.federation.spec.controller.model_copy(update={"storage": spec.controller.storage})
+        has_same_spec = record.federation.spec.model_copy(update={"controller": controller}) == spec
+        if not is_complete or not has_same_spec or definition.source or not folder.history.exists():
             return None
         with closing(sqlite3.connect(folder.history)) as history:
             digests = [copy.code.sha256 for _, copy in sorted(CodeHistory.read(history).copies.items())]

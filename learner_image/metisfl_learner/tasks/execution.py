@@ -209,11 +209,7 @@ def context_of(
     )
 
     if terms.seed is not None and not (fixed_seeds or terms.evaluator):
-        context.warn(
-            "SeedNotApplied",
-            "this site keeps its random numbers secret, so training.seed decides neither its initial weights nor its "
-            "dropout; for a run that can be repeated, use `metisfl join --fixed-seeds`",
-        )
+        context.logger.info("this site keeps its own seeds; to follow training.seed, use `metisfl join --fixed-seeds`")
     return context
 
 

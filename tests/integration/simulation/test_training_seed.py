@@ -2,11 +2,15 @@
 
 import pytest
 
+from metisfl.spec import load_federation
 from metisfl_controller.rounds.plan import Plan
 from metisfl_driver.local.definition import Definition
+from metisfl_driver.local.folder.preparation import prepare_run
 from metisfl_driver.local.folder.run_folder import RunFolder
+from metisfl_driver.local.inputs.seed import with_seed
 from metisfl_simulation.launch import _digest, scenario_of
 from tests.integration.simulation.commands import Project
+from tests.support import commands
 
 LEARNER = """
 import numpy as np
@@ -31,7 +35,7 @@ def seeded_project(folder, **spec):
         folder,
         learner={"entrypoint": "seeded:Site"},
         learnerGroups=[{"name": "a", "replicas": 2}],
-        training={"batchSize": 10, "seed": 0},
+        training={"batchSize": 10},
         aggregation={"deterministic": True},
         termination={"maxRounds": 2},
         **spec,
@@ -47,8 +51,26 @@ def test_a_run_and_a_simulation_have_the_same_versions_only_with_the_same_seed(t
     assert not project.finish(project.start("run", command="run"))["warnings"]
     assert not project.simulate("same", "--workers", "1")["warnings"]
     project.simulate("other", "--workers", "1", "--set", "training.seed=1")
+    assert load_federation(tmp_path / "run" / "federation.yaml").spec.training.seed == 0
     assert versions(project, "same") == versions(project, "run")
     assert set(versions(project, "other")).isdisjoint(versions(project, "run"))
+
+
+def test_a_continued_run_keeps_the_seed_that_it_had(tmp_path):
+    Project.create(tmp_path)
+    unset = Definition.read(tmp_path / "federation.yaml").federation
+    five = Definition.read(tmp_path / "federation.yaml", ["training.seed=5"]).federation
+    for seed, first in ((None, unset), (0, with_seed(unset)), (5, five)):
+        folder = RunFolder(tmp_path / str(seed))
+        prepare_run(folder, first, resume=False)
+        assert with_seed(unset, resumed=folder).spec.training.seed == seed
+
+
+def test_a_run_from_an_archive_keeps_its_seed(tmp_path):
+    seeded_project(tmp_path).simulate("first", "--workers", "1", "--set", "training.seed=5")
+    assert commands.run(["export", "./first", "-o", "first.tar"], tmp_path).returncode == 0
+    unset = Definition.read(tmp_path / "federation.yaml").federation
+    assert with_seed(unset, archive=tmp_path / "first.tar").spec.training.seed == 5
 
 
 def test_the_seed_does_not_decide_private_training(tmp_path):

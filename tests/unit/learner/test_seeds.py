@@ -50,6 +50,7 @@ def test_nothing_is_seeded_without_a_seed_or_the_consent_of_the_site(draw, seed,
     assert len({*one, *other}) == 4
 
 
-@pytest.mark.parametrize(("seed", "fixed_seeds", "warns"), [(0, False, True), (0, True, False), (None, False, False)])
-def test_a_site_that_ignores_the_seed_warns(seed, fixed_seeds, warns):
-    assert ("SeedNotApplied" in context_with(seed, fixed_seeds=fixed_seeds).warnings.messages) == warns
+def test_a_site_keeps_its_own_seeds_without_a_warning():
+    context = context_with(0, fixed_seeds=False)
+    assert context.seed is None
+    assert not context.warnings.messages
