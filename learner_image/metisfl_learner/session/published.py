@@ -18,6 +18,7 @@ from metisfl.host.files import remove_left_overs, replacing
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.outcome import BEST_FILE, COMPARISON_FILE, FINAL_FILE, MODEL_FILE
+from metisfl.sites.output_folder import make_room
 from metisfl.wire.model_files import PERSONAL_FILE
 from metisfl_learner.connection.client import GrpcClient, StreamClosedError
 from metisfl_learner.connection.transfers import FrozenDownload, TransferError
@@ -75,6 +76,7 @@ class ModelOutput:
         """The version in each file that was stored, and a message that says so."""
         self._failed_attempts = 0
         self._why_no_model = ""
+        self._federation_uid = ""
         self.stored: Path | None = None
         """The file, once it has the final model."""
         self.version: int | None = None
@@ -91,6 +93,7 @@ class ModelOutput:
 
     def joined(self, response: pb.JoinResponse) -> None:
         """Note from the response to Join whether the controller will send the model, and warn if it will not."""
+        self._federation_uid = response.federation_uid
         self._why_no_model = ""
         if not response.sends_model:
             self._why_no_model = "the federation withholds it (learner.withholdModel), or this is an aggregator's group"
@@ -111,6 +114,8 @@ class ModelOutput:
         has_best = stop.HasField("best")
         final_file = self._final_file if has_best else self._file
         try:
+            if moved := make_room(self.folder, self._federation_uid):
+                self._log.info("%s", moved)
             await self._fetch(client, lease_id, stop.best if has_best else stop.published, self._file)
             (self.folder / COMPARISON_FILE).unlink(missing_ok=True)  # It is about the model that was replaced.
             if has_best:

@@ -34,6 +34,7 @@ from metisfl.sites.outcome import (
     read_outcome,
     write_outcome,
 )
+from metisfl.sites.output_folder import make_room, study_in
 from metisfl.sites.record import Record
 from metisfl.spec.fields import SpecModel
 from metisfl.variables import LearnerVariable
@@ -332,6 +333,8 @@ def _finish(status: int, state_dir: Path, output: Path | None, on_model: Callabl
         published = state_dir / PUBLISHED_FOLDER
         try:
             if os.path.lexists(published / MODEL_FILE) and output != published:
+                if moved := make_room(output, study_in(published)):
+                    _say(moved)
                 on_model(published)
                 for name in (BEST_FILE, FINAL_FILE, COMPARISON_FILE):
                     (output / name).unlink(missing_ok=True)  # It belongs to the model that is replaced.

@@ -77,8 +77,12 @@ def test_the_result_and_its_code_are_used_after_a_study_and_after_a_join(tmp_pat
         group.until((tmp_path / "confined/state/published/kept-code.json").exists, "the learner has joined")
         stopped.terminate()
         stopped.wait(HANG_SECONDS)
+        for site in ("plain", "confined"):
+            (tmp_path / site / "out").mkdir(parents=True)
+            (tmp_path / site / "out" / "model.safetensors").write_text("of another study")
         joins = [start("plain", "out"), start("confined", "out")]
         assert [join.wait(HANG_SECONDS) for join in joins] == [0, 0], group.logs()
+        assert [file.read_text() for file in tmp_path.glob("*/out/earlier-*/*")] == ["of another study"] * 2
         group.until_state("served", "one", "ended")
         group.until((tmp_path / "one" / "best.safetensors").exists, "the run has saved its result")
 

@@ -6,25 +6,14 @@ from datetime import datetime
 from pathlib import Path
 
 from metisfl.sites import budget_file, ledger
-from metisfl.sites.outcome import (
-    BEST_FILE,
-    CODE_FILE,
-    COMPARISON_FILE,
-    CONFINEMENT_FILE,
-    FINAL_FILE,
-    MODEL_FILE,
-    PYTHON_FILE,
-)
+from metisfl.sites.output_folder import RESULT_FILES
 from metisfl.sites.record import LINK, OWN_BUDGET
-from metisfl.wire.model_files import PERSONAL_FILE
 from metisfl_site.offers import working_folder
 from metisfl_site.offers.folder import SiteFolder
 from metisfl_site.offers.studies import CLOSED, State, Study
 
 _RECORD = (ledger.FILE, budget_file.FILE, OWN_BUDGET, LINK)
 """The files in a state directory that `metisfl ledger` reads."""
-
-_RESULT = (MODEL_FILE, BEST_FILE, FINAL_FILE, PERSONAL_FILE, COMPARISON_FILE, CODE_FILE, CONFINEMENT_FILE, PYTHON_FILE)
 
 
 def is_over(study: Study, now: datetime, *, served: bool) -> bool:
@@ -45,7 +34,7 @@ def removable(folder: SiteFolder, study: Study, *, model: bool) -> list[Path]:
     saved = working_folder.saved(place, study.offer.files)
     paths_to_keep = {ledger.protected_file(state_dir), *(state_dir / name for name in _RECORD)}
     if not model:
-        paths_to_keep |= {*(place / name for name in _RESULT), *saved}
+        paths_to_keep |= {*(place / name for name in RESULT_FILES), *saved}
 
     # These folders can contain paths to keep, so their entries are listed instead of the folders.
     folders_to_expand = {state_dir, *(path.parent for path in saved)}

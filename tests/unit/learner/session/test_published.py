@@ -1,5 +1,6 @@
 """Storing the published model at a site."""
 
+import asyncio
 import hashlib
 import random
 from pathlib import Path
@@ -9,6 +10,7 @@ import pytest
 from metisfl.logs import logger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.outcome import BEST_FILE, FINAL_FILE, MODEL_FILE
+from metisfl.sites.output_folder import STUDY_FILE
 from metisfl.wire.frames import ChunkFrame, checksum
 from metisfl.wire.limits import CHUNK_BYTES
 from metisfl_learner.connection.client import StreamClosedError
@@ -43,11 +45,13 @@ def stop(content: bytes = CONTENT) -> pb.Task:
 
 
 def files_in(folder: Path) -> list[bytes]:
-    return [file.read_bytes() for file in folder.iterdir()]
+    return [file.read_bytes() for file in folder.iterdir() if file.name != STUDY_FILE]
 
 
-def output_in(folder: Path) -> ModelOutput:
-    return ModelOutput(folder, None, Ledger(), logger("test"))
+def output_in(folder: Path, study: str = "first") -> ModelOutput:
+    output = ModelOutput(folder, None, Ledger(), logger("test"))
+    output.joined(pb.JoinResponse(federation_uid=study, sends_model=True))
+    return output
 
 
 async def test_an_interrupted_download_continues(tmp_path: Path) -> None:
@@ -73,7 +77,22 @@ async def test_an_interrupted_download_of_the_final_version_does_not_repeat_the_
     assert FINAL_FILE in output.result
 
 
-async def test_the_best_version_of_an_earlier_study_is_removed(tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_recorded", [True, False])
+def test_the_result_of_another_study_is_moved_aside(tmp_path: Path, is_recorded: bool) -> None:
+    if is_recorded:
+        asyncio.run(output_in(tmp_path).receive(Client(3), "lease", stop()))
+    names = [MODEL_FILE, BEST_FILE, FINAL_FILE, "personal.safetensors", "kept-code.json"]
+    for name in (*names, "notes.txt"):
+        (tmp_path / name).write_text(name)
+    asyncio.run(output_in(tmp_path, "second").receive(Client(3), "lease", stop()))
+    (earlier,) = tmp_path.glob("earlier-*")
+    assert [(earlier / name).read_text() for name in names] == names
+    assert {file.name for file in tmp_path.iterdir()} == {MODEL_FILE, STUDY_FILE, "notes.txt", earlier.name}
+    assert (tmp_path / MODEL_FILE).read_bytes() == CONTENT
+
+
+async def test_the_best_version_of_an_earlier_end_of_the_study_is_removed(tmp_path: Path) -> None:
+    await output_in(tmp_path).receive(Client(3), "lease", stop())
     for name in (BEST_FILE, FINAL_FILE):
         (tmp_path / name).write_bytes(b"earlier")
     await output_in(tmp_path).receive(Client(3), "lease", stop())
@@ -81,6 +100,7 @@ async def test_the_best_version_of_an_earlier_study_is_removed(tmp_path: Path) -
 
 
 async def test_a_file_with_another_digest_replaces_nothing(tmp_path: Path) -> None:
+    await output_in(tmp_path).receive(Client(3), "lease", stop())
     (tmp_path / MODEL_FILE).write_bytes(b"earlier")
     with pytest.raises(FatalError, match="the controller has announced another"):
         await output_in(tmp_path).receive(Client(3), "lease", stop(b"other"))
