@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping
 
 from metisfl.spec.termination import MetricSource
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean, Total
+from metisfl_controller.state.hidden_metrics import hidden_trainings, shown_evaluations
 from metisfl_controller.state.records import RoundRecord
 
 
@@ -53,8 +54,9 @@ def _insert_participants(database: sqlite3.Connection, record: RoundRecord) -> N
     """Insert a row for each learner that has contributed to the round or was lost in it."""
     participants = []
     used_examples = []
+    hidden = hidden_trainings(record.contributed)
     for learner, report in record.contributed.items():
-        metrics = json.dumps(report.metrics)
+        metrics = json.dumps({} if learner in hidden else report.metrics)
         participants.append(
             (record.number, learner, "contributed", report.examples, report.batches, report.seconds, metrics)
         )
@@ -74,11 +76,11 @@ def _insert_participants(database: sqlite3.Connection, record: RoundRecord) -> N
 
 
 def insert_reports(database: sqlite3.Connection, version: int, reports: Mapping[str, EvaluationReport]) -> None:
-    """Insert the metrics of each learner, except of those that only allow their use in means."""
+    """Insert the metrics of each learner, unless they are hidden."""
     rows = [
         (version, learner, report.examples, json.dumps(report.own_metrics), json.dumps(dict(report.local_baseline)))
-        for learner, report in reports.items()
-        if report.examples > 0 and not report.only_for_means
+        for learner, report in shown_evaluations(reports).items()
+        if report.examples > 0
     ]
     database.executemany(
         "INSERT OR REPLACE INTO learner_evaluations (version, learner, examples, metrics, baseline) "

@@ -12,6 +12,7 @@ from metisfl_controller.rounds.machine import Machine
 from metisfl_controller.rounds.values.evaluation import EvaluationReport
 from metisfl_controller.rounds.values.names import group_of
 from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.hidden_metrics import shown_evaluations
 
 
 def update_gauges(metrics: ControllerMetrics, machine: Machine, connections: Connections, *, ended: bool) -> None:
@@ -59,7 +60,6 @@ def update_model_metrics(metrics: ControllerMetrics, committed: CommittedState) 
 
 
 def update_learner_metrics(metrics: ControllerMetrics, reports: Mapping[str, EvaluationReport]) -> None:
-    """Set the gauges of each learner's own metrics, unless it does not share them. Undefined metrics become NaN."""
-    for learner, report in reports.items():
-        if not report.only_for_means:
-            metrics.learner_metrics(learner, dict.fromkeys(report.undefined, math.nan) | report.own_metrics)
+    """Set the gauges of each learner's own metrics, unless they are hidden. Undefined metrics become NaN."""
+    for learner, report in shown_evaluations(reports).items():
+        metrics.learner_metrics(learner, dict.fromkeys(report.undefined, math.nan) | report.own_metrics)
