@@ -72,8 +72,8 @@ _by_option = click.option("--by", metavar="NAME", default="", help="Who has deci
 @click.option(
     "--confine",
     is_flag=True,
-    help="Let each study reach only its data set and its controller. What this machine cannot enforce is explained, "
-    "and written to site.yaml as accepted gaps. The gap Files needs --accept-gap.",
+    help="Let each study reach only its data set and its controller. You are asked whether to accept what this "
+    "machine cannot enforce. The gap Files needs --accept-gap.",
 )
 @click.option(
     "--accept-gap",
@@ -81,7 +81,7 @@ _by_option = click.option("--by", metavar="NAME", default="", help="Who has deci
     metavar="NAME",
     multiple=True,
     type=click.Choice([gap.value for gap in Gap]),
-    help="With --confine: also accept this gap, such as Files or ScriptNetwork.",
+    help="With --confine: accept this gap without being asked.",
 )
 @_in_folder
 def init(
@@ -151,17 +151,15 @@ def init(
     coordinator_fingerprint = keys.fingerprint(keys.coordinator_key(coordinator_key))
     click.echo(f"ask the coordinator whether the fingerprint of their key is {coordinator_fingerprint}")
     if confine:
-        acceptance = ", which site.yaml accepts:" if gaps else ""
-        click.echo(f"studies are {confining.applied(settings)}{acceptance}")
-        print_escaped(f"  {gap.explanation}" for gap in gaps)
+        click.echo(f"studies are {confining.applied(settings)}")
     _warn_unless_confined(settings)
 
 
 def _gaps_to_accept(named: tuple[str, ...]) -> list[Gap]:
-    """Return the confinement gaps to accept: those of this machine, and the `named` ones.
+    """Return the confinement gaps to accept: the `named` ones, and those of this machine if the steward agrees.
 
     A gap is a restriction that cannot be enforced. The gaps Files and ScriptNetwork are accepted only if they are
-    named. Raises OfferError if this machine has the gap Files and it is not named.
+    named. Raises OfferError if this machine has the gap Files and it is not named, and click.Abort.
     """
     from metisfl_site.offers import OfferError, confining
 
@@ -172,6 +170,11 @@ def _gaps_to_accept(named: tuple[str, ...]) -> list[Gap]:
             f"this machine cannot confine studies, because of the gap {Gap.FILES.explanation}. To run studies "
             f"nevertheless, add --accept-gap {Gap.FILES}"
         )
+    if unnamed := [gap for gap in gaps if gap not in named]:
+        click.echo("this machine cannot confine studies fully:")
+        print_escaped(f"  {gap.explanation}" for gap in unnamed)
+        options = " ".join(f"--accept-gap {gap}" for gap in unnamed)
+        click.confirm(f"Accept these gaps, as {options} would?", abort=True)
     return gaps
 
 

@@ -13,6 +13,8 @@ import pytest
 import yaml
 
 from metisfl_coordinator.folder import CoordinatorFolder
+from metisfl_site.confinement.gaps import Gap
+from metisfl_site.offers import confining
 from tests.support import commands
 from tests.support.standing_coordinator import free_address
 from tests.support.waiting import HANG_SECONDS, eventually
@@ -89,6 +91,9 @@ class Reader:
                 self.start(party, ["site", "serve"], f"{party}-service")
             case ["sudo" | "source", *_]:
                 pass
+            case ["metisfl", "site", "init", *_]:
+                agreed = [f"--accept-gap={gap}" for gap in confining.gaps() - {Gap.FILES, Gap.SCRIPT_NETWORK}]
+                return self.start(party, [*words[1:], *agreed], party)
             case ["metisfl", "site", "approve", study, _]:
                 digest = re.search(rf"metisfl site approve {study} (\w+)", (self.root / f"{party}.log").read_text())[1]
                 return self.start(party, ["site", "approve", study, digest], party)

@@ -116,7 +116,11 @@ def site(tmp_path, monkeypatch):
     monkeypatch.setattr(confining, "gaps", lambda: frozenset({Gap.SIGNALS, Gap.SCRIPT_NETWORK}))
     CliRunner().invoke(main, ["offer", "--new-key", "key"], catch_exceptions=False)
     (tmp_path / "inbox").mkdir()
-    return lambda *words: CliRunner().invoke(main, ["site", *words], catch_exceptions=False).output
+
+    def run(*words, answer="y"):
+        return CliRunner().invoke(main, ["site", *words], input=answer, catch_exceptions=False).output
+
+    return run
 
 
 INIT = ["init", "--name=a", "--inbox=inbox", "--coordinator=key.pub"]
@@ -131,6 +135,14 @@ def test_init_accepts_and_explains_the_gaps_and_the_service_refuses_others(site,
     monkeypatch.setattr(confining, "gaps", lambda: frozenset({Gap.SIGNALS, Gap.FILES}))
     with pytest.raises(OfferError, match=r"spec\.acceptedGaps of site\.yaml:\n  Files: [^\n]*$"):
         Service(SiteFolder(tmp_path))
+
+
+@pytest.mark.parametrize("answer", ["n", "\n", ""])
+def test_init_accepts_no_gap_without_consent(site, tmp_path, answer):
+    assert "--accept-gap Signals" in site(*INIT, "--confine", answer=answer)
+    assert not (tmp_path / "site.yaml").exists()
+    site(*INIT, "--confine", "--accept-gap=Signals", answer=answer)
+    assert (tmp_path / "site.yaml").exists()
 
 
 def test_init_accepts_the_gap_files_only_if_it_is_named(site, tmp_path, monkeypatch):
