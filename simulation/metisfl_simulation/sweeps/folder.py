@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import glob
 import hashlib
 import json
 import os
@@ -16,6 +17,7 @@ from pydantic import BaseModel
 from metisfl import __version__
 from metisfl.host.files import write_text
 from metisfl.project.copying import copy_code
+from metisfl.spec import FederationSpec
 from metisfl.spec.flat import flat_fields
 from metisfl.user_code.code_digest import code_of
 from metisfl_driver.local.definition import Definition
@@ -35,6 +37,9 @@ class Manifest(BaseModel):
 
     digests: dict[str, str] = {}
     """The `digest_of` each run that has a folder, also from earlier commands."""
+
+    data_folders: dict[str, str] = {}
+    """The digests of each run's `data_folders`, as its last sweep has left them."""
 
     problems: dict[str, str] = {}
     """Why runs have failed."""
@@ -82,6 +87,27 @@ def digest_of(definition: Definition, population: object, import_paths: Sequence
         [code_of(entrypoint, folders).sha256 for entrypoint in spec.controller_entrypoints],
     ]
     return hashlib.sha256(json.dumps(parts, sort_keys=True, default=ascii).encode()).hexdigest()
+
+
+def data_folders(spec: FederationSpec, root: Path) -> list[Path]:
+    """Return the folders that the learners' parameters name, except those that contain the sweep's folder `root`."""
+    parameters = [spec.learner.parameters, *(group.parameters for group in spec.learner_groups)]
+    values = {value for of_part in parameters for value in (of_part or {}).values()}
+    folders = {Path(value).resolve() for value in values if os.path.isdir(value)}  # noqa: PTH112 - accepts any text
+    return sorted(folder for folder in folders if not root.resolve().is_relative_to(folder))
+
+
+def folder_digest(folder: Path) -> str:
+    """Return a digest of the names, sizes and times of a folder's files, which may be too large to read.
+
+    Raises OSError.
+    """
+    digest = hashlib.sha256()
+    for name in sorted(glob.iglob("**", root_dir=folder, recursive=True)):  # noqa: PTH207 - follows linked folders
+        if (folder / name).is_file():
+            status = (folder / name).stat()
+            digest.update(ascii((name, status.st_size, status.st_mtime_ns)).encode())
+    return digest.hexdigest()
 
 
 def _content(value: str) -> str:

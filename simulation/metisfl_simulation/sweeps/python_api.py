@@ -10,6 +10,7 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -34,7 +35,7 @@ from metisfl_reports.result_files.comparison import TABLE_FORMATS, write_figure,
 from metisfl_simulation.errors import InputError
 from metisfl_simulation.launch import environment_of
 from metisfl_simulation.population.file import Population, population_of
-from metisfl_simulation.sweeps.folder import OUTDATED, Manifest, digest_of, set_aside
+from metisfl_simulation.sweeps.folder import OUTDATED, Manifest, data_folders, digest_of, folder_digest, set_aside
 from metisfl_simulation.sweeps.jobs import Check, Done, Train
 from metisfl_simulation.sweeps.plan import Overrides, Run, plan_runs, read_methods, with_seed
 from metisfl_simulation.sweeps.running import Server, serving, train_all
@@ -140,6 +141,8 @@ class _Sweep:
         manifest.labels = {run.name: run.labels for run in self._runs}
         existing = [run for run in manifest.results(self._root) if (self._root / run.name).exists()]
         outdated = {run.name for run in existing if manifest.digests.get(run.name) != digests[run.name]}
+        folders = self._data_folders()
+        outdated |= {run.name for run in existing if manifest.data_folders.get(run.name, "") != folders[run.name]}
         # The cause of a failure, such as a missing package, may be gone. A run that has diverged would do so again.
         diverged = {run.name for run in existing if run.has_diverged}
         failed = {run.name for run in existing if run.failure and run.record and run.record.final} - diverged
@@ -153,9 +156,15 @@ class _Sweep:
         for name in (*_TABLES, _FIGURE):
             (self._root / name).unlink(missing_ok=True)
         manifest.digests |= digests
+        manifest.data_folders |= folders
         manifest.save(self._root)
         if server is not None:
-            self._train(server, pending, at_once, ray)
+            try:
+                self._train(server, pending, at_once, ray)
+            finally:
+                # Learners may have written to these folders, for example by downloading their data.
+                manifest.data_folders |= self._data_folders()
+                manifest.save(self._root)
         return self._compare()
 
     def _announce(self, pending: Sequence[Run], outdated: int) -> None:
@@ -236,6 +245,12 @@ class _Sweep:
             failed={self._root / run.name: run.failure for run in results if run.failure and not run.has_diverged},
             summary="\n".join(lines),
         )
+
+    def _data_folders(self) -> dict[str, str]:
+        """Return the digest of each run's data folders. Each folder is listed only once."""
+        listed = cache(folder_digest)
+        specs = {run.name: run.definition.federation.spec for run in self._runs}
+        return {name: " ".join(map(listed, data_folders(spec, self._root))) for name, spec in specs.items()}
 
     def _digest(self, run: Run) -> str:
         return digest_of(run.definition, self._population, self._import_paths)

@@ -115,6 +115,24 @@ def test_an_interrupted_sweep_continues_to_the_bytes_of_single_simulations(tmp_p
     assert "The same in all seeds: the initial model; the sites' sizes" in row["notes"]
 
 
+def test_a_repeated_sweep_notices_a_changed_data_folder_but_not_what_its_learners_have_written(tmp_path):
+    (tmp_path / "writing.py").write_text(
+        "from pathlib import Path\n"
+        "from clients import Client\n"
+        "class Writing(Client):\n"
+        "    def __init__(self, context):\n"
+        "        super().__init__(context)\n"
+        "        Path(context.parameters['data'], 'downloaded').touch()\n"
+    )
+    (images := tmp_path / "images" / "cats").mkdir(parents=True)
+    learner = {"entrypoint": "writing:Writing", "parameters": {"data": "images"}}
+    project = Project.create(tmp_path, learner=learner, learnerGroups=GROUPS)
+    sweep(project)
+    assert "changed" not in sweep(project)
+    (images / "new.png").touch()
+    assert "gets 1 earlier run" in sweep(project)
+
+
 def test_a_repeated_sweep_runs_only_what_was_added_or_changed(tmp_path):
     project = Project.create(tmp_path, learnerGroups=GROUPS)
     rule = "from clients import Aggregation\nclass Rule(Aggregation):\n    def aggregate(self, model, updates):\n"
@@ -276,7 +294,7 @@ def test_the_central_baseline_of_a_torch_learner_is_right_or_refused_with_a_reme
         tmp_path, learner={"entrypoint": "torch_site:Site"}, learnerGroups=GROUPS, training={"batchSize": 50}
     )
     kinds = "learner.parameters.kind=plain,weighted,centred,sampled"
-    text = sweep(project, "--vary", kinds, "--baseline", "central", status=1)
+    sweep(project, "--vary", kinds, "--baseline", "central", status=1)
 
     notes = {row["learner.parameters.kind"]: row["notes"] for row in rows(project) if row["method"] == "central"}
     assert (
@@ -287,7 +305,7 @@ def test_the_central_baseline_of_a_torch_learner_is_right_or_refused_with_a_reme
     assert "the same class weights" in notes["weighted"]
     assert "normalise the examples outside the model" in notes["centred"]
     assert "use a DataLoader with batch_size and shuffle=True" in notes["sampled"]
-    assert "BatchesDiffer" not in text
+    assert not any("its simulated time is that of" in log.read_text() for log in tmp_path.glob("out/*/*/logs/*.log"))
 
 
 SCHEDULED_SITE = """
