@@ -185,7 +185,7 @@ def _metric_lines(before: dict[str, float], after: dict[str, float], report: pb.
 
 
 def _predictor_lines(learner: PreparedLearner, model: Buffer, metrics: Mapping[str, float]) -> Iterator[str]:
-    """Compare the learner's predictor, if it has one, with its evaluation of `model`. A difference is a warning."""
+    """Compare the learner's predictor, if it has one, with its evaluation of `model`. A difference is a fault."""
     if learner.predictor_check is None:
         return
     comparison = learner.predictor_check.run(learner.learner, learner.description, learner.weights(model), metrics)

@@ -14,13 +14,15 @@ import numpy as np
 from metisfl.wire.input_names import CLASSES
 from metisfl_learner.checks.predictions import TRANSFORMED_INPUTS, Comparison, HeldOutRows
 from metisfl_learner.context.parameters import unobserved
+from metisfl_learner.exits import FaultError
 from metisfl_learner.learner import Learner, LearnerContext, Weights
 from metisfl_learner.prediction import Predictor, TrainedModel
-from metisfl_learner.user_code.checks import Description
+from metisfl_learner.user_code.checks import Description, LearnerError
 from metisfl_learner.user_code.loading import explain
 
 _ROWS_IN_BATCH = 8192
 _METRIC_TOLERANCE = 0.01
+_NOT_REPRODUCED = "`metisfl predict` will not reproduce the metrics with create_predictor()"
 
 
 def has_predictor(learner_class: type[Learner]) -> bool:
@@ -42,7 +44,8 @@ class PredictorCheck:
     def run(
         self, learner: Learner, description: Description, weights: Weights, metrics: Mapping[str, float]
     ) -> Comparison:
-        """Compare, and warn of a difference. The learner must have just evaluated `weights`, with these `metrics`."""
+        """Compare, and raise LearnerError for a difference. The learner must have just evaluated `weights`, with these
+        `metrics`."""
         self.is_pending = False
         try:
             personal = learner.personal_weights() if learner.has_personal_weights else {}
@@ -56,10 +59,14 @@ class PredictorCheck:
             )
             comparison = self._compare(learner, type(learner).create_predictor(trained), trained, metrics)
         except Exception as error:  # noqa: BLE001 - training does not need the predictor
-            comparison = Comparison(problem=f"it raised {explain(error)}")
+            problem = f"it raised {explain(error)}"
+            self._context.warn("CodeDiffers", f"{_NOT_REPRODUCED}: {problem}")
+            return Comparison(problem=problem)
         if comparison.problem:
-            message = f"`metisfl predict` will not reproduce the metrics with create_predictor(): {comparison.problem}"
-            self._context.warn("CodeDiffers", message)
+            try:
+                self._context.stop_unless_accepted("PredictorDiffers", f"{_NOT_REPRODUCED}: {comparison.problem}")
+            except FaultError as error:
+                raise LearnerError(str(error)) from error
         return comparison
 
     def _compare(

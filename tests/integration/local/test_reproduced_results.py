@@ -73,9 +73,12 @@ def test_the_held_out_rows_give_the_metrics_of_the_table_template(tmp_path: Path
 
 
 @pytest.mark.slow
-def test_a_run_warns_if_only_the_constructor_transforms_the_inputs(tmp_path: Path) -> None:
+def test_a_run_stops_if_only_the_constructor_transforms_the_inputs(tmp_path: Path) -> None:
     write_table(tmp_path, has_classes=True)
-    assert "CodeDiffers" in train(tmp_path, "rows.csv --target y", "test[0].tanh_().numpy()")
+    with pytest.raises(AssertionError, match="PredictorDiffers: `metisfl predict` will not reproduce"):
+        train(tmp_path, "rows.csv --target y", "test[0].tanh_().numpy()")
+    options = "--set learnerGroups.0.replicas=1 --set termination.maxRounds=3 --set accept=[PredictorDiffers]"
+    assert "PredictorDiffers" in metisfl(tmp_path, f"run project --output run --resume {options}")
 
 
 @pytest.mark.slow

@@ -53,7 +53,7 @@ OWN_LOOP = {**REGRESSION, "method": "def evaluate(self, weights): return super()
 ARRAYS = "x, y = np.load('x.npy') %s, np.arange(200) %% 2; train, x, y = (x[50:], y[50:]), x[:50], y[:50]"
 
 
-def check(patients, classes=TWO, head="nn.Linear(8, 2)", loss="None", change="", method="", options=""):
+def check(patients, classes=TWO, head="nn.Linear(8, 2)", loss="None", change="", method="", options="", stops=False):
     """Write a project, and return what `metisfl check` says about it."""
     patients.assign(outcome=np.resize(classes or [1, 2, 4, 5], 200)).to_csv("site.csv", index=False)
     np.save("x.npy", inputs(patients).numpy())
@@ -63,7 +63,7 @@ def check(patients, classes=TWO, head="nn.Linear(8, 2)", loss="None", change="",
     Path("project/federation.yaml").write_text(json.dumps(federation({"data": "x.npy"}, table=table(classes))))
     result = command("check", "project")
     sys.modules.pop("learner", None)
-    assert result.exit_code == 0, result.output
+    assert bool(result.exit_code) == stops, result.output
     return result.output
 
 
@@ -114,7 +114,7 @@ def test_evaluate_reproduces_the_learners_metrics(patients, classes, head, loss)
         ({**OWN_LOOP, "change": "y = y * 2"}, "another rmse"),
     ],
 )
-def test_check_warns_only_of_a_predictor_that_differs(patients, edits, problem):
-    said = check(patients, **edits)
+def test_check_stops_only_at_a_predictor_that_differs(patients, edits, problem):
+    said = check(patients, **edits, stops=problem not in (None, "it raised TypeError"))
     assert (problem or "agrees with the learner") in said
     assert ("create_predictor()" in said) == bool(problem)
