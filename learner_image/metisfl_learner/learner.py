@@ -913,7 +913,7 @@ class Reusable(ABC):
     simulations: see `LearnerContext.fixed_seeds`.
 
     The constructor must not use `learner_id`, `partition`, `state_dir` or `table` of its context. If the simulation
-    cannot reuse an instance, it creates a new one for each task, and the warning `LearnerNotKept` says why.
+    cannot reuse an instance, it creates a new one for each task, and the worker's log says why.
     """
 
     @abstractmethod

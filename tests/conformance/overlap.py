@@ -106,7 +106,7 @@ async def _check_session(create: Create, site: LearnerContext, codec: Codec, rou
         for tensor in layout.tensors:
             name, limit = tensor.name, 1e-6 + tolerance * tensor.trainable
             np.testing.assert_allclose(found[name], each.result[name], rtol=0, atol=limit, err_msg=f"{where}: {name}")
-    assert not {"OverlapDeclined", "LearnerStateAhead", "EvaluationStateLost"} & set(site.warnings.messages)
+    assert not {"LearnerStateAhead", "EvaluationStateLost"} & set(site.warnings.messages)
 
 
 class _Handlers(OverlappingHandlers):

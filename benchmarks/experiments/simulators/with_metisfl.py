@@ -29,7 +29,7 @@ def simulate(sizes: Sizes) -> list[float]:
             federation, population=population, workers=sizes.workers, output=output, progress=False
         )
         assert result.simulation.used_tasks == sizes.rounds * sizes.per_round
-        assert "LearnerNotKept" not in {warning.reason for warning in result.warnings}
+        assert "is created for each task" not in (output / "logs" / "worker-0.log").read_text()
         with closing(sqlite3.connect(output / "history.sqlite")) as history:
             return [at for (at,) in history.execute("SELECT created_at FROM versions WHERE version ORDER BY 1")]
 

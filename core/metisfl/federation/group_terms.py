@@ -17,6 +17,9 @@ from metisfl.spec.privacy import MAX_LEARNERS, SecureAggregationSpec
 
 _FILE = "group-terms.json"
 
+OUTDATED_FILE = "group-outdated"
+"""The file in its state directory with which an aggregator asks `metisfl join` to start the group on new terms."""
+
 
 class GroupTerms(BaseModel):
     """The parent's response to the aggregator's Join, as far as it concerns the group."""
@@ -34,8 +37,8 @@ class GroupTerms(BaseModel):
     settings: dict[str, Any]
     """The inherited fields of the spec, by path."""
 
-    warnings: dict[str, str] = {}
-    """Where the group differs from what the federation asks for: messages by reason."""
+    why_not_masked: str = ""
+    """A line for the site, if its group uses no masks although the federation has them."""
 
     @field_validator("settings")
     @classmethod
@@ -50,7 +53,7 @@ class GroupTerms(BaseModel):
     def for_size(self, learners: int) -> Self:
         """Return the terms for a group of up to this many learners.
 
-        If the group is too small or too large for masks, they are turned off, and a warning is added.
+        If the group is too small or too large for masks, they are turned off.
         """
         if MASKS not in self.settings:
             return self
@@ -63,7 +66,7 @@ class GroupTerms(BaseModel):
             "federation"
         )
         settings = {path: value for path, value in self.settings.items() if path != MASKS}
-        return self.model_copy(update={"settings": settings, "warnings": {**self.warnings, "GroupNotMasked": message}})
+        return self.model_copy(update={"settings": settings, "why_not_masked": message})
 
     def federation(
         self, entrypoint: str, members: Sequence[LearnerGroup], command: Sequence[str] | None = None

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from metisfl.exits import POLICY_REFUSAL
-from metisfl.federation.group_terms import GroupTerms
+from metisfl.federation.group_terms import OUTDATED_FILE, GroupTerms
 from metisfl.federation.groups import ENTRYPOINT, LEARNERS
 from metisfl.host.platforms import usable_processors
 from metisfl.spec import Federation, LearnerGroup
@@ -84,6 +84,17 @@ def run_site_group(site: SiteGroup, variables: Mapping[str, str], display: Displ
     `variables` is the aggregator's environment: see `metisfl_site.environment`. Raises TermsError, SpecError,
     RunFolderError, DiskError and OSError.
     """
+    outdated = Path(variables[LearnerVariable.STATE_DIR]) / OUTDATED_FILE
+    while True:
+        outdated.unlink(missing_ok=True)
+        outcome = _run_on_current_terms(site, variables, display)
+        if outcome.interrupted or not outdated.exists():
+            return outcome
+        display.note("the federation has changed, so the group starts again with its new parameters")
+
+
+def _run_on_current_terms(site: SiteGroup, variables: Mapping[str, str], display: Display) -> Outcome:
+    """Run the group until the federation has ended, or the aggregator finds that its terms have changed."""
     state_dir = Path(variables[LearnerVariable.STATE_DIR])
     folder = RunFolder(state_dir / "group")
     import_folders = [*variables.get("PYTHONPATH", "").split(os.pathsep), *sys.path]
@@ -99,8 +110,8 @@ def run_site_group(site: SiteGroup, variables: Mapping[str, str], display: Displ
         link.unlink(missing_ok=True)
         variables = {**variables, LearnerVariable.GROUP_MODEL: str(link)}
 
-    for message in terms.warnings.values():
-        display.note(f"warning: {message}")
+    if terms.why_not_masked:
+        display.note(terms.why_not_masked)
     has_several_learners = site.learners + site.others > 1
     if LearnerVariable.POLICY in variables and federation.spec.table is None and has_several_learners:
         display.note(_UNCHECKED_ROWS)

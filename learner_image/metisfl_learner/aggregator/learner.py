@@ -10,7 +10,6 @@ from pathlib import Path
 from metisfl.api.requests import RequestedRoundDocument
 from metisfl.api.transport import http_client
 from metisfl.display.rows import total_usable_rows
-from metisfl.federation.group_terms import GroupTerms
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.variables import LearnerVariable as Variable
 from metisfl.wire.input_names import InputNames
@@ -57,7 +56,6 @@ class Aggregator(Learner):
         It is kept if another request has replaced that round in the group's controller.
         """
         self._is_record_checked = False
-        _warn_of_group_terms(context)
 
         if context.tables.analyses:
             raise StatisticsNeeded(GroupAnalyses(self._group))
@@ -196,17 +194,3 @@ class Aggregator(Learner):
         if (means := group_round.evaluation) is None:
             return Evaluation(max(1, self.test_examples), {})
         return Evaluation(means.examples, means.metrics, metric_examples=means.metric_examples, sums=means.sums)
-
-
-def _warn_of_group_terms(context: LearnerContext) -> None:
-    """At an external site, report how the running group differs from what the federation asks for."""
-    terms = GroupTerms.saved(context.state_dir) if context.state_dir else None
-    if terms is None:
-        return
-    for reason, message in terms.warnings.items():
-        context.warn(reason, message)
-    if (terms.federation_uid, terms.parameters) != (context.federation_uid, dict(context.parameters)):
-        context.warn(
-            "GroupOutdated",
-            "the federation has changed, and the group still uses its earlier parameters: run `metisfl join` again",
-        )

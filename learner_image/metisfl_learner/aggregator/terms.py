@@ -98,7 +98,7 @@ def group_terms(response: pb.JoinResponse, own_parameters: Mapping[str, str]) ->
     if response.analyses and only_group_has_masks:
         # With masks, the learners would leave table.minCount to totals over several sites, and there are none.
         settings = {path: value for path, value in terms.settings.items() if path != MASKS}
-        return terms.model_copy(update={"settings": settings, "warnings": {"GroupNotMasked": _NOT_MASKED}})
+        return terms.model_copy(update={"settings": settings, "why_not_masked": _NOT_MASKED})
     return terms
 
 

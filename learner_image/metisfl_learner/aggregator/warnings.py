@@ -14,18 +14,16 @@ def forward_warnings(of_group: Iterable[WarningDocument], pending: PendingWarnin
     """Copy new and changed warnings of the group to the aggregator's own, and withdraw those that the group has
     removed.
 
-    A private study lets only harmless warnings leave a site. The group's learners have already applied that rule,
-    unless the group still runs on the terms of another federation. Built-in reasons are checked again, because the list
-    can have entries from earlier terms or from earlier releases.
+    A private study lets only harmless warnings leave a site. The group's learners have already applied that rule.
+    Built-in reasons are checked again, because the list can have entries from earlier terms or from earlier releases.
     """
-    has_same_terms = "GroupOutdated" not in pending.messages
     forwarded = {(own.reason, own.member): own for own in pending.latest if own.member and not own.withdrawn}
 
     for warning in of_group:
         member = warning.learner or WHOLE_GROUP
         previous = forwarded.pop((warning.reason, member), None)
         if previous is None or (previous.message, previous.rounds) != (warning.message, warning.rounds):
-            harmless = has_same_terms and warning.reason not in ABOUT_VALUES
+            harmless = warning.reason not in ABOUT_VALUES
             pending.add(warning.reason, warning.message, harmless=harmless, member=member, rounds=warning.rounds)
 
     # The entries that remain are warnings that the group no longer has.

@@ -108,10 +108,12 @@ async def run_learner(settings: Settings, worker: Worker) -> tuple[JoinOutcome, 
         request.code_sha256 = code_sha256
 
         def prepare(terms: Terms) -> PreparedLearner:
+            is_aggregator = settings.entrypoint.startswith(f"metisfl_learner.{AGGREGATOR}")
+            if is_aggregator:
+                _check_group_terms(settings, terms)
             prepared = _prepare(settings, learner_class, terms, kept_rows, splitting, gate)
             # A site that misses the end is sent the model's file by hand, and then needs the code too.
             folder = settings.output_dir
-            is_aggregator = settings.entrypoint.startswith(f"metisfl_learner.{AGGREGATOR}")
             if folder and not (terms.analyses or is_aggregator or has_model(folder)):
                 _keep_code(settings, terms, folder, code_sha256, log)
             return prepared
@@ -138,6 +140,23 @@ async def run_learner(settings: Settings, worker: Worker) -> tuple[JoinOutcome, 
     outcome = JoinOutcome.COMPLETE if state == JoinOutcome.COMPLETE else JoinOutcome.FAILED
     about_model = session.output.result if session.output else ""
     return outcome, "; ".join(filter(None, [message or state, about_model]))
+
+
+class _GroupOutdatedError(FatalError):
+    """The group behind a site's aggregator must start again, on the federation's new terms."""
+
+
+def _check_group_terms(settings: Settings, terms: Terms) -> None:
+    """Raise _GroupOutdatedError if a site's group runs with other parameters, or for another federation."""
+    # Imported only here, because learners start faster without pydantic.
+    from metisfl.federation.group_terms import OUTDATED_FILE, GroupTerms
+
+    if settings.state_dir is None or (of_group := GroupTerms.saved(settings.state_dir)) is None:
+        return
+    parameters = {**terms.parameters, **settings.parameters}
+    if (of_group.federation_uid, of_group.parameters) != (terms.federation_uid, parameters):
+        (settings.state_dir / OUTDATED_FILE).touch()
+        raise _GroupOutdatedError(ExitCode.SETTINGS, "the federation has changed, so the group must start again")
 
 
 def _keep_code(settings: Settings, terms: Terms, folder: Path, sha256: str, log: logs.ContextLogger) -> None:
@@ -198,6 +217,9 @@ async def _take_part(
     reason = pb.LEAVE_REASON_UNSPECIFIED
     try:
         return await session.run()
+    except _GroupOutdatedError:
+        reason = pb.LEAVE_REASON_PREPARING
+        raise
     except FatalError as error:
         error_text = gate.release_error(error, share_text=settings.share_errors)
         raise

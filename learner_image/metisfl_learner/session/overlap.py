@@ -46,6 +46,7 @@ class OverlappingHandlers(TaskHandlers):
     `next_training`."""
 
     _ahead: _Ahead | None = None
+    _logged_obstacle = ""
     _masked: EarlyTraining | None = None
     """The training of the latest masked result. If its round is repeated, it starts from the same model. Otherwise,
     the difference of the two sums would show more of this learner's data than it does without overlap."""
@@ -148,7 +149,7 @@ class OverlappingHandlers(TaskHandlers):
         return replace(result, task_id=steps.task.task_id)
 
     def _may_overlap(self, steps: TaskSteps) -> bool:
-        """Return whether this learner can train during the transfers, and warn if it cannot.
+        """Return whether this learner can train during the transfers, and log once if it cannot.
 
         The learner checks this itself, because the spec's validation does not know all obstacles, and because a site
         cannot rely on that validation.
@@ -163,5 +164,7 @@ class OverlappingHandlers(TaskHandlers):
             obstacle = "it needs the rule's instruction for each round"
         else:
             return True
-        prepared.context.warn("OverlapDeclined", f"this learner does not train during the transfers: {obstacle}")
+        if obstacle != self._logged_obstacle:
+            self._logged_obstacle = obstacle
+            steps.log.info("this learner does not train during the transfers: %s", obstacle)
         return False

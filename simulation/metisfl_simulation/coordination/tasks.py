@@ -15,6 +15,7 @@ from itertools import count
 
 import numpy as np
 
+from metisfl.logs import logger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec.protocol import AsynchronousSpec
 from metisfl.wire.limits import ATTACHED_BYTES
@@ -346,7 +347,7 @@ class Tasks:
         return True
 
     def _compare_batches(self, work: Work, reported: int) -> None:
-        """Warn once if a learner trains on another number of batches than its simulated time was computed from."""
+        """Log once if a learner trains on another number of batches than its simulated time was computed from."""
         is_as_planned = reported == work.batches or fits_plan(reported, work.task, work.session.learner.train_examples)
         if self._time_matters and not is_as_planned and not self._has_warned:
             self._has_warned = True
@@ -354,8 +355,7 @@ class Tasks:
                 f"train() reports {reported} batches, but its simulated time is that of {work.batches}, which follows "
                 "from spec.training and train_examples; check that the learner sets train_examples and follows the task"
             )
-            warning = pb.LearnerWarning(reason="BatchesDiffer", message=message, round=work.task.round)
-            self._link.calls.warn(work.session.learner, [warning])
+            logger(__name__, learner=work.session.learner.id).warning("%s", message)
 
     def _forget_step(self, work: Work) -> None:
         """Remove the current step from a task, and cancel its job if that has been started."""

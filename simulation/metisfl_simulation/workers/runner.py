@@ -386,7 +386,7 @@ class Runner:
     ) -> tuple[Learner | None, LearnerContext]:
         """Return the group's reused instance with this client loaded, and its context.
 
-        If the instance cannot be reused, warn, and return None with the client's own context.
+        If the instance cannot be reused, log why, and return None with the client's own context.
         """
         group = client.learner_id.rpartition("-")[0]
         try:
@@ -398,10 +398,9 @@ class Runner:
                 load_client(self._spec.learner.entrypoint, learner, context)
                 return learner, context
         except NotKeptError as error:
-            self._kept[group] = kept = str(error)
-
-        problem = f"{learner_class.__name__} is created for each task although it is Reusable, which is slower: {kept}"
-        client.warn("LearnerNotKept", problem, harmless=True)
+            self._kept[group] = str(error)
+            message = "%s is created for each task although it is Reusable, which is slower: %s"
+            client.logger.warning(message, learner_class.__name__, error)
         return None, client
 
     def _warm_up(self, group: str) -> None:

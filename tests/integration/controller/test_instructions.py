@@ -119,10 +119,12 @@ async def test_a_selection_reads_the_state_of_the_rule(tmp_path):
         assert load((await get(addresses, "models/latest?model=odd")).content)["site"] == 1
 
 
-async def test_learners_do_not_train_ahead_of_their_instructions(tmp_path):
+async def test_learners_do_not_train_ahead_of_their_instructions(tmp_path, caplog):
+    caplog.set_level("INFO")
     async with controller(tmp_path, with_rule("Parity", protocol={"synchronous": {"overlap": True}})) as addresses:
         status = await train(addresses, tmp_path)
-        assert {warning["reason"] for warning in status["warnings"]} == {"OverlapDeclined"}
+        assert not status["warnings"]
+        assert "does not train during the transfers: it needs the rule's instruction" in caplog.text
         assert (await evaluations(addresses, 3))["site-1"] == ("odd", 204)
 
 

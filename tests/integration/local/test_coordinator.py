@@ -164,6 +164,24 @@ def test_a_resumed_run_keeps_its_address_and_notices_changed_code(study: Study) 
     study.until(lambda: "CodeChanged" in json.dumps(study.document()["warnings"]))
 
 
+@pytest.mark.slow
+def test_a_sites_group_starts_again_when_the_parameters_change(study: Study) -> None:
+    code = LEARNER.replace("1.37 * SCALE", 'self.context.number("step", 0)').replace("300_000", "3")
+    spec = {"learner": {"parameters": {"step": "0", "seconds": "0.2"}}, "termination": {"maxRounds": 10_000}}
+    run = study.run("a", "--listen", f"127.0.0.1:{free_port()}", code=code, **spec)
+    site = study.join("a", "--aggregate", "1", code=code)
+    study.until(lambda: study.document()["committedRounds"])
+    run.terminate()
+    run.wait(HANG_SECONDS)
+
+    target = {"name": "loss", "atMost": "0.1"}
+    spec = {"learner": {"parameters": {"step": "2.74"}}, "termination": {"maxRounds": 100, "targetMetric": target}}
+    all_succeed([study.run("a", "--resume", code=code, **spec), site], study.log)
+    assert study.read("out/summary.json")["document"]["reason"] == "TargetMetricReached"
+    assert study.log("a").count("the group starts again") == 1
+    assert study.warnings().keys() <= {"SettingsChanged", "ModelUnchanged"}
+
+
 def test_an_analysis_counts_on_a_site_again_that_joins_after_it_has_declined(study: Study) -> None:
     (study.root / "rows.csv").write_text("age\n" + "".join(f"{age}\n" for age in range(20, 90)))
     analysis = {"table": {"columns": [{"name": "age"}]}, "analyses": [{"name": "ages", "type": "Table"}]}

@@ -141,12 +141,17 @@ def test_the_time_to_the_target_is_that_of_its_version(tmp_path: Path) -> None:
     [
         ({"quirk": "raise"}, 1, "a-1 ended: train() raised ValueError: no luck (clients.py, line"),
         ({"quirk": "attribute", "quirky": "0"}, 0, "LearnerNotRepeatable"),
-        ({"quirk": "size"}, 0, "reports 2 batches, but its simulated time is that of 1"),
         ({"quirk": "shape"}, 1, "a-1: "),
     ],
 )
 def test_problems_of_the_learner_are_named(tmp_path: Path, parameters: dict[str, str], status: int, text: str) -> None:
     assert text in Project.create(tmp_path, parameters=parameters).simulate("out", status=status)["text"]
+
+
+def test_batches_that_differ_from_the_simulated_time_are_logged(tmp_path: Path) -> None:
+    Project.create(tmp_path, parameters={"quirk": "size"}).simulate("out")
+    log = (tmp_path / "out" / "logs" / "controller.log").read_text()
+    assert "reports 2 batches, but its simulated time is that of 1" in log
 
 
 def test_a_task_that_fails_in_several_rounds_is_printed_once_and_counted(tmp_path: Path) -> None:

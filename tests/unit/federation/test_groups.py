@@ -144,14 +144,14 @@ def test_a_sites_group_inherits_the_same_settings_as_a_group_in_the_spec(learner
     for section in INHERITED:
         assert getattr(site.spec, section) == getattr(in_spec.spec, section) == getattr(PARENT, section)
     assert site.spec.learner.parameters == {"data": "here", "a": "1"}
-    assert (site.spec.learner.entrypoint, site.spec.controller.threads, terms.warnings) == ("own:Class", None, {})
+    assert (site.spec.learner.entrypoint, site.spec.controller.threads, terms.why_not_masked) == ("own:Class", None, "")
 
 
 @pytest.mark.parametrize("learners", [3, 1001])
-def test_a_sites_group_that_cannot_mask_has_a_warning_and_still_clips(learners):
+def test_a_sites_group_that_cannot_mask_says_so_and_still_clips(learners):
     site, terms = at_site(learners)
     assert (site.spec.secure_aggregation, site.spec.aggregation.clip_norm) == (None, "0.00002")
-    assert f"needs 4 to 1000 learners, and the site's group has {learners}" in terms.warnings["GroupNotMasked"]
+    assert f"needs 4 to 1000 learners, and the site's group has {learners}" in terms.why_not_masked
 
 
 @pytest.mark.parametrize("path", ["privacy.futureScheme", "learner.entrypoint", "output"])

@@ -269,9 +269,9 @@ def test_the_example_is_kept(tmp_path, monkeypatch):
         (Locked, "self.lock, of type lock, cannot be reset"),
     ],
 )
-def test_a_learner_that_cannot_be_kept_is_created_for_each_task(tmp_path, monkeypatch, kind, cause):
+def test_a_learner_that_cannot_be_kept_is_created_for_each_task(tmp_path, monkeypatch, caplog, kind, cause):
     found = answers(tmp_path / "kept", kind)
-    assert all(cause in warnings.pop("LearnerNotKept") for warnings, *_ in found[1:])
+    assert cause in caplog.text
     assert found == of_new_instances(tmp_path / "new", kind, monkeypatch)
 
 
@@ -475,9 +475,9 @@ class CopiesRandomWeights(RandomWeights):
         self.personal = self.model.weight.detach().clone()
 
 
-def test_a_copy_of_random_weights_is_not_replaced_by_the_federation(tmp_path):
-    _, (warnings, *_), *_ = answers(tmp_path / "kept", CopiesRandomWeights)
-    assert "differs between new instances" in warnings["LearnerNotKept"]
+def test_a_copy_of_random_weights_is_not_replaced_by_the_federation(tmp_path, caplog):
+    answers(tmp_path / "kept", CopiesRandomWeights)
+    assert "differs between new instances" in caplog.text
 
 
 class EvaluatesInPlace(RandomWeights):

@@ -70,17 +70,14 @@ def test_warnings_that_the_labels_or_the_length_of_one_example_can_cause_stay_at
 
 
 @pytest.mark.parametrize(
-    ("private_study", "outdated", "sent"),
+    ("private_study", "sent"),
     [
-        (True, False, ["GpuNotUsed", "OwnReason"]),
-        (True, True, ["GroupOutdated", "GpuNotUsed"]),
-        (False, True, ["GroupOutdated", "RowsDropped", "SiteDifferencesIgnored", "GpuNotUsed", "OwnReason"]),
+        (True, ["GpuNotUsed", "OwnReason"]),
+        (False, ["RowsDropped", "SiteDifferencesIgnored", "GpuNotUsed", "OwnReason"]),
     ],
 )
-def test_a_private_aggregator_withholds_what_its_group_reported_on_other_terms(private_study, outdated, sent):
+def test_a_private_aggregator_withholds_what_its_group_reported_on_other_terms(private_study, sent):
     pending = PendingWarnings(private_study=private_study)
-    if outdated:
-        pending.add("GroupOutdated", "text")
     reasons = ("RowsDropped", "SiteDifferencesIgnored", "GpuNotUsed", "OwnReason")
     forward_warnings([WarningDocument(reason=reason, learner="a-0", message="text") for reason in reasons], pending)
     assert sent_reasons(pending) == sent

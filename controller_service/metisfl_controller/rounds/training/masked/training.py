@@ -20,6 +20,7 @@ from collections.abc import Callable, Collection, Mapping, Set
 
 from metisfl.api.reasons import RunReason
 from metisfl.api.warnings import WarningReason
+from metisfl.logs import logger
 from metisfl.secure_aggregation.packing import Shifts
 from metisfl.secure_aggregation.quantisation import RANGES
 from metisfl.secure_aggregation.weights import relative_weight
@@ -248,8 +249,7 @@ class MaskedTraining(RoundTraining):
             return GiveUp(
                 RunReason.SECURE_AGGREGATION_FAILED, f"{why}, and no time is left to weigh their updates again"
             )
-        message = f"{why}, so updates are weighed and sent again; set train_examples to avoid that"
-        self._emit(m.Warn(WarningReason.UPDATES_WEIGHED_AGAIN, message, round=open_round.number))
+        logger(__name__).info("%s, so updates are weighed and sent again; set train_examples to avoid that", why)
         self._restart_session(open_round, now)
         return None
 
