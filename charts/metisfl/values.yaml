@@ -8,8 +8,7 @@ crds:
   # Install the CustomResourceDefinition with the chart. On Kubernetes before 1.30 it has no CEL validation rules, and
   # the operator validates Federations instead.
   enabled: true
-  # Keep the CustomResourceDefinition when the chart is uninstalled. Deleting it also deletes every Federation and its
-  # models.
+  # Keep the CustomResourceDefinition when the chart is uninstalled. Deleting it also deletes every Federation.
   keep: true
 
 images:
