@@ -65,7 +65,7 @@ def with_date_parts(
         _note_files_without_times(name, read, note)
         if not is_time:
             note(
-                Note("is a date whose parts are inputs: use --exclude if it is not known when you predict", name), None
+                Note("is a date whose parts are inputs: remove it if it is not known when you predict", name), None
             )
         for file, (_, form) in read.items():
             if form:

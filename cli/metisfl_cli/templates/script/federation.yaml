@@ -9,8 +9,6 @@ spec:
     command: [python, train.py]
     # The ConfigMap with the code, which you only create yourself if you use kubectl.
     sourceRef: {name: my-federation}
-  training:
-    seed: 0  # The same seed repeats a run on this machine.
   termination:
     maxRounds: 20
     targetMetric: {name: accuracy, atLeast: "0.97"}

@@ -23,6 +23,7 @@ def spirals(seed, count):
 site = script.context().partition.index
 train = spirals(2 * site, 512)
 test = spirals(2 * site + 1, 100)
+torch.manual_seed(0)  # A script has its own seed, as it has its own learning rate.
 network = model = build_network()
 rank = int(os.environ.get("RANK", 0))
 ranks = int(os.environ.get("WORLD_SIZE", 1))

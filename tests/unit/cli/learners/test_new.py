@@ -61,7 +61,7 @@ def test_the_folder_names_the_federation(folder_name: str, name: str | None) -> 
     assert found.spec.learner.source_ref.name == found.metadata.name
 
 
-@pytest.mark.parametrize("framework", [*FRAMEWORKS, "script"])
+@pytest.mark.parametrize("framework", FRAMEWORKS)
 def test_the_spec_has_a_seed_and_the_accepted_faults(framework: str) -> None:
     assert new("mine", "--framework", framework, "--accept", "UnitsDiffer").exit_code == 0
     assert (new_spec().training.seed, new_spec().accept) == (0, ["UnitsDiffer"])
@@ -465,7 +465,7 @@ def hours_of_learners() -> dict[str, list[int]]:
     ],
 )
 def test_a_date_gets_the_parts_that_its_rows_can_teach(times: Iterable[object], parts: list[str]) -> None:
-    assert "use --exclude if it is not known when you predict" in new_from("seen", times).output
+    assert "remove it if it is not known when you predict" in new_from("seen", times).output
     assert new_spec().table.columns[0].parts == parts
 
 
