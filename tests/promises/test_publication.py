@@ -197,7 +197,7 @@ def test_a_model_without_one_site_is_listed_if_that_site_has_a_few_events(events
     frame = patients()
     at_site = frame.index[frame.site == 0]
     frame.loc[at_site, "ill"] = 1.0 * (np.arange(len(at_site)) < events)
-    model = {"type": "Glm", "family": "Binomial", "outcome": "ill", "terms": ["age"]}
+    model = {"type": "Glm", "family": "Binomial", "outcome": "ill", "terms": ["age"], "sites": "Pooled"}
     excluded = [Exclusion(criteria=["centre != 'a'"], rows=len(at_site))]
     without = run(frame.drop(at_site), **model).model_copy(update={"excluded": excluded})
     listed = publication_of(AnalysesDocument({"all": run(frame, **model), "without": without})).similar_rows

@@ -95,6 +95,7 @@ async def test_results_reach_the_api_the_archive_and_the_output(tmp_path, spec):
         results, status, archive = await get(api, "analyses"), await get(api, "federation"), await api.get("archive")
         assert (await api.get("statistics")).status_code == 404
     assert (status["state"], status["reason"], status["warnings"]) == ("Complete", "AnalysesComplete", [])
+    assert status["message"] == "2 analyses of the tables of 3 learners"
     assert list(results) == ["dose", "age"]
     for column, result in results.items():
         assert_spread(result, range(3), column)

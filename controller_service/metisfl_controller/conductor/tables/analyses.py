@@ -359,7 +359,7 @@ class Analyses(SumsHost[Asked]):
         with_problems = [name for name, result in self.document.root.items() if result.problems]
         if with_problems:
             message += f"; read the problems of {listed(with_problems)} in the results"
-        if differences := small_differences(self.document.root):
+        if differences := list(small_differences(self.document.root)):
             pairs = [f"{', '.join(each.others)} and {each.analysis}" for each in differences]
             message += f"; {ProblemReason.SMALL_DIFFERENCE}: {'; '.join(shortened(pairs, 3))}"
         return m.Concluded(True, RunReason.ANALYSES_COMPLETE, message)
