@@ -888,3 +888,99 @@ def test_an_app_that_cannot_train_as_it_did_is_refused(move, tmp_path, strategy,
     assert moved.exit_code == 1
     assert expected in moved.output
     assert not (tmp_path / "moved").exists()
+
+
+def simulated(tmp_path, monkeypatch):
+    """Return the model of the moved project."""
+    monkeypatch.chdir(tmp_path / "moved")
+    return list(metisfl.simulate(".", output=tmp_path / "out", progress=False, workers=1).model.values())
+
+
+TRUSTED = """
+plain_step, MetricRecord = step, lambda metrics, record=MetricRecord: record({**metrics, "trust": trust})
+
+def step(arrays, config, context):
+    global trust
+    trust = (1.9, 2, 0.4)[context.node_config["partition-id"]]
+    return plain_step(arrays, config, context)
+"""
+
+
+def test_weights_that_are_fractions_are_those_of_flower(move, tmp_path, monkeypatch):
+    assert move("FedAvg(weighted_by_key='trust')", "--sites", "3", client=TRUSTED).exit_code == 0
+    np.testing.assert_allclose(simulated(tmp_path, monkeypatch), in_flower(3))
+
+
+def test_a_weight_that_a_built_in_rule_would_round_stops_the_client(move, tmp_path, make_context):
+    move("FedAvg(weighted_by_key='trust')", "--no-own-aggregation", client=TRUSTED)
+    wrapper = {"__name__": "walk.client"}
+    exec((tmp_path / "moved" / "flower_learner.py").read_text(), wrapper)
+    learner = wrapper["MyLearner"](make_context())
+    with stops("AppDiffers", '"trust" is not a whole number'):
+        learner.train(learner.initial_weights(), TrainingTask(1, 1, 32, 0.05, seed=1))
+
+
+READS_RECORDS = """
+class Own(FedAvg):
+    def aggregate_train(self, server_round, replies):
+        total = [np.zeros(5), np.zeros(5)]
+        for reply in replies:
+            own, held_out, notes = (reply.content[name] for name in ("training", "held-out", "notes"))
+            factor = own["loss"] + held_out["loss"] + np.isnan(own["auc"]) + notes["raw"][0] + sum(notes["list"])
+            masked = reply.content["model"].to_numpy_ndarrays() * reply.content["mask"]["kept"].numpy()
+            total += masked * factor / 50
+        return ArrayRecord(list(total)), None
+"""
+NAMES_RECORDS = """
+from flwr.app import Array, ConfigRecord
+
+def RecordDict(usual, records=RecordDict):
+    return records({
+        "model": usual["arrays"],
+        "training": MetricRecord({**usual["metrics"], "loss": 1.0, "auc": float("nan")}),
+        "held-out": MetricRecord({"loss": 2.5}),
+        "notes": ConfigRecord({"raw": bytes([3]), "list": [1, 4]}),
+        "mask": ArrayRecord({"kept": Array(np.uint8([1, 0, 1, 1, 0]))}),
+    })
+"""
+
+
+def test_a_strategy_gets_the_records_of_a_reply_as_the_client_made_them(move, tmp_path, monkeypatch):
+    moved = move("Own()", "--sites", "2", code=READS_RECORDS, client=NAMES_RECORDS)
+    assert moved.exit_code == 0, moved.output
+    np.testing.assert_allclose(simulated(tmp_path, monkeypatch), in_flower(2))
+
+
+STEERED = """
+done, seen, log = False, {{}}, []
+
+class Own(FedAvg):
+    stopped = False
+
+    def configure_train(self, server_round, arrays, config, grid):
+        is_over = self.stopped or done or seen.get("done")
+        return [] if is_over else super().configure_train(server_round, arrays, config, grid)
+
+def steered(strategy):
+    def central(round, arrays):
+        global done
+        is_good = arrays.to_numpy_ndarrays()[0][0] < 0.5
+        {reaction}
+
+    globals()["evaluate"] = central
+    return strategy
+"""
+
+
+@pytest.mark.parametrize(
+    ("reaction", "is_refused"),
+    [
+        ("strategy.stopped = is_good", True),
+        ("done = is_good", True),
+        ("seen['done'] = is_good", True),
+        ("log.append(is_good)", False),
+    ],
+)
+def test_an_evaluation_that_can_steer_the_strategy_is_refused(move, reaction, is_refused):
+    moved = move("steered(Own())", code=STEERED.format(reaction=reaction))
+    assert (moved.exit_code, "its evaluate_fn can change the strategy" in moved.output) == (is_refused, is_refused)

@@ -250,6 +250,7 @@ def _needs_of_rule(app: MovedApp) -> list[str]:
         "it reads each site's update, so it excludes masks and encryption",
         *needs,
         "if the client returns metrics that are not numbers, or further records, sites must allow those in sentValues",
+        "the same holds for a weight that is a fraction, and for flower-records if records have other names or types",
         "in a cluster, controller.image needs the app's code and packages, and metisfl-operator[flower]",
     ]
 

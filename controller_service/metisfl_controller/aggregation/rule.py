@@ -48,6 +48,7 @@ class Staged:
     examples: int = 1
     metrics: Mapping[str, float] = field(default_factory=dict)
     """Size of the training data and training metrics, as the learner has reported them."""
+    undefined_metrics: Sequence[str] = field(default=(), kw_only=True)
 
     model: str = ""
     values: Sequence[pb.Value] = ()

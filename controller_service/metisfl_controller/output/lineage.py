@@ -140,8 +140,8 @@ def _round_entry(record: RoundRecord) -> dict[str, Any]:
 
 
 def _report_entry(report: TrainingReport) -> dict[str, Any]:
-    """Describe a learner's report, without its attestation, which only serves to open the round's sum."""
-    return {name: value for name, value in asdict(report).items() if name != "attestation"}
+    """Describe a learner's report, without what only serves to open or to aggregate the round."""
+    return {name: value for name, value in asdict(report).items() if name not in ("attestation", "undefined_metrics")}
 
 
 def _iso_timestamp(seconds: float) -> str:

@@ -38,6 +38,9 @@ class Update:
     metrics: Mapping[str, float] = field(default_factory=dict)
     """What the learner's `train` has reported."""
 
+    undefined_metrics: Sequence[str] = field(default=(), kw_only=True)
+    """The names of the further metrics that it has reported as NaN or infinite."""
+
     model: str | None = field(default=None, kw_only=True)
     """The key of `Aggregation.models` that the learner has trained, or None for the global model. It is also None for
     a late update whose model the rule has removed since."""

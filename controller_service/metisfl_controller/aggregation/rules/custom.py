@@ -135,7 +135,15 @@ class Custom(ConfiguredRule):
         change = Changes(self._ranges, upload.content, subtracted)
         values = decode_values(upload.values) if instructs(self._class) else ValuesNotSent()
         sizes = upload.weight, upload.examples, upload.steps
-        return Update(upload.learner, change, *sizes, dict(upload.metrics), model=name, values=values)
+        return Update(
+            upload.learner,
+            change,
+            *sizes,
+            dict(upload.metrics),
+            model=name,
+            values=values,
+            undefined_metrics=upload.undefined_metrics,
+        )
 
     def _trainable(self, model: Buffer) -> Weights:
         return {name: tensor.of(model) for name, tensor in self._ranges.items()}

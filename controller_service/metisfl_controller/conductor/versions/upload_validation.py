@@ -156,6 +156,7 @@ def _training_report(sent: pb.TrainingReport) -> TrainingReport:
         seconds=sent.seconds,
         metrics={metric.name: metric.value for metric in sent.metrics},
         metrics_for_means={metric.name: metric.value for metric in sent.metrics_for_means},
+        undefined_metrics=tuple(sent.undefined_metrics),
         metric_examples={metric.name: metric.examples for metric in metrics if 0 < metric.examples < sent.examples},
         used_examples=min(sent.used_examples, sent.examples),
         attestation=sent.attestation[:SIGNATURE_BYTES],

@@ -266,6 +266,7 @@ class Versions:
             round=self._round,
             examples=report.examples,
             metrics=report.metrics,
+            undefined_metrics=report.undefined_metrics,
             model=upload.report.model,
             values=upload.report.values,
         )

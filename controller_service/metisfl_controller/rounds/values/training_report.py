@@ -17,6 +17,8 @@ class TrainingReport:
     metrics: Mapping[str, float] = field(default_factory=dict)
     metrics_for_means: Mapping[str, float] = field(default_factory=dict, kw_only=True)
     """Metrics that must neither be stored nor shown for this learner."""
+    undefined_metrics: tuple[str, ...] = field(default=(), kw_only=True)
+    """The names of the metrics that were not finite."""
     metric_examples: Mapping[str, int] = field(default_factory=dict, kw_only=True)
     """The weights of metrics that cover only some of the examples."""
     used_examples: int = field(default=0, kw_only=True)

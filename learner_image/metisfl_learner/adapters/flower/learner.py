@@ -99,6 +99,7 @@ class FlowerLearner(Learner):
         if server is not None:
             stop_at_shared_files(context)
         self.__node = Node(context, client, app_config(context, type(self), client), server, self.__own_config)
+        self.__is_moved = server is not None
         self.__schedule_end = server.schedule_end if server else None
         self.__skipped_evaluations = server.skipped_evaluations if server else ()
         self.__evaluate_fn = None
@@ -169,9 +170,22 @@ class FlowerLearner(Learner):
         self._last_reported_examples = reply.examples
         done = settings.effective(self._task)
         batches = done.batch_count(reply.examples)
-        values = {**other_metrics(reply.metrics), **reply.values} if self.__node.exchanges_values else {}
+        values = self.__values_for_rule(reply)
         metrics = _numbers_of({name: metric for name, metric in reply.metrics.items() if name not in values})
         return TrainingResult(trained, reply.examples, batches, metrics, epochs=done.epochs, values=values)
+
+    def __values_for_rule(self, reply: Reply) -> dict[str, Any]:
+        """Return what a rule gets of a reply besides the model and the numbers. Stops if a weight would be lost."""
+        if self.__node.exchanges_values:
+            layout = reply.layout if self.__is_moved else {}
+            return {**other_metrics(reply.metrics), **reply.values, **layout, **reply.fraction}
+        for name in reply.fraction:
+            self.context.stop_unless_accepted(
+                "AppDiffers",
+                f'the client\'s weight "{name}" is not a whole number, so a built-in rule would weight its update '
+                "otherwise than Flower; move the app with `metisfl new --from APP --own-aggregation`",
+            )
+        return {}
 
     def evaluate_before_training(self, weights: Weights, task: TrainingTask) -> Evaluation:
         self._task = replace(self._rounded_to_epochs(with_explicit_settings(task)), round=max(task.round - 1, 0))

@@ -18,6 +18,7 @@ from metisfl_learner.adapters.flower.own_code import Guard, OwnCode, examine, is
 from metisfl_learner.adapters.flower.recorded_server import RecordedMessages, RecordedServer
 from metisfl_learner.adapters.flower.server_files import paths_here, prepared_folders
 from metisfl_learner.adapters.flower.server_probe import NotMovableError, ProbedServer, common_config, probe, probe_anew
+from metisfl_learner.adapters.flower.shared_state import can_influence_training
 from metisfl_learner.adapters.flower.strategies import (
     aggregation_of,
     flower_class,
@@ -31,6 +32,10 @@ _OWN_RULE = {"rule": "Custom", "custom": {"entrypoint": "flower_rule:MyRule"}}
 _NO_TIMEOUT_SECONDS = 86_400
 """The deadline of a round if the app has none. The default would drop slow clients once another has delivered."""
 
+_STEERED = (
+    "its evaluate_fn can change the strategy or what that reads, but here it runs apart from the training; to stop "
+    "early, use termination.plateau or termination.targetMetric"
+)
 _EVALUATING_METHODS = {"aggregate_evaluate", "evaluate", "evaluate_round"}
 _METRIC_FUNCTIONS = (
     "train_metrics_aggr_fn",
@@ -99,13 +104,18 @@ def move(
         if len(requests) != participants:
             raise NotMovableError(f"its strategy selects {participants} clients at first, {len(requests)} later")
 
+    is_steered = can_influence_training(probed)
     start = partial(probe_anew, components["serverapp"], run_config, nodes)
     folders, cleared = prepared_folders(paths, start)
     if cleared and own_aggregation is None:
         own_aggregation = True  # Only the rule starts the server before the clients train.
+    if probed.record_keys[-1] != RecordedServer.record_keys[-1] and own_aggregation is None:
+        own_aggregation = True  # Another weight than the number of examples may be a fraction.
     train = _recorded(train_configs)
     own_code = examine(probed, start, train, participants, guard, own_aggregation)
     differences = list(own_code.differences)
+    if is_steered:
+        differences.append(_STEERED)
     if cleared:
         differences.append(_lost_files(cleared, own_code.needs_rule, probed.evaluate_fn is not None))
     if own_code.needs_rule:

@@ -8,6 +8,7 @@ names of their own for everything.
 from __future__ import annotations
 
 import inspect
+import math
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -20,7 +21,7 @@ from flwr.common import Code
 
 from metisfl.wire.values import Values
 from metisfl_learner.adapters.common import sanitised
-from metisfl_learner.adapters.flower.values import further_records
+from metisfl_learner.adapters.flower.values import further_records, layout_values
 from metisfl_learner.learner import Weights
 
 
@@ -34,6 +35,12 @@ class Reply(NamedTuple):
 
     values: Values = MappingProxyType({})
     """The entries of the further records of a training's reply."""
+
+    layout: Values = MappingProxyType({})
+    """The further values from which the app's own strategy gets the reply's records as they were."""
+
+    fraction: Values = MappingProxyType({})
+    """The metric by which the strategy weights this reply, if it is not a whole number."""
 
 
 class Records(Protocol):
@@ -59,12 +66,15 @@ class FunctionRecords:
         return RecordDict({self.arrays_key: arrays_of(weights), self.config_key: config})
 
     def reply(self, kind: str, content: RecordDict, names: Weights) -> Reply:
-        metrics = {name: value for record in content.metric_records.values() for name, value in record.items()}
+        # The record with the weight comes last, so that its values count if others have the same names.
+        metric_records = sorted(content.metric_records, key=lambda name: self.examples_key in content[name])
+        metrics = {name: value for record in metric_records for name, value in content[record].items()}
         # A strategy with its own aggregation may read another spelling, so that one stays among the metrics.
         count = metrics.pop(self.examples_key, metrics.get(sanitised(self.examples_key)))
         if count is None:
             raise ValueError(f'the ClientApp\'s {kind} function returned no metric "{self.examples_key}"')
-        examples = int(count)
+        fraction = {} if count == int(count) else {self.examples_key: count}
+        examples = int(metrics.get(FunctionRecords.examples_key, math.ceil(count)) if fraction else count)
         if kind == MessageType.EVALUATE:
             return Reply(examples, metrics, {})
 
@@ -74,7 +84,8 @@ class FunctionRecords:
         if len(models) != 1:
             raise ValueError(f"the ClientApp's {kind} function did not return the model's arrays under their names")
         trained = {name: content.array_records[models[0]][name].numpy() for name in names}
-        return Reply(examples, metrics, trained, further_records(content, models))
+        layout = layout_values(content, models[0], metric_records[-1], self.arrays_key)
+        return Reply(examples, metrics, trained, further_records(content, models), layout, fraction)
 
 
 class ClientRecords:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
-import numpy as np
 from flwr.app import Message, MessageType, MetricRecord, RecordDict
 from flwr.common import Code, FitRes, Status, ndarrays_to_parameters, parameters_to_ndarrays
 from flwr.server.compat.grid_client_proxy import GridClientProxy
@@ -13,7 +12,7 @@ from flwr.server.compat.grid_client_proxy import GridClientProxy
 from metisfl_learner.adapters.common import sanitised
 from metisfl_learner.adapters.flower.records import arrays_of
 from metisfl_learner.adapters.flower.server_probe import ProbedServer
-from metisfl_learner.adapters.flower.values import add_values
+from metisfl_learner.adapters.flower.values import plain_entry, restored_reply
 from metisfl_learner.adapters.flower.weights import by_name
 from metisfl_learner.learner import Weights
 
@@ -66,23 +65,17 @@ class _MetricRecord(_WithOriginalNames, MetricRecord):
 def _reply(result: Result, record_keys: Sequence[str]) -> Message:
     arrays_key, _, examples_key = record_keys
     metrics = _MetricRecord({**_as_sent(result.metrics), examples_key: result.examples})
-    content = RecordDict({arrays_key: arrays_of(result.weights), "metrics": metrics})
-    add_values(content, metrics, _as_sent(result.values))
+    content = restored_reply(arrays_of(result.weights), metrics, result.values, arrays_key)
     return Message(content, reply_to=Message(RecordDict(), result.node, MessageType.TRAIN))
 
 
 def _fit_result(result: Result) -> FitRes:
     parameters = ndarrays_to_parameters(list(result.weights.values()))
-    metrics = _Metrics(_as_sent({**result.metrics, **result.values}))
+    values = {name: plain_entry(value) for name, value in result.values.items()}
+    metrics = _Metrics(_as_sent(result.metrics) | values)
     return FitRes(Status(Code.OK, ""), parameters, result.examples, metrics)
 
 
-def _as_sent(values: Mapping[str, Any]) -> dict[str, Any]:
-    """Restore the integers and the bytes, which have travelled as floats and as arrays."""
-    restored = dict(values)
-    for name, value in values.items():
-        if isinstance(value, float) and value.is_integer():
-            restored[name] = int(value)
-        elif isinstance(value, np.ndarray) and (value.dtype, value.ndim) == (np.uint8, 1):
-            restored[name] = value.tobytes()
-    return restored
+def _as_sent(metrics: Mapping[str, float]) -> dict[str, Any]:
+    """Restore the integers, which have travelled as floats."""
+    return {name: int(value) if float(value).is_integer() else value for name, value in metrics.items()}

@@ -60,7 +60,8 @@ class StrategyRule(Aggregation):
         results = []
         for update in sorted(updates, key=_node):
             trained = _completed({name: model[name] + update.change[name] for name in model}, probed.weights)
-            results.append(Result(_node(update), trained, update.examples, update.metrics, update.values))
+            metrics = {**update.metrics, **dict.fromkeys(update.undefined_metrics, np.nan)}
+            results.append(Result(_node(update), trained, update.examples, metrics, update.values))
         aggregated = sent if is_skipped else aggregate(probed, probed.strategy, self.round, results) or sent
 
         # The learners need the next config before they train. The app may have none after its last round, and a
