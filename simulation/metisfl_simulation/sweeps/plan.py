@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import math
 import re
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import product
@@ -93,6 +94,8 @@ def plan_runs(
     if isinstance(seeds, int):
         first = define({}).federation.spec.training.seed
         seeds = range(1, 1 + seeds) if first is None else range(first, first + seeds)
+    if twice := [path for path in vary if f"spec.{path}" in vary]:
+        raise InputError(f"{twice[0]} is varied twice; give all of its values in one list")
     vary = {path.removeprefix("spec."): values for path, values in vary.items()}
     if any(isinstance(values, str) or not len(values) for values in (seeds, *vary.values())):
         raise InputError("seeds, and each field that is varied, need a list of at least one value")
@@ -111,12 +114,12 @@ def plan_runs(
             raise InputError(f"the method {taken.pop()!r} has the name of a baseline; rename it")
         variants += [(name, fields, point) for name, fields in named.items()]
 
+    value_labels = {path: _labels_of(path, values) for path, values in vary.items()}
     runs: dict[str, Run] = {}
     for (name, fields, point), seed in product(variants, seeds):
         # A method that sets a varied field itself runs only once for all of its values.
         applied = {path: value for path, value in point.items() if not _is_replaced(path, fields)}
-        settings = (change.split("=", 1) for change in as_changes(applied))
-        labels = {"method": name} | {path: shown_value(path, text) for path, text in settings}
+        labels = {"method": name} | {path: value_labels[path][text] for path, text in _as_texts(applied).items()}
         try:
             run = Run(labels, seed, define({**applied, **fields, "training.seed": seed}))
             _check(run, population)
@@ -128,8 +131,26 @@ def plan_runs(
 
 def with_seed(overrides: Overrides) -> dict[str, str]:
     """Return the overrides as texts, in which the value of `training.seed` replaces the placeholder."""
-    texts = dict(change.partition("=")[::2] for change in as_changes(overrides))
+    texts = _as_texts(overrides)
     return {path: text.replace(_SEED, texts.get("training.seed", "1")) for path, text in texts.items()}
+
+
+def _as_texts(overrides: Overrides) -> dict[str, str]:
+    return dict(change.partition("=")[::2] for change in as_changes(overrides))
+
+
+def _labels_of(path: str, values: Sequence[object]) -> dict[str, str]:
+    """Return a different label for each value of a varied field, by the value's text.
+
+    Labels name folders and rows, so they show no secrets. Values that then look alike get their position in the list.
+    """
+    texts = [_as_texts({path: value})[path] for value in values]
+    shown = {text: text if text.lower() in ("true", "false") else shown_value(path, text) for text in texts}
+    counts = Counter(shown.values())
+    return {
+        text: label if counts[label] == 1 else f"{label} (value {texts.index(text) + 1})"
+        for text, label in shown.items()
+    }
 
 
 def _is_replaced(path: str, fields: Overrides) -> bool:

@@ -33,6 +33,22 @@ def test_each_method_runs_with_each_value_and_seed_unless_it_sets_that_field():
     assert (runs[0].name, runs[-1].name) == (f"a,{RATE}=0.1/seed-1", "b/seed-2")
 
 
+@pytest.mark.parametrize(
+    ("name", "values", "labels"),
+    [
+        ("use_cls_token", ["true", "false"], ["true", "false"]),
+        ("password", ["hunter2", "hunter3"], ["… (value 1)", "… (value 2)"]),
+        ("data", ["a.csv", "s3://b?hunter2", "s3://b?hunter3"], ["a.csv", "s3://b?… (value 2)", "s3://b?… (value 3)"]),
+    ],
+)
+def test_each_value_gets_a_run_and_a_row_without_showing_a_secret(name, values, labels):
+    path = f"learner.parameters.{name}"
+    runs = plan(vary={path: values})
+    assert [run.definition.federation.spec.learner.parameters[name] for run in runs] == values
+    assert [run.labels[path] for run in runs] == labels
+    assert not any("hunter" in run.name for run in runs)
+
+
 def test_a_parameter_can_follow_the_seed():
     runs = plan(seeds=[4, 7], fields={"learner.parameters.split": "{seed}"})
     assert [run.definition.federation.spec.learner.parameters["split"] for run in runs] == ["4", "7"]
@@ -54,6 +70,7 @@ def test_any_names_of_methods_give_different_folders_inside_the_sweep():
     [
         ({"vary": {RATE: [0.1, -1]}}, "federated, -1: .*learningRate"),
         ({"vary": {"training.learningrate": [0.1]}}, "learningrate"),
+        ({"vary": {RATE: [0.1], f"spec.{RATE}": [0.3]}}, "varied twice"),
         ({"vary": {RATE: []}}, "at least one value"),
         ({"vary": {"training.seed": [1, 2]}}, "--seeds"),
         ({"seeds": 1001}, "at most 1,000"),
