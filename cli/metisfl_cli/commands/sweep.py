@@ -10,7 +10,7 @@ import click
 
 from metisfl.host.extras import LOCAL
 from metisfl_cli.extras import require
-from metisfl_cli.options import no_progress_option, overrides_option
+from metisfl_cli.options import DiskFailed, no_progress_option, overrides_option
 
 _PATH = click.Path(path_type=Path)
 _BASELINE = click.Choice(["central", "alone"])
@@ -34,7 +34,8 @@ def sweep(file: Path, vary: tuple[str, ...], overrides: tuple[str, ...], no_prog
     run's seed.
 
     Repeat the command to continue it, or to add runs. Runs that have failed, or whose code or settings have changed,
-    are repeated. The exit status is 1 if a run has failed, 2 if a variant is invalid, and 130 after an interrupt.
+    are repeated. The exit status is 1 if a run has failed, 2 if a variant is invalid, 3 if the disk is full or fails,
+    and 130 after an interrupt.
 
     \b
     Examples:
@@ -44,6 +45,7 @@ def sweep(file: Path, vary: tuple[str, ...], overrides: tuple[str, ...], no_prog
     require("local", *LOCAL)
     from metisfl import RunError
     from metisfl import sweep as run_sweep
+    from metisfl.host.disks import DiskError
 
     # Commas in brackets belong to a value.
     grid = {path: re.split(r",(?![^\[{]*[\]}])", text) for path, text in _by_path("--vary", vary).items()}
@@ -51,6 +53,10 @@ def sweep(file: Path, vary: tuple[str, ...], overrides: tuple[str, ...], no_prog
     try:
         result = run_sweep(file, vary=grid, overrides=_by_path("--set", overrides), progress=not no_progress, **options)
     except RunError as error:
+        if isinstance(error.__cause__, DiskError):
+            raise DiskFailed(str(error)) from error
+        if isinstance(error.__cause__, OSError):
+            raise click.ClickException(f"the sweep cannot continue: {error}") from error
         raise click.UsageError(str(error)) from error
     except KeyboardInterrupt as interrupt:
         click.echo(str(interrupt), err=True)

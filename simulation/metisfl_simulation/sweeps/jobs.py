@@ -28,6 +28,7 @@ from metisfl_simulation.sweeps.plan import Run
 
 class Done(NamedTuple):
     problem: str = ""
+    is_disk_error: bool = False
 
 
 @dataclass(frozen=True)
@@ -76,7 +77,9 @@ class Train:
             else:
                 scenario = replace(scenario_of(definition, self.population, training=True), shows_time=False)
                 outcome = launch(definition, scenario, self.folder, _Relay(user), **options, **self.workers).outcome
-        except (InputError, RunFolderError, DiskError, OSError) as error:
+        except DiskError as error:
+            return Done(str(error), is_disk_error=True)
+        except (InputError, RunFolderError, OSError) as error:
             return Done(str(error))
         for warning in outcome.warnings:
             user.send(Note(f"warning {warning.reason}: {warning.message}"))

@@ -17,6 +17,7 @@ from typing import Any
 
 from rich.console import Console
 
+from metisfl.host.disks import DiskError, disk_errors
 from metisfl.host.extras import LOCAL, lacking
 from metisfl.host.gpus import visible_gpus
 from metisfl.host.platforms import usable_processors
@@ -87,7 +88,8 @@ def sweep(
     `{"training.learningRate": [0.1, 0.3]}`. `seeds` is a number or a list of seeds. The other arguments correspond to
     those of `metisfl.simulate`, and to the options of `metisfl sweep`.
 
-    Raises RunError if a variant is invalid, but not if a run fails. After a KeyboardInterrupt, the same call continues.
+    Raises RunError if a variant is invalid or the folder cannot be written, but not if a run fails. After a full disk
+    or a KeyboardInterrupt, the same call continues.
     """
     if problem := lacking("local", *LOCAL, "cloudpickle") or (ray is not None and lacking("ray", "ray")):
         raise RunError(f"a sweep {problem}")
@@ -103,8 +105,10 @@ def sweep(
         clients = population_of(population)
         runs = plan_runs(define, named, vary or {}, seeds, baselines, clients)
         root = Path(output or RUNS / f"{runs[0].definition.federation.metadata.name}-sweep")
-        with Interrupts(), ExitStack() as stack:
+        with Interrupts(), disk_errors(root), ExitStack() as stack:
             return _Sweep(root, runs, clients, stack, quiet=not progress).run(jobs, ray)
+    except DiskError as error:
+        raise RunError(f"{error}; after fixing this, repeat the sweep to continue it") from error
     except (DefinitionError, InputError, LearnerCodeError, RunFolderError, OSError) as error:
         raise RunError(str(error)) from error
     except Interrupted as interrupt:

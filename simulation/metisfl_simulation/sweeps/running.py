@@ -20,6 +20,7 @@ from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn
 
 from metisfl.display.formatting import duration
+from metisfl.host.disks import DiskError
 from metisfl.time_limits import HANG_SECONDS
 from metisfl_simulation.children import spawn
 from metisfl_simulation.launch import STOP_SECONDS, end_group
@@ -87,7 +88,10 @@ def serving(environment: Mapping[str, str], modules: Sequence[str], log: Path, l
 def train_all(
     server: Server, jobs: Sequence[Train], at_once: int, console: Console, *, quiet: bool
 ) -> Iterator[tuple[str, str]]:
-    """Do the jobs, and yield the name of each run that has ended, with its problem if it has failed."""
+    """Do the jobs, and yield the name of each run that has ended, with its problem if it has failed.
+
+    Raises DiskError if a run cannot write its folder, because the others could not either.
+    """
     waiting = deque(jobs)
     rounds = {job.run.name: job.run.definition.federation.spec.termination.max_rounds for job in jobs}
     fractions: dict[str, float] = {}
@@ -109,6 +113,8 @@ def train_all(
                     case Note(text) if (kind := re.sub(r"[\d.]+", "", text)) not in shown_notes:
                         shown_notes.add(kind)
                         console.print(f"{name}: {text}")
+                    case Done(problem, is_disk_error=True):
+                        raise DiskError(problem)
                     case Done(problem):
                         fractions[name] = 1.0
                         yield name, problem

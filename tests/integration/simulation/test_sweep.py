@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import csv
+import errno
 import json
+import os
 import signal
 
 import numpy as np
 import pytest
+from click.testing import CliRunner
 from safetensors.numpy import load_file
 
 import metisfl
+from metisfl_cli.main import main
 from tests.integration.simulation.commands import Project
 from tests.support import commands
 from tests.support.waiting import HANG_SECONDS, eventually
@@ -192,6 +196,46 @@ def test_a_failed_run_is_repeated_when_its_cause_may_be_gone(tmp_path):
     assert float(rows(project)[0]["loss"]) == pytest.approx(
         held_out_loss(saved_weights(tmp_path / "out/federated/seed-1")), rel=1e-5
     )
+
+
+def test_a_full_disk_stops_the_sweep_and_the_same_command_continues_it(tmp_path):
+    (tmp_path / "filling.py").write_text(
+        "import errno, os, clients\n"
+        "from metisfl_controller.state import store\n"
+        "def fail(*_):\n"
+        "    raise OSError(errno.ENOSPC, 'No space left on device')\n"
+        "class Rule(clients.Aggregation):\n"
+        "    def aggregate(self, model, updates):\n"
+        f"        if self.round == 2 and not os.path.exists({str(tmp_path / 'room')!r}):\n"
+        "            store.write_model = fail\n"
+        "        return {'w': model['w'] + 1}\n"
+    )
+    aggregation = {"rule": "Custom", "custom": {"entrypoint": "filling:Rule"}}
+    project = Project.create(tmp_path, learnerGroups=GROUPS, aggregation=aggregation)
+    text = sweep(project, "--seeds", "2", "--jobs", "1", status=3)
+    assert "the disk is full; after fixing this, repeat the sweep" in text
+    assert "Usage" not in text
+    assert not (tmp_path / "out/federated/seed-2").exists()
+
+    (tmp_path / "room").mkdir()
+    sweep(project, "--seeds", "2", "--jobs", "1")
+    assert saved_weights(tmp_path / "out/federated/seed-1").tolist() == [4] * 8
+
+
+@pytest.mark.parametrize(
+    ("code", "status", "message"),
+    [(errno.ENOSPC, 3, "out cannot be written: the disk is full"), (errno.EACCES, 1, "the sweep cannot continue")],
+)
+def test_a_folder_that_cannot_be_written_is_no_usage_error(tmp_path, monkeypatch, code, status, message):
+    def fail(*_):
+        raise OSError(code, os.strerror(code))
+
+    Project.create(tmp_path, learnerGroups=GROUPS)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("metisfl_simulation.sweeps.folder.write_text", fail)
+    result = CliRunner().invoke(main, arguments())
+    assert result.exit_code == status
+    assert message in result.output
 
 
 def test_the_central_baseline_is_refused_for_a_loop_that_would_keep_one_sites_examples(tmp_path):
