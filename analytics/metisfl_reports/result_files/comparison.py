@@ -18,7 +18,32 @@ FIGURE_FORMATS = (".svg", ".pdf", ".png")
 
 _LATEX = {character: f"\\{character}" for character in "&%$#_{}"} | {"[": "{[}", "*": "{*}", "–": "--"}
 _LATEX |= {"\\": r"\textbackslash{}", "~": r"\textasciitilde{}", "^": r"\textasciicircum{}", "|": r"\textbar{}"}
-_LATEX |= {"<": "$<$", ">": "$>$", "±": r"$\pm$", "ε": r"$\varepsilon$", "δ": r"$\delta$"}
+_LATEX |= {"<": "$<$", ">": "$>$", "\N{MINUS SIGN}": "$-$"}
+_LATEX |= {subscript: f"$_{digit}$" for digit, subscript in enumerate("₀₁₂₃₄₅₆₇₈₉")}
+# LaTeX has no commands for the Greek letters that look like Latin ones.
+_LATEX |= dict(zip("ΑΒΕΖΗΙΚΜΝΟΡΤΧο", "ABEZHIKMNOPTXo", strict=True))
+_MATH_COMMANDS = {
+    "αβγδεζηθικλμ": "alpha beta gamma delta varepsilon zeta eta theta iota kappa lambda mu",
+    "νξπρστυφχψω": "nu xi pi rho sigma tau upsilon varphi chi psi omega",
+    "ϵϑϕς\N{MICRO SIGN}": "epsilon vartheta phi varsigma mu",
+    "ΓΔΘΛΞΠΣΥΦΨΩ": "Gamma Delta Theta Lambda Xi Pi Sigma Upsilon Phi Psi Omega",
+    "±≤≥≈≠∞ℓ": "pm leq geq approx neq infty ell",
+}
+_LATEX |= {
+    symbol: f"$\\{command}$"
+    for symbols, commands in _MATH_COMMANDS.items()
+    for symbol, command in zip(symbols, commands.split(), strict=True)
+}
+
+_FIGURE_SETTINGS: Any = {
+    "axes.titlesize": "medium",
+    "font.size": 9,
+    "pdf.fonttype": 42,  # Publishers refuse the default, which is Type 3.
+    "svg.hashsalt": "metisfl",
+    "text.parse_math": True,  # With some settings, the labels of ticks are formulas.
+    "text.usetex": False,
+}
+"""The settings of Matplotlib that replace the user's own."""
 
 
 @dataclass(frozen=True)
@@ -143,25 +168,31 @@ def write_figure(table: Table, file: Path, metric: str | None = None) -> None:
     width = 3.2 * columns + 1.6
     notes = _figure_notes(table, metric, [first, *others])
     caption = [line for note in notes for line in textwrap.wrap(note, int(17 * width))]
-    with rc_context({"text.parse_math": False, "svg.hashsalt": "metisfl", "font.size": 9}):
+    with rc_context(_FIGURE_SETTINGS):
         figure = Figure(figsize=(width, 2.9 * lines + 0.12 * len(caption)), layout="constrained")
         if caption:
-            figure.supxlabel("\n".join(caption), x=0.01, horizontalalignment="left", fontsize=7)
+            figure.supxlabel(_literal("\n".join(caption)), x=0.01, horizontalalignment="left", fontsize=7)
         legend = {}
         for number, panel in enumerate(panels):
             axes = figure.add_subplot(lines, columns, number + 1, sharey=figure.axes[0] if number else None)
-            axes.set(xlabel="round", ylabel=metric, title="\n".join(map(" = ".join, panel.items())))
-            axes.locator_params(axis="x", integer=True)
+            heading = "\n".join(map(" = ".join, panel.items()))
+            axes.set(xlabel="round", ylabel=_literal(metric), title=_literal(heading))
+            axes.locator_params(axis="x", integer=True, min_n_ticks=1)
             axes.grid(alpha=0.3)
             for row, setting in zip(rows, settings, strict=True):
                 if setting.items() <= panel.items():
                     index = names.index(row.labels.get(first, "–"))
-                    legend[names[index]] = _draw(axes, row.curves[metric], index)
-        title = None if first == table.label_names[0] else first
+                    legend[_literal(names[index])] = _draw(axes, row.curves[metric], index)
+        title = None if first == table.label_names[0] else _literal(first)
         place = "outside right upper" if caption else "outside right center"
         figure.legend(legend.values(), legend.keys(), title=title, loc=place, frameon=False)
         with replacing(file) as target:
             figure.savefig(target, format=file.suffix[1:].lower(), dpi=200)
+
+
+def _literal(text: str) -> str:
+    """Escape a text, so that Matplotlib does not read what is between dollar signs as a formula."""
+    return text.replace("$", r"\$")
 
 
 def _figure_notes(table: Table, metric: str, labels: Sequence[str]) -> list[str]:

@@ -32,6 +32,13 @@ def test_latex_has_the_mean_with_its_deviation_and_escapes_names(tmp_path):
     assert r"(1) 100\% failed." in text
 
 
+def test_latex_has_commands_for_greek_letters_and_symbols(tmp_path):
+    alphabet = "".join(chr(code) for code in (*range(0x391, 0x3AA), *range(0x3B1, 0x3CA)) if code != 0x3A2)
+    write_table(Table([Row({"method": "μ≤λ Ω β₁"}, "1", "2", {}, {}, [])], [alphabet]), tmp_path / "table.tex")
+    text = (tmp_path / "table.tex").read_text(encoding="ascii")
+    assert r"$\mu$$\leq$$\lambda$ $\Omega$ $\beta$$_1$ &" in text
+
+
 def test_markdown_keeps_its_columns(tmp_path):
     assert r"| =a\_b\|\$x^\$ \& \<i\> | 3 | 2 | 2.000 ± 1.000 |  |" in written(tmp_path / "table.md")
 
@@ -47,6 +54,26 @@ def test_the_figure_is_an_svg_file_with_any_name(tmp_path):
     pytest.importorskip("matplotlib")
     write_figure(TABLE, tmp_path / "curves.svg")
     assert ElementTree.parse(tmp_path / "curves.svg").getroot().tag.endswith("svg")
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {},
+        {"axes.formatter.use_mathtext": True},
+        {"axes.formatter.use_mathtext": True, "text.parse_math": False},
+        {"text.usetex": True, "pdf.fonttype": 3},
+    ],
+)
+def test_the_figure_suits_a_paper_with_any_settings(tmp_path, settings):
+    matplotlib = pytest.importorskip("matplotlib")
+    with matplotlib.rc_context({"svg.fonttype": "none", **settings}):
+        write_figure(TABLE, tmp_path / "curves.svg")
+        write_figure(TABLE, tmp_path / "curves.pdf")
+    elements = ElementTree.parse(tmp_path / "curves.svg").iterfind(".//{*}text")
+    texts = {"".join(part.strip() for part in element.itertext()) for element in elements}
+    assert {"1", "2", "0.8", NAME} <= texts
+    assert b"/Type3" not in (tmp_path / "curves.pdf").read_bytes()
 
 
 def test_the_figure_has_the_notes_and_names_the_settings_of_drawn_and_missing_curves(tmp_path):
