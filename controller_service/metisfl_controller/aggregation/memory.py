@@ -23,16 +23,13 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from metisfl.spec.controller import TRANSFER_PROCESS_BYTES
+from metisfl.spec.controller import PROCESS_BYTES, TRANSFER_PROCESS_BYTES
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
 from metisfl.wire.limits import CHUNK_BYTES
 from metisfl_controller.aggregation.mapped import mapped_zeros
 
 DEFAULT_SHARE = 0.6
 """The default budget's share of the available memory. The rest is for the process, transfers and the disk cache."""
-
-PROCESS_BYTES = 300 << 20
-"""The memory that a controller needs without models and transfers."""
 
 ON_DISK_BYTES = 512 << 20
 """The least memory that a controller needs if its models are in files, because the page cache counts as well."""

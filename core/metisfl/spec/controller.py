@@ -13,6 +13,9 @@ from metisfl.spec.fields import Image, MemoryQuantity, ObjectName, PodPart, Quan
 from metisfl.spec.learner import SourceRef
 from metisfl.spec.pods import PodOptions
 
+PROCESS_BYTES = 300 << 20
+"""The memory that a controller needs without models and transfers."""
+
 TRANSFER_PROCESS_BYTES = 160 << 20
 """The memory that a transfer process needs without models and transfers."""
 

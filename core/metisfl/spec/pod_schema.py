@@ -18,6 +18,7 @@ from decimal import Decimal
 from importlib.resources import files
 from typing import Any, NamedTuple
 
+from metisfl.spec.controller import PROCESS_BYTES, TRANSFER_PROCESS_BYTES, ControllerSpec
 from metisfl.spec.federation import FederationSpec
 from metisfl.spec.fields import LABEL_KEY_PATTERN, quantity
 from metisfl.spec.problems import path_text, shown
@@ -77,6 +78,7 @@ class PodSchema:
             for name in filter(self.parts.__contains__, owner):
                 yield from self._check(owner[name], self.parts[name], (*location, name))
             yield from _check_mounts(owner, location)
+        yield from _check_transfer_processes(spec.controller)
 
     def _check(self, value: Any, kind: Any, location: _Location) -> Iterator[Finding]:
         if value is None:
@@ -201,6 +203,16 @@ def _check_resources(resources: Mapping[str, Any], location: _Location) -> Itera
                 yield Finding(f"{path}: is more than its limit")
             elif must_equal_limit and amount != limits.get(name):
                 yield Finding(f"{path}: needs a limit of the same amount")
+
+
+def _check_transfer_processes(controller: ControllerSpec) -> Iterator[Finding]:
+    count = controller.transfer_processes
+    limit = _amounts((controller.resources or {}).get("limits")).get("memory")
+    if count and limit and limit < (needed := PROCESS_BYTES + count * TRANSFER_PROCESS_BYTES):
+        yield Finding(
+            f"spec.controller.transferProcesses: with {count}, the controller needs {needed >> 20}Mi without any "
+            f"model, and its memory limit is {int(limit) >> 20}Mi; use fewer, or raise resources.limits.memory"
+        )
 
 
 def _amounts(given: Any) -> dict[str, Decimal]:

@@ -74,6 +74,16 @@ def test_the_controllers_settings_are_checked(validate):
     assert (status, line.partition(":")[0]) == (1, "spec.controller.resources.limits.memory")
 
 
+@pytest.mark.parametrize(
+    ("processes", "limit", "status"), [(4, "939Mi", 1), (4, "940Mi", 0), (64, "8G", 1), (64, None, 0), (0, "256Mi", 0)]
+)
+def test_the_memory_limit_must_hold_the_transfer_processes(validate, processes, limit, status):
+    resources = {"limits": {"memory": limit} if limit else {}}
+    found, (line,) = validate(controller={"transferProcesses": processes, "resources": resources})
+    assert found == status
+    assert line.startswith("spec.controller.transferProcesses: " if status else "valid")
+
+
 def test_correct_settings_get_no_note(validate):
     settings = {
         "resources": {"limits": {"cpu": 0.5, "memory": "1.5Gi", "nvidia.com/gpu": 1}, "requests": {"memory": "1e9"}},
