@@ -37,7 +37,7 @@ class ChatLearner(TransformersLearner):
 def examples_of(messages: list[dict[str, str]], tokenizer: Any) -> Iterator[dict[str, list[int]]]:
     """Yield an example for each answer. The messages before it are its prompt, on which the model is not trained."""
     for turn, message in enumerate(messages):
-        if message["role"] == "assistant":
+        if message["role"] == "assistant" and turn > 0:  # An opening greeting answers nothing.
             before = tokenizer.apply_chat_template(messages[:turn], add_generation_prompt=True, tokenize=False)
             whole = tokenizer.apply_chat_template(messages[: turn + 1], tokenize=False)
             if not whole.startswith(before):

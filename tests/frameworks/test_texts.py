@@ -147,13 +147,14 @@ def test_the_template_exports_its_tokenizer_or_says_that_it_has_none(has_tokeniz
 
 
 @pytest.mark.slow
-def test_the_example_with_conversations_trains_on_the_answers_only():
+@pytest.mark.parametrize("greeting", [[], [("assistant", "Hello.")]])
+def test_the_example_with_conversations_trains_on_the_answers_only(greeting):
     try:
         tokenizer = transformers.AutoTokenizer.from_pretrained("HuggingFaceTB/SmolLM2-135M-Instruct")
     except OSError as error:
         pytest.skip(f"the tokenizer cannot be loaded: {error}")
     turns = [("user", "Who?"), ("assistant", "Team Elm."), ("user", "When?"), ("assistant", "At five.")]
-    messages = [{"role": role, "content": content} for role, content in turns]
+    messages = [{"role": role, "content": content} for role, content in greeting + turns]
     examples = list(runpy.run_path(str(CONVERSATIONS / "learner.py"))["examples_of"](messages, tokenizer))
     trained = [tokenizer.decode([token for token in example["labels"] if token >= 0]) for example in examples]
     assert trained == ["Team Elm.<|im_end|>\n", "At five.<|im_end|>\n"]
