@@ -21,6 +21,8 @@ class LocalWorker:
     the user's code until that has fetched its data.
     """
 
+    is_queued = False
+
     def __init__(self, setup: Setup, processes: WorkerProcesses, leader: LocalWorker | None = None) -> None:
         self._leader = leader
         self._has_started = asyncio.Event()

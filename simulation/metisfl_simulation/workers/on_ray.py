@@ -61,10 +61,14 @@ class RayWorker:
         self._arguments = arguments
         self._stored = stored
         self._actor: Any = None
+        self.is_queued = True
 
     async def start(self) -> None:
-        """Start the actor. If its node was lost, this waits until the cluster has room again."""
+        """Start the actor. This waits until the cluster has room, which other runs or a lost node can delay."""
+        self.is_queued = True
         self._actor = self._class.remote()
+        await _result(self._actor.ready.remote())
+        self.is_queued = False
         await _result(self._actor.start.remote(*self._arguments))
 
     async def run(self, job: Job, version: Version | None) -> Answer:
@@ -80,6 +84,9 @@ class RayWorker:
 
 
 class _Actor:
+    def ready(self) -> None:
+        """Do nothing. Ray answers the call once it has placed the actor on a node."""
+
     def start(self, setup: Setup, code: Mapping[str, bytes]) -> None:
         scratch = Path(mkdtemp(prefix="metisfl-worker-", dir=ray.get_runtime_context().get_temp_dir()))
         write_state(scratch / "code", code, {})

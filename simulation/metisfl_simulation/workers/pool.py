@@ -30,6 +30,9 @@ class WorkerLostError(Exception):
 class Worker(Protocol):
     """One process, which can be started again after it was lost. `start` and `run` raise WorkerLostError."""
 
+    is_queued: bool
+    """Whether the process has yet to get its processor or GPU from a cluster."""
+
     async def start(self) -> None:
         """Start the process, and return when it can do jobs."""
 
@@ -52,7 +55,10 @@ class _Request:
 
 
 class Workers:
-    """Gives jobs to workers in the order of submission. `patience` is the number of seconds to wait for one answer."""
+    """Gives jobs to workers in the order of submission.
+
+    `patience` is the number of seconds to wait for one answer. It does not apply while all workers are queued.
+    """
 
     def __init__(self, workers: Sequence[Worker], patience: float, note: Callable[[str], None]) -> None:
         self.count = len(workers)
@@ -60,6 +66,7 @@ class Workers:
         """How many jobs like the last ones a worker may get at once."""
         self.statistics = ""
         """The statistics of the federation's table as JSON, which apply to all jobs from then on."""
+        self._workers = workers
         self._patience_seconds = patience
         self._note = note
         self._queue: asyncio.PriorityQueue[_Request] = asyncio.PriorityQueue()
@@ -77,14 +84,11 @@ class Workers:
 
     async def answer(self, submitted: asyncio.Future[Answer], kind: type[A]) -> A:
         """Wait for a job's answer. Raises SimulationError if the learner cannot work, or if no worker answers."""
-        if not submitted.done():
-            waited: list[asyncio.Future[Answer] | asyncio.Future[None]] = [submitted, self._broken]
-            quiet_seconds = min(STALLED_SECONDS, self._patience_seconds)
-            done, _ = await asyncio.wait(waited, timeout=quiet_seconds, return_when=asyncio.FIRST_COMPLETED)
-            seconds_left = self._patience_seconds - quiet_seconds
-            if not done and seconds_left:
-                self._note(f"still waiting for a learner's code after {quiet_seconds:.0f} s")
-                await asyncio.wait(waited, timeout=seconds_left, return_when=asyncio.FIRST_COMPLETED)
+        while not (submitted.done() or self._broken.done()):
+            were_queued = self._are_queued()
+            await self._wait_for(submitted)
+            if not (were_queued or self._are_queued()):
+                break
         if self._broken.done():
             self._broken.result()  # This raises the error that has ended a worker's task.
         if not submitted.done():
@@ -109,6 +113,23 @@ class Workers:
         for task in self._serving:
             task.cancel()
         await asyncio.gather(*self._serving, return_exceptions=True)
+
+    def _are_queued(self) -> bool:
+        return all(worker.is_queued for worker in self._workers)
+
+    async def _wait_for(self, submitted: asyncio.Future[Answer]) -> None:
+        """Wait until a job is answered, a worker's task has failed, or the patience has run out. Note a long wait."""
+        waited: list[asyncio.Future[Answer] | asyncio.Future[None]] = [submitted, self._broken]
+        quiet_seconds = min(STALLED_SECONDS, self._patience_seconds)
+        done, _ = await asyncio.wait(waited, timeout=quiet_seconds, return_when=asyncio.FIRST_COMPLETED)
+        seconds_left = self._patience_seconds - quiet_seconds
+        if done or not seconds_left:
+            return
+        if self._are_queued():
+            self._note("waiting until the cluster has room for a worker")
+        else:
+            self._note(f"still waiting for a learner's code after {quiet_seconds:.0f} s")
+        await asyncio.wait(waited, timeout=seconds_left, return_when=asyncio.FIRST_COMPLETED)
 
     def _on_serving_end(self, task: asyncio.Task[None]) -> None:
         """Record the first error that ends a worker's task, so that `answer` raises it."""
