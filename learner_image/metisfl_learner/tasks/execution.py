@@ -380,6 +380,12 @@ def load_frozen(prepared: PreparedLearner, file: BinaryIO) -> None:
     _load_frozen(prepared, mapped(file))
 
 
+def copy_frozen(source: PreparedLearner, target: PreparedLearner) -> None:
+    """Give a learner the frozen tensors of another one, if it was created with different ones. Raises LearnerError."""
+    if source.description.unsent.frozen != target.description.unsent.frozen:
+        _load_frozen(target, _call("frozen_weights()", lambda: checks.frozen_arrays(source.learner)))
+
+
 def _load_frozen(prepared: PreparedLearner, untied: Weights) -> None:
     """Pass frozen tensors to the learner, after adding the further names of those that are tied."""
     ties = prepared.description.unsent.tied_to(untied)

@@ -190,6 +190,7 @@ class Runner:
             state = read_state(_state_dir(kept))
             expected = train(kept, 2)
             with self._prepared_learner(kept.context.learner_id, state, noise=False) as new_instance:
+                execution.copy_frozen(kept, new_instance)  # Real tasks also replace those that begin at random.
                 actual = train(new_instance, 2)
             if not _uses_gpu(kept):
                 return np.array_equal(actual, expected)

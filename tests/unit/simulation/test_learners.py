@@ -68,7 +68,42 @@ class Spoiled(Client):
         return {"w": np.full(2, np.nan if is_spoiled else 0, np.float32)}
 
 
+class Encoder(Client):
+    """Its frozen tensor is random until it gets that of the federation."""
+
+    def __init__(self, context):
+        super().__init__(context)
+        self.base = np.random.default_rng().random(2, np.float32)
+
+    def frozen_weights(self):
+        return {"base": self.base}
+
+    def load_frozen_weights(self, weights):
+        self.base = weights["base"].copy()
+
+    def train(self, weights, task):
+        return TrainingResult({"w": weights["w"] + self.base}, 1)
+
+
+class CountingEncoder(Encoder):
+    calls = 0
+
+    def train(self, weights, task):
+        self.calls += 1
+        return TrainingResult({"w": weights["w"] + self.calls * self.base}, 1)
+
+
+@pytest.mark.parametrize(("name", "repeatable"), [("Encoder", True), ("CountingEncoder", False)])
+def test_repeatability_is_judged_with_the_same_frozen_tensors(tmp_path, name, repeatable):
+    document = FEDERATION.model_dump(mode="json", by_alias=True, exclude_unset=True)
+    document["spec"]["learner"]["entrypoint"] = f"{__name__}:{name}"
+    runner = Runner(jobs.Setup(parse_federation(document), "uid", PLAN, tmp_path / "frozen"), tmp_path)
+    assert runner.run(jobs.Introduce("a-0", trains=True)).repeatable is repeatable
+
+
 class InProcess:
+    is_queued = False
+
     def __init__(self, runner):
         self.runner, self.executed = runner, []
 
