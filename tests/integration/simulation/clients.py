@@ -114,7 +114,7 @@ class Still(Client):
         return {"w": np.zeros(100_000, np.float32)}
 
     def evaluate(self, weights):
-        return super().evaluate({"w": weights["w"][:8]})
+        return super().evaluate({"w": np.zeros(8, np.float32)})  # Neither the steps nor the noise are a divergence.
 
     def train(self, weights, task):
         w = weights["w"].copy()

@@ -76,7 +76,7 @@ def test_the_central_baseline_of_a_new_project_trains_on_the_examples_of_all_sit
     succeed(tmp_path, "sweep", "project", "--baseline", "central", "--set", "termination.maxRounds=1", "--output", "a")
 
     def trained_examples(method):
-        with closing(sqlite3.connect(tmp_path / "a" / method / "seed-1" / "history.sqlite")) as history:
+        with closing(sqlite3.connect(tmp_path / "a" / method / "seed-0" / "history.sqlite")) as history:
             return [examples for (examples,) in history.execute("SELECT examples FROM participants")]
 
     assert trained_examples("central") == [sum(trained_examples("federated"))]

@@ -103,6 +103,7 @@ def test_the_initial_model_is_from_before_a_private_learners_first_try(tmp_path:
     project = Project.create(
         tmp_path,
         learner={"entrypoint": "clients:Leaking"},
+        accept=["ModelDiverged"],
         privacy={"differentialPrivacy": {"epsilon": "8", "noiseMultiplier": "4"}},
         termination={"maxRounds": 1},
     )

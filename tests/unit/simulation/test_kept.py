@@ -291,7 +291,7 @@ def test_without_a_seed_each_client_draws_its_own_numbers_whoever_came_before(tm
 
 
 class NotReusable(TorchLearner):
-    """It has used the names of the interface before they had a meaning."""
+    """It has used a name of the interface before it had a meaning."""
 
     def __init__(self, context):
         Plain.created += 1
@@ -299,8 +299,6 @@ class NotReusable(TorchLearner):
 
     def load_client(self):
         raise AssertionError
-
-    set_examples = load_client
 
 
 def test_other_learners_are_created_for_each_task(tmp_path):
