@@ -88,6 +88,7 @@ def test_the_table_has_exactly_the_reasons_that_are_warned_with() -> None:
     sources = [path.read_text() for package in packages for path in (ROOT / package).rglob("*.py")]
     used = set().union(*map(reasons_of_warnings, sources))
     assert used == {*WarningReason, *Fault}, "each needs a row in api/warnings.py or faults.py, and each row a use"
+    assert set(WarningReason).isdisjoint(Fault), "a warning with the name of a fault would give the result its caveat"
 
 
 NEVER_WITHHELD = {"ExportNeedsCode", "ExportNotChecked", "TooManyWarnings"}

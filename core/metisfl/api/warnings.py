@@ -66,15 +66,13 @@ class WarningReason(StrEnum):
     are missing while a site is absent, and if an earlier study has a total of the model over other sites."""
     MODEL_UNCHANGED = "ModelUnchanged"
     """After a round, the model is exactly the same as before it."""
-    TARGET_REACHED_UNTRAINED = "TargetReachedUntrained"
-    """The initial model met termination.targetMetric before any training."""
     BEST_VERSION_MISSING = "BestVersionMissing"
     """No model version has the metric of evaluation.best, or the best version was deleted before that field was set.
     Or the model had already peaked when the evaluating sites changed, and that version was not evaluated again.
     Or the last versions have no masked metrics, because a site was absent, and too few sites could vote on them. Or the
     best version was evaluated on fewer examples than the last one."""
     VALUES_CLIPPED = "ValuesClipped"
-    """Secure aggregation: a learner's update exceeded clippingRange."""
+    """Secure aggregation: a learner's update exceeded the clippingRange that the spec sets, and was clipped."""
     DOMINANT_WEIGHT = "DominantWeight"
     """Secure aggregation: one learner had at least 90 % of the total weight in a round, so the sum reveals most of its
     update."""
@@ -119,9 +117,6 @@ class WarningReason(StrEnum):
     """The file of spec.initialModel has tensors that the learners' model does not have."""
     TRACKING_FAILED = "TrackingFailed"
     """Metrics could not be sent to a tracker. The controller keeps trying, and removes this warning if it succeeds."""
-    EVENT_LOOP_BUSY = "EventLoopBusy"
-    """For at least a fifth of the rounds' time, transfers waited for the controller's event loop while two or more
-    cores were idle. The model is not affected. Set controller.transferProcesses for shorter rounds."""
     TRANSFER_PROCESS_REPLACED = "TransferProcessReplaced"
     """One of controller.transferProcesses has ended or stopped answering, so learners lost their connections for a
     moment. Their transfers resume. If this recurs, read the controller's log, and check its memory limit."""
@@ -138,10 +133,6 @@ class WarningReason(StrEnum):
     may show sums of fewer than minContributors sites."""
     ANALYSES_INCOMPLETE = "AnalysesIncomplete"
     """The results of spec.analyses do not include the rows of some learners."""
-    ROWS_REPEATED = "RowsRepeated"
-    """Several learners read the same path for spec.analyses, so its rows may count several times."""
-    ANALYSIS_PROBLEM = "AnalysisProblem"
-    """A result of spec.analyses lists problems, such as separation, collinear terms or rows that were left out."""
     STATISTICS_TOO_NOISY = "StatisticsTooNoisy"
     """Private statistics: the noise is larger than the spread of a column. The column is therefore divided by an upper
     bound on its spread, and its scaled values may be too small."""
@@ -158,13 +149,6 @@ class WarningReason(StrEnum):
     NO_METRICS = "NoMetrics"
     """The learners have evaluated a version, but no metric has arrived, usually because the sites' policies withhold
     them. The run then has no best version, and cannot end by a plateau or a target."""
-    TERMINATION_METRIC_MISSING = "TerminationMetricMissing"
-    """No learner or evaluator reports the metric that a criterion of spec.termination depends on."""
-    SELECTION_METRIC_MISSING = "SelectionMetricMissing"
-    """No learner reports the metric that spec.selection depends on, so the selection depends only on the learners'
-    numbers of examples."""
-    UPDATES_WEIGHED_AGAIN = "UpdatesWeighedAgain"
-    """Secure aggregation: learners reported more examples than their train_examples, so updates were sent again."""
     ROUND_REPEATED = "RoundRepeated"
     """Secure aggregation: the sum of a round could not be unmasked, or overflowed its 16-bit encoding, so the learners
     trained again. The controller detects an overflow from check values in the uploads. It can occur if a tensor changes
@@ -184,9 +168,6 @@ class WarningReason(StrEnum):
     EVALUATION_STATE_LOST = "EvaluationStateLost"
     """An evaluation has changed `context.state` or, with overlap, other state that the learner keeps between rounds.
     The change is lost."""
-    OVERLAP_DECLINED = "OverlapDeclined"
-    """With overlap, learners train while models are transferred. This learner does not, for example because it has
-    identity keys, so rounds wait for it."""
     LEARNER_STATE_LOST = "LearnerStateLost"
     """State that a learner keeps between rounds, such as personal tensors, is missing or unreadable and starts anew."""
     LEARNER_STATE_AT_RISK = "LearnerStateAtRisk"
@@ -196,19 +177,16 @@ class WarningReason(StrEnum):
     LOCAL_BASELINE_FAILED = "LocalBaselineFailed"
     """A learner's local baseline was not trained or evaluated, so the comparison with it is incomplete."""
     ROWS_DROPPED = "RowsDropped"
-    """Rows of a table without a value in the target column, or between stray quotation marks, are not used. The
-    same holds for images that cannot be read."""
+    """A learner does not use some of its rows. Your own code can report this; the built-in readers log such rows."""
     VALUES_MISSING = "ValuesMissing"
     """More than half of the values in a column of a site's table are missing. A column that is empty at a site causes
     `ValuesWithheld` instead, if statistics are collected."""
-    UNITS_DIFFER = "UnitsDiffer"
+    VALUES_DIFFER = "ValuesDiffer"
     """A site's values in a numeric column lie so far from those of the other sites that it may use another unit, unless
     it is just larger or has other cases. A site with a policy sends this only with `table.reportUnits`."""
-    NEGATIVE_TARGETS = "NegativeTargets"
-    """The model of a project from `metisfl new` predicts no negative value, and a site has negative targets."""
     COLUMN_CONSTANT = "ColumnConstant"
-    """A column has the same value in all rows of a site. That value may be a placeholder for something that the site
-    does not measure. The warning never includes the value. A column with a heading such as site or hospital is
+    """A numeric column has the same value in all rows of a site. That value may be a placeholder for something that the
+    site does not measure. The warning never includes the value. A column with a heading such as site or hospital is
     exempt."""
     VALUES_TAKEN_AS_MISSING = "ValuesTakenAsMissing"
     """A value such as 0 is declared to mean "missing" in all columns of a table, but it is also a valid value in some
@@ -216,9 +194,6 @@ class WarningReason(StrEnum):
     VALUES_BEYOND_BOUNDS = "ValuesBeyondBounds"
     """With private statistics or metrics, values outside a column's declared bounds are clipped. Only the site's log
     and `metisfl check` show this warning."""
-    SHEET_IGNORED = "SheetIgnored"
-    """Only one sheet of a site's workbook is read, but another sheet may also hold data: it has at least half as many
-    of the declared columns."""
     SPLIT_CHANGED = "SplitChanged"
     """A site's data or its split has changed during a run, so the model may have been trained on held-out examples.
     With private metrics, the same rows may also have incurred the privacy costs of both training and evaluation."""
@@ -227,9 +202,6 @@ class WarningReason(StrEnum):
     changed, the results are wrong."""
     SPLIT_ONE_SIDED = "SplitOneSided"
     """A site has so few rows or images, or such dates, that none is held out, or all are."""
-    EVALUATOR_ROWS = "EvaluatorRows"
-    """An evaluator cannot tell whether learners also train on its table, or its site's policy limits it to the held-out
-    rows. The message says which rows it evaluates on."""
     TABLE_NOT_COUNTED = "TableNotCounted"
     """A learner reads several tables, and only the first one is in the statistics."""
     PERSONS_NOT_COUNTED = "PersonsNotCounted"
@@ -260,49 +232,28 @@ class WarningReason(StrEnum):
     STEPS_NOT_OBSERVED = "StepsNotObserved"
     """A site's policy sets a minimum number of examples for training or for a batch. The learner cannot fully enforce
     it, because it cannot see which examples the training loop uses in each step."""
-    STEPS_AVERAGED = "StepsAveraged"
-    """scikit-learn: the estimator normally takes one step for each example. To comply with the site's minBatchSize, it
-    takes the mean of these steps for each batch instead."""
     BASELINE_WITHHELD = "BaselineWithheld"
     """A learner did not train the comparison model of evaluation.localBaseline, because it uses differential privacy or
     runs a script."""
-    METRICS_NOT_MASKED = "MetricsNotMasked"
-    """A site's policy requires masks, but also allows the site to send its own metrics in the clear."""
     SCORES_NOT_MASKED = "ScoresNotMasked"
     """Updates are protected, but the histograms of scores from which auc is computed have neither masks nor noise."""
-    GROUP_OUTDATED = "GroupOutdated"
-    """The federation has changed, but the learners behind an external site's aggregator still use the earlier
-    parameters. Run `metisfl join` again at that site."""
-    GROUP_NOT_MASKED = "GroupNotMasked"
-    """The learners behind an external site's aggregator do not mask their updates, because there are too few of them,
-    or because the aggregator's own uploads are not masked."""
 
     # Learners: examples and settings
 
-    HELD_OUT_EXAMPLES_TRAINED = "HeldOutExamplesTrained"
-    """A learner's held-out examples are also its training examples, or those of another learner of a local run."""
     EXAMPLES_NOT_COUNTED = "ExamplesNotCounted"
     """The number of examples in a stream, or behind a sampler, had to be assumed, so the site's weight may be wrong."""
     EXAMPLES_REPEATED = "ExamplesRepeated"
     """Several learners of a local run train on the same examples, which therefore count several times. At an
     external site: other learners are given the same path, and the site has not confirmed with `metisfl join -p` that
     the data is its own."""
-    CLASSES_DIFFER = "ClassesDiffer"
-    """The same label stands for different classes in two data sets, for example because the test folder lacks a
-    class."""
     PARAMETER_NOT_READ = "ParameterNotRead"
     """A parameter was not read by any learner or evaluator that received it, so its name may be misspelt."""
     SETTING_IGNORED = "SettingIgnored"
     """A setting, such as a field of spec.training, is not applied. For example, batchSize is ignored if the learner
     brings its own DataLoader."""
-    APP_FILES_SHARED = "AppFilesShared"
-    """Flower: a moved app runs in a project that links to the original app's files, or in the original's folder. What
-    it saves may overwrite earlier results."""
     DEFAULT_SETTING_USED = "DefaultSettingUsed"
     """Flower: the client reads a setting, such as lr, that neither the app nor the Federation is known to give. It
     gets the default of spec.training, which may not be the app's value. A parameter of that name settles it."""
-    METRICS_DROPPED = "MetricsDropped"
-    """Flower: the client returns metrics that are texts or lists. Only numbers are reported."""
     TRAINED_OUTSIDE_MODEL = "TrainedOutsideModel"
     """PyTorch: an optimiser trains tensors outside the model, such as a classifier inside the loss function. They are
     neither sent to the controller nor kept as personal layers."""
@@ -321,71 +272,33 @@ class WarningReason(StrEnum):
     not listed in `keep`."""
     SCRIPT_HANGS = "ScriptHangs"
     """A script did not finish a cancelled task within the time set by the parameter cancelSeconds, and was stopped."""
-    SCRIPT_SETTINGS_IGNORED = "ScriptSettingsIgnored"
-    """The federation sets training.steps, batchSize or learningRate, and a script's loop uses its own."""
 
     # Learners: adapters
 
     NO_STEP_TAKEN = "NoStepTaken"
     """Training changed no weight, for example because mixed precision skipped all steps of the round."""
-    SEED_NOT_APPLIED = "SeedNotApplied"
-    """`training.seed` does not control all random numbers of a learner, so the run cannot be repeated exactly. The
-    learner's site has joined without `--fixed-seeds`."""
-    TERM_NOT_APPLIED = "TermNotApplied"
-    """A learner trained without FedProx's proximal penalty or SCAFFOLD's correction, although its task asked for it."""
-    METRICS_RENAMED = "MetricsRenamed"
-    """Several metrics of a learner would have got the same name, so their special characters are spelled out."""
     GPU_NOT_USED = "GpuNotUsed"
     """A learner computes on the CPU, although its machine has a GPU or its parameter `device` names one."""
-    SCHEDULE_RESTARTS = "ScheduleRestarts"
-    """The optimizer's schedule starts at step 0 in every round, because keep_optimizer is not set."""
     OPTIMIZER_CHANGED = "OptimizerChanged"
     """The optimizer or its parameters no longer match the state that was saved in earlier rounds, so the optimizer
     starts with a new state."""
     AMBIGUOUS_CLASS_AXIS = "AmbiguousClassAxis"
     """PyTorch: the shape of the outputs does not show which axis has the classes; the default loss uses axis 1."""
-    LOSS_IS_SUM = "LossIsSum"
-    """PyTorch: the loss has reduction='sum', and the learner expects a mean."""
-    BATCH_NORM_FROZEN = "BatchNormFrozen"
-    """PyTorch: these BatchNorm layers are in evaluation mode, so training does not change their statistics."""
-    BATCH_NORM_NOT_FROZEN = "BatchNormNotFrozen"
-    """PyTorch: these BatchNorm layers are trained although they were in evaluation mode, because that mode seems to be
-    a side effect of loading the model."""
     BATCH_NORM_IN_MICRO_BATCHES = "BatchNormInMicroBatches"
     """PyTorch: BatchNorm normalises each micro-batch separately, so the steps differ from those of whole batches."""
     LOSS_IN_MICRO_BATCHES = "LossInMicroBatches"
     """PyTorch: the loss that the model returns is not a mean over examples, so `micro_batch_size` changes the steps."""
-    OPTIMIZER_NOT_USED = "OptimizerNotUsed"
-    """With shared noise, a round is one step of plain SGD, without the learner's optimiser and schedule."""
-    EXAMPLES_ONE_AT_A_TIME = "ExamplesOneAtATime"
-    """PyTorch: Opacus cannot compute per-example gradients for this model, so private training processes one example at
-    a time, which is slower."""
-    LIGHTNING_HOOKS_IGNORED = "LightningHooksIgnored"
-    """PyTorch: TorchLearner was given a LightningModule, and only calls its forward()."""
-    ADAPTER_NOT_CHECKED = "AdapterNotChecked"
-    """PyTorch: an exported adapter could not be compared with the trained model."""
     EXPORT_NOT_CHECKED = "ExportNotChecked"
     """PyTorch: an exported model could not be loaded again, because its class needs further arguments."""
     EXPORT_NEEDS_CODE = "ExportNeedsCode"
     """Keras: `load_model` cannot build the exported model, so only `load_weights` reads the file."""
     NO_METRICS_LOGGED = "NoMetricsLogged"
     """Lightning: validation_step() logs no metrics."""
-    UNLABELLED_TEST_SPLIT = "UnlabelledTestSplit"
-    """Transformers: the test split has no labels, so every tenth training example is held out instead."""
     ACCURACY_LEFT_OUT = "AccuracyLeftOut"
     """Keras: the metric 'accuracy' would be wrong for this model, and is not reported."""
-    FLOAT16_OPTIMIZER = "Float16Optimizer"
-    """Keras: the model has float16 variables, in which the optimizer's squared gradients become 0."""
-    MONITOR_UNAVAILABLE = "MonitorUnavailable"
-    """Keras: a callback monitors a validation metric that is never computed, because fit() gets no validation data."""
-    STATISTICS_IN_PARAMETERS = "StatisticsInParameters"
-    """JAX: `params` contains batch_stats, so training does not update them as running statistics."""
     EVALUATED_IN_TRAINING_MODE = "EvaluatedInTrainingMode"
     """JAX: the held-out loss is computed with the loss function for training, so any dropout or batch statistics behave
     as in training."""
-    GLOBAL_MODEL_IGNORED = "GlobalModelIgnored"
-    """A solver of scikit-learn ignores the global model, or a PyTorch module does not have the global model's weights
-    after load_state_dict()."""
     CLASSES_BALANCED_LOCALLY = "ClassesBalancedLocally"
     """scikit-learn: class_weight='balanced' balances only the classes that a site has, and the site lacks some."""
     SITE_DIFFERENCES_IGNORED = "SiteDifferencesIgnored"
@@ -393,18 +306,9 @@ class WarningReason(StrEnum):
     SCALER_DOES_NOT_FIT = "ScalerDoesNotFit"
     """scikit-learn: the federation's shared scaler produces far too large values in some of a site's columns, so
     training may diverge."""
-    BUFFERS_TRAINABLE = "BuffersTrainable"
-    """Flower: the federation's initial model treats buffers, such as BatchNorm statistics, as trainable parameters. A
-    server optimiser, overlap or a lossy codec would therefore change them."""
     EARLIER_LAYOUT = "EarlierLayout"
     """The federation was started with an older release that misclassified some of the model's tensors as parameters,
     statistics or constants. Clipping, server optimisers and codecs treat these tensors wrongly."""
-    PARAMETER_NOT_IN_STATE = "ParameterNotInState"
-    """PyTorch: a parameter needs a gradient, but is missing from the model's state_dict(), so it is not federated as a
-    parameter."""
-    FROZEN_TENSOR_CHANGED = "FrozenTensorChanged"
-    """PyTorch: training has changed a frozen tensor. The change is not sent to the controller, so the reported metrics
-    do not describe the final model."""
     STEPS_ROUNDED = "StepsRounded"
     """The model's weights have 16 bits, and most steps of the first round were too small to change them."""
     INTEGERS_ROUNDED = "IntegersRounded"
@@ -415,11 +319,6 @@ class WarningReason(StrEnum):
 
     LEARNER_NOT_REPEATABLE = "LearnerNotRepeatable"
     """Simulation: a new instance of the learner trains differently from one that has trained before."""
-    LEARNER_NOT_KEPT = "LearnerNotKept"
-    """Simulation: a Reusable learner cannot be kept across clients, and is created for each task, which is slower."""
-    BATCHES_DIFFER = "BatchesDiffer"
-    """Simulation: the number of batches that train() reports differs from the number that was used to compute the
-    simulated training time."""
 
 
 FINAL_REASONS = (Fault.MODEL_DIVERGED, WarningReason.LOSS_HAS_RISEN, WarningReason.EXAMPLES_LEFT_OUT)
