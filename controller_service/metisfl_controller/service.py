@@ -206,7 +206,7 @@ def _rest_app(conductor: Conductor, security: Security, settings: Settings, even
     """Create the REST application with all its routes. Raises SettingsError if a token is required, but missing."""
     view = ConductorView(conductor)
     app = build_app(view, events, conductor.metrics.registry)
-    app.include_router(action_routes(conductor, settings.user_actions))
+    app.include_router(action_routes(conductor, events, settings.user_actions))
     app.include_router(security_routes(security))
     app.include_router(pod_routes(conductor.note_pods))
     app.include_router(table_routes(conductor.tables, view))

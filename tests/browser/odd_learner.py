@@ -1,8 +1,12 @@
-"""A learner that trains for a moment. With the parameter `error`, every second task fails with that text."""
+"""A learner that trains for a moment. With the parameter `error`, every second task fails with that text.
+
+It cannot start while the current folder has a file `broken`.
+"""
 
 from __future__ import annotations
 
 import time
+from pathlib import Path
 
 import numpy as np
 
@@ -12,6 +16,8 @@ from metisfl_learner import Evaluation, Learner, LearnerContext, TrainingResult,
 class OddLearner(Learner):
     def __init__(self, context: LearnerContext) -> None:
         super().__init__(context)
+        if Path("broken").exists():
+            raise ValueError("the data are gone")
         self.train_examples, self.test_examples = 40, 10
         self.calls = 0
 

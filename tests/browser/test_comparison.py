@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from datetime import timedelta
+
 import pytest
 from click.testing import CliRunner
 
 from metisfl.api import BestVersion, ComparedNames, ConfusionMatrix, MetricValue
 from metisfl.display.formatting import duration, training_time
 from metisfl_cli.main import main
+from metisfl_driver.local.results.comparison import compare
 from metisfl_driver.local.results.report import write_report
 from tests.support.local_samples import record
 from tests.support.written_runs import MARKUP, write_run
@@ -53,6 +56,19 @@ def test_a_report_says_which_names_were_compared(browser, tmp_path, names, text)
     write_report(made.model_copy(update={"document": document}), tmp_path / "report.html")
     browser.show(tmp_path / "report.html")
     assert text in browser.text("#names")
+
+
+def test_an_interruption_is_not_part_of_a_runs_time():
+    made, away = record(4), timedelta(minutes=18)
+    later = [
+        each.model_copy(update={"started_at": each.started_at + away, "ended_at": each.ended_at + away})
+        for each in made.rounds[2:]
+    ]
+    document = made.document.model_copy(update={"completion_time": later[-1].ended_at, "inactive_seconds": 18 * 60})
+    resumed = made.model_copy(update={"rounds": [*made.rounds[:2], *later], "document": document})
+    comparison = compare(["at once", "resumed"], [made, resumed])
+    assert len(set(comparison.results["time"])) == 1
+    assert [point.seconds for point in comparison.curves["loss"][1]] == [2, 4, 6, 8]
 
 
 def test_a_phone_shows_the_values_of_all_runs_with_their_names(browser, tmp_path):

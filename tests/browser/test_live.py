@@ -60,6 +60,7 @@ def live(tmp_path_factory: pytest.TempPathFactory, browser: Browser) -> Iterator
     assert address.port is not None
     relay = Relay(address.port)
     yield Live(run, relay, address.fragment.removeprefix("token="))
+    browser.driver.get("about:blank")
     relay.close()
     starter.end()
 
@@ -121,6 +122,41 @@ def test_a_wrong_token_is_refused_and_the_right_one_accepted(browser: Browser, l
     browser.complaints()
 
 
+@pytest.mark.parametrize("stray", ["\u201d", "…"])
+def test_a_character_after_the_token_does_no_harm(browser: Browser, live: Live, stray: str) -> None:
+    browser.show(f"{live.address}#token={live.token}{stray}")
+    browser.until(lambda: rounds(browser) > 0, "the page")
+
+
+def test_the_form_takes_the_whole_address(browser: Browser, live: Live) -> None:
+    browser.show(f"{live.address}#token=wrong…")
+    browser.until(lambda: browser.text("#access-reason") == "This token was not accepted.", "the refusal")
+    browser.driver.switch_to.active_element.send_keys(f"{live.address}#token={live.token}", Keys.ENTER)
+    browser.until(lambda: rounds(browser) > 0, "the page")
+    browser.complaints()
+
+
+def test_more_tabs_than_connections_follow_and_pause_the_run(page: Browser, live: Live) -> None:
+    driver, first = page.driver, page.driver.current_window_handle
+    try:
+        for _ in range(6):
+            driver.switch_to.new_window("tab")
+            driver.get(f"{live.address}#token={live.token}")
+            page.until(lambda: rounds(page) > 0, "a further page")
+        driver.switch_to.window(first)
+        press(page, "Pause")
+        page.until(lambda: page.text("#state") == "Paused", "the pause")
+    finally:
+        for tab in set(driver.window_handles) - {first}:
+            driver.switch_to.window(tab)
+            driver.close()
+        driver.switch_to.window(first)
+    paused = rounds(page)
+    press(page, "Resume")
+    page.until(lambda: rounds(page) > paused, "another round, which the last tab reads for itself")
+    page.complaints()
+
+
 def test_a_run_pauses_and_resumes_by_keyboard(page: Browser) -> None:
     page.driver.find_element("tag name", "body").send_keys(Keys.TAB)
     assert page.run("return document.activeElement.textContent") == "Pause"
@@ -157,6 +193,7 @@ def test_versions_can_be_downloaded(page: Browser, tmp_path: Path) -> None:
 
 def test_stopping_asks_first_and_leaves_the_newest_version(page: Browser, live: Live) -> None:
     press(page, "Stop…")
+    assert "The result is the best version" in page.text("dialog")
     page.driver.switch_to.active_element.send_keys(Keys.ENTER)
     assert page.text("dialog") == "", "the button that is chosen at first keeps the run going"
     before = rounds(page)

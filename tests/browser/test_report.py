@@ -8,7 +8,14 @@ from pathlib import Path
 
 import pytest
 
-from metisfl.api import ActivityDocument, EvaluationDocument, FederationState, MetricValue, WarningDocument
+from metisfl.api import (
+    ActivityDocument,
+    EvaluationDocument,
+    FederationState,
+    MetricValue,
+    PartialConfusionMatrix,
+    WarningDocument,
+)
 from metisfl_driver.local.results.record import RunRecord
 from metisfl_driver.local.results.report import write_report
 from metisfl_driver.local.results.upgrading import upgraded
@@ -257,6 +264,31 @@ def test_learners_show_how_many_of_their_rows_they_use(browser: Browser, show: S
     sizes = [{"usable_rows": 1347, "partitions": 3}, {"usable_rows": 449}, {"partitions": 2}, {}]
     assert rows_used(sizes, "Learners", "rows used") == ["449 of 1347", "449 of 449", "1 of 2 partitions", "\u2013"]
     assert rows_used(sizes * 51, "Learner groups", "rows used by each") == ["33.3 % to 100.0 %"]
+
+
+def test_the_slowest_learner_is_named_although_its_upload_is_reported_late(browser: Browser, show: Shown) -> None:
+    def activities(name: str, uploading: float) -> list[ActivityDocument]:
+        starts = {"Training": 0.01, "Uploading": uploading, "Idle": uploading + 0.01}
+        return [
+            ActivityDocument(number=1, learner=name, activity=activity, started_at=START + at * SECOND)
+            for activity, at in starts.items()
+        ]
+
+    # The round ends after 2 s.
+    fast = [*activities("silo-a-0", 0.1), *activities("silo-a-1", 0.1)]
+    slow = [*activities("silo-b-0", 0.79), *activities("silo-b-1", 2.002)]
+    show(record(1).model_copy(update={"activities": fast + slow}))
+    assert browser.text("#timeline figcaption") == "Round 1 waited 1.2 s longer for silo-b-1 than for the others."
+
+
+def test_a_matrix_without_any_count_is_explained_instead(browser: Browser, show: Shown) -> None:
+    made = record(2)
+    matrix = PartialConfusionMatrix(version=2, source="Learners", counts=[[None, None], [None, None]])
+    show(
+        made.model_copy(update={"document": made.document.model_copy(update={"partial_confusion_matrices": [matrix]})})
+    )
+    assert "The matrix is not shown. One of its counts is below table.minCount" in browser.text("#confusion")
+    assert browser.text("#confusion table") == ""
 
 
 def test_the_round_table_is_bounded(browser: Browser, show: Shown) -> None:

@@ -245,6 +245,7 @@ def _federation_document(
     state, reason, message = _state(conductor)
     compiling = conductor.compilation.progress
     awaited = machine.awaited
+    inactive_seconds = machine.inactive_seconds(outcome.completed_at if outcome else conductor.clock())
     named_models = committed.store.named_models.of(committed.result.version) if committed.result else {}
     document = FederationDocument(
         name=conductor.federation.metadata.name,
@@ -286,6 +287,7 @@ def _federation_document(
         absent_since={} if outcome else _absent_sites(conductor),
         start_time=_time(machine.started_at),
         completion_time=_time(outcome.completed_at) if outcome else None,
+        inactive_seconds=int(inactive_seconds) or None,
     )
     caveats = derived_caveats(document, has_all_learners=has_all_learners)
     if document.committed_rounds:

@@ -212,10 +212,21 @@ class Machine:
         newest = set() if self.version is None else {self.version}
         return newest | self._training.versions | self.evaluators.versions
 
+    @property
+    def _is_active(self) -> bool:
+        is_idle = self.phase is Phase.ENDED or (self.paused and self.phase is Phase.BETWEEN)
+        return self.started_at is not None and not is_idle
+
+    def inactive_seconds(self, now: float) -> float:
+        """Return the time from the start of the first round until `now` that `active_seconds` leaves out."""
+        if self.started_at is None:
+            return 0.0
+        counted_until = self._now if self._is_active else now
+        return max(0.0, counted_until - self.started_at - self.active_seconds)
+
     def handle(self, event: m.Event, now: float) -> list[m.Command]:
         """Process an event at time `now` (seconds, never decreasing). Returns the commands to execute."""
-        idle = self.phase is Phase.ENDED or (self.paused and self.phase is Phase.BETWEEN)
-        if self.started_at is not None and not idle:
+        if self._is_active:
             self.active_seconds += now - self._now
         self._now = now
 

@@ -16,6 +16,7 @@ from metisfl.api.changes import (
     SILENCE_SECONDS,
     Action,
     ChangesDocument,
+    EndingDocument,
     SettingsDocument,
     evaluated_version,
     head,
@@ -85,11 +86,17 @@ class Events:
         self._view = view
         self._user_actions = user_actions
         self._closing = asyncio.Event()
+        self._ending: EndingDocument | None = None
         self.viewers = 0
 
     def close(self) -> None:
         """End all streams, each after a last event."""
         self._closing.set()
+
+    def end(self, ending: EndingDocument) -> None:
+        """End all streams with how the run ends, so that viewers do not see its learners being stopped."""
+        self._ending = ending
+        self.close()
 
     async def stream(self, last: Position | None) -> AsyncIterator[str]:
         """Events in text form, starting with the first one after `last`, or from the beginning."""
@@ -159,7 +166,7 @@ class Events:
             known.position = replace(known.position, activity=activities[-1].number)
 
         known.complete = known.position.round >= document.committed_rounds and len(activities) < _MAX_ACTIVITIES
-        return ChangesDocument(**changes)
+        return ChangesDocument(**changes, ending=self._ending)
 
     def _ends_by(self, known: _Known, document: FederationDocument) -> datetime | None:
         """Return the time by which the run is expected to end, or None if there is none to send to the viewer."""

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from datetime import datetime
 from enum import StrEnum
+from typing import Literal
 
-from pydantic import Field
+from pydantic import Field, StrictInt
 
 from metisfl.api.analyses import AnalysesDocument
 from metisfl.api.documents import (
@@ -92,6 +93,18 @@ class RunDocument(_Document):
     baseline: TrivialBaseline | None = None
 
 
+class EndingDocument(_Document):
+    """How a run on this machine ends. `metisfl run` tells the controller before it stops it, for the open pages."""
+
+    state: Literal["Complete", "Failed", "Interrupted"]
+    message: str = Field(description="Why the run ends, in words")
+    folder: str = Field(description="The run's folder")
+    report: str | None = Field(default=None, description="The file of the report, if the run writes one")
+    log: str | None = Field(default=None, description="The log of the process that has failed")
+    command: str | None = Field(default=None, description="The command that continues an interrupted run")
+    models: dict[str, StrictInt] = Field(default={}, description="The version in each model file that the run saved")
+
+
 class RoundSummary(CommittedRound):
     """A committed round with the numbers of learners instead of their names; `lost` has the first 20."""
 
@@ -134,6 +147,7 @@ class ChangesDocument(_Document):
     analysis_views: dict[str, ResultView] | None = Field(default=None, description="How the page shows `analyses`")
     activities: list[ActivityDocument] | None = None
     run: RunDocument | None = Field(default=None, description="Only in reports")
+    ending: EndingDocument | None = Field(default=None, description="Only in the last event of a local run")
 
     @property
     def empty(self) -> bool:

@@ -14,6 +14,7 @@ from pydantic import TypeAdapter, ValidationError
 from metisfl.api import ActivityDocument, EvaluationDocument, FederationDocument, ModelDocument, RoundDocument
 from metisfl.api.access import token_headers
 from metisfl.api.analyses import AnalysesDocument
+from metisfl.api.changes import EndingDocument
 from metisfl.api.documents import MAX_ACTIVITIES
 from metisfl.api.pods import PodsReport
 from metisfl.api.requests import EndRequest, RequestedRoundDocument, RoundRequest, TensorsDocument
@@ -111,6 +112,10 @@ class ControllerClient(Generic[R]):
     def pause(self, paused: bool) -> None:
         """Pause the federation so that it begins no further round, or resume it if `paused` is false."""
         self._send(HttpRequest("POST", "/v1/pause" if paused else "/v1/resume"))
+
+    def report_ending(self, ending: EndingDocument) -> None:
+        """Tell the open web pages how the run ends. This is their last event."""
+        self._send_json("PUT", "/v1/ending", ending.model_dump(by_alias=True))
 
     # ---- for the operator
 

@@ -504,6 +504,11 @@ class FederationDocument(_Document):
     warnings: list[WarningDocument] = Field(default=[], description="Problems so far, oldest first")
     start_time: datetime | None = Field(default=None, description="When the first round began")
     completion_time: datetime | None = Field(default=None, description="When the federation completed or failed")
+    inactive_seconds: int | None = Field(
+        default=None,
+        exclude_if=_is_unset,
+        description="How long it was paused, suspended or interrupted since `startTime`; left out if it never was",
+    )
     waiting_for: list[str] = Field(default=[], description="All absent learners that the run waits for, also in pods")
     absent_since: dict[str, datetime] = Field(
         default={}, description="Learners of external groups that are away, whether or not the run waits for them"

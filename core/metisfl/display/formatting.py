@@ -32,10 +32,14 @@ def duration(span: timedelta) -> str:
 
 
 def training_time(document: FederationDocument, now: datetime) -> timedelta:
-    """Return the time from the start of the first round to the federation's end, or to `now` if it still runs."""
+    """Return the time from the start of the first round to the federation's end, or to `now` if it still runs.
+
+    The time in which it was paused, suspended or interrupted does not count.
+    """
     if not document.start_time:
         return timedelta()
-    return (document.completion_time or now) - document.start_time
+    inactive = timedelta(seconds=document.inactive_seconds or 0)
+    return (document.completion_time or now) - document.start_time - inactive
 
 
 def size(count: int) -> str:

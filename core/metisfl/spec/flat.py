@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any
 
 from metisfl.host.urls import redacted
@@ -35,7 +36,15 @@ def shown_value(path: str, value: str, hidden: re.Pattern[str] = _SECRET) -> str
     `hidden` matches the paths whose values are not shown. By default, these are environment variables, the commands of
     init containers, and parameters whose names suggest a secret.
     """
-    return "…" if hidden.search(path) else redacted(value)
+    return "…" if hidden.search(path) else redacted(_unescaped(value))
+
+
+def _unescaped(value: str) -> str:
+    """Return a value in JSON with its letters instead of their escapes, and any other value as it is."""
+    if "\\u" in value:
+        with suppress(ValueError):
+            return json.dumps(json.loads(value), ensure_ascii=False)
+    return value
 
 
 def field_changes(

@@ -20,7 +20,7 @@ from metisfl.user_code.entrypoints import suggest_entrypoint
 from metisfl.variables import LearnerVariable
 from metisfl_driver.display.interface import Display
 from metisfl_driver.local.browser import open_page
-from metisfl_driver.local.folder.address import SiteAddress
+from metisfl_driver.local.folder.address import SiteAddress, earlier_page_port
 from metisfl_driver.local.folder.origin import Origin
 from metisfl_driver.local.folder.preparation import prepare_run
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError, new_folder
@@ -159,6 +159,7 @@ class Definition:
         key_file = key_file_of(self.federation.spec, folder, key_file, continues=resume or archive is not None)
         address = (address or SiteAddress()).checked(self.federation.spec, folder, resume=resume)
         federation = with_seed(self.federation, folder if resume else None, archive)
+        page_port = earlier_page_port(folder) if resume else 0
         uid = prepare_run(folder, federation, resume, archive)
         if key_file is not None:
             create_key(key_file)
@@ -175,6 +176,7 @@ class Definition:
                 import_paths=[*code_folders, *import_paths],
                 listen=address.listen,
                 endpoint=address.endpoint,
+                page_port=page_port,
                 # The learners of a mock run may share invented rows.
                 learner_settings={} if self.federation.is_mock else {LearnerVariable.FINGERPRINTS_DIR: fingerprints},
                 model_key=key_file,

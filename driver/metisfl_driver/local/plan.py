@@ -62,6 +62,9 @@ class HostSettings:
     endpoint: str | None = None
     """What sites connect to, if that is not `listen`."""
 
+    page_port: int = 0
+    """The controller's port for the web page and the REST API. By default, a free one."""
+
     learner_settings: Mapping[str, str] = field(default_factory=dict)
     """Variables that a site sets for its learners, in place of those for a local run."""
 
@@ -92,7 +95,7 @@ def controller_launch(
         # this run.
         ControllerVariable.ADOPT_STATE: "true",
         ControllerVariable.GRPC_ADDRESS: endpoints.grpc if endpoints else host.listen or ANY_PORT,
-        ControllerVariable.HTTP_ADDRESS: endpoints.http if endpoints else ANY_PORT,
+        ControllerVariable.HTTP_ADDRESS: endpoints.http if endpoints else f"{LOOPBACK}:{host.page_port}",
         ControllerVariable.ENDPOINT_FILE: str(folder.endpoints),
         ControllerVariable.API_TOKEN_FILE: str(folder.token),
         ControllerVariable.USER_ACTIONS: "true",

@@ -2,20 +2,26 @@
 
 from __future__ import annotations
 
+import json
+import shlex
 import time
+from collections import Counter
 from collections.abc import Callable, Collection, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 
 from metisfl.api import FederationDocument, FederationState
+from metisfl.api.changes import EndingDocument
 from metisfl.display.formatting import training_time
 from metisfl.exits import LearnerExit
+from metisfl.host.disks import DiskError
 from metisfl.host.files import write_text
 from metisfl.spec import Federation
 from metisfl_driver.display.interface import Display
+from metisfl_driver.local.folder.origin import continuing_command
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.plan import HostSettings, has_built_in_learners, learners_environment
 from metisfl_driver.local.processes.group import Launch, ProcessGroup
@@ -88,9 +94,13 @@ def run_federation(
                         folder.check_room()
                     record = _collect(session, federation)
                     refused_by = _refusing_learner(supervisor)
+                    session.report_ending(_ending_document(folder, session, record, failure))
+                except (Interrupted, OSError, DiskError) as error:
+                    session.report_ending(_early_ending_document(folder, error))
+                    raise
                 finally:
                     session.close()
-                    restarts = supervisor.restarts()
+                    restarts = _add_restarts(folder, supervisor.restarts())
                     group.stop(limits.stop, lambda: interrupts.impatient)
 
             seconds = time.monotonic() - began
@@ -99,6 +109,41 @@ def run_federation(
             return replace(outcome, failed_process=failed, refused_by=refused_by, shown_warnings=session.warnings.shown)
         except Interrupted as interrupt:
             return _conclude_interrupted(session, folder, f"stopped by {interrupt}", time.monotonic() - began)
+
+
+def _ending_document(
+    folder: RunFolder, session: Session, record: RunRecord | None, failure: Failure | None
+) -> EndingDocument:
+    """Say how the run ends, and where its files are."""
+    outcome = _ending(record.document if record else None, failure, session.unsaved, seconds=0)
+    return EndingDocument(
+        state="Complete" if outcome.complete else "Failed",
+        message=outcome.message or outcome.reason,
+        folder=str(folder.root),
+        report=str(folder.report) if record else None,
+        log=str(outcome.failed_process.log) if outcome.failed_process else None,
+        models={str(file.relative_to(folder.root)): model.version for file, model in session.saved.items()},
+    )
+
+
+def _early_ending_document(folder: RunFolder, error: BaseException) -> EndingDocument:
+    """Say why the run ends without a report."""
+    root = str(folder.root)
+    if not isinstance(error, Interrupted):
+        return EndingDocument(state="Failed", message=str(error), folder=root)
+    command = continuing_command(folder, shlex.join(["metisfl", "resume", root]))
+    return EndingDocument(state="Interrupted", message=f"stopped by {error}", folder=root, command=command)
+
+
+def _add_restarts(folder: RunFolder, restarts: dict[str, int]) -> dict[str, int]:
+    """Add the restarts of this start to those in the folder, and return the totals."""
+    totals = Counter(restarts)
+    with suppress(OSError, ValueError):
+        totals.update(json.loads(folder.restarts.read_bytes()))
+    if any(restarts.values()):
+        with suppress(OSError):  # The run may be ending because its disk is full.
+            write_text(folder.restarts, json.dumps(totals))
+    return dict(totals)
 
 
 def _collect(session: Session, federation: Federation) -> RunRecord | None:

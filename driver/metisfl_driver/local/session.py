@@ -7,7 +7,7 @@ import json
 import shlex
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -18,6 +18,7 @@ from metisfl.api import (
     RoundDocument,
 )
 from metisfl.api.access import page_address
+from metisfl.api.changes import EndingDocument
 from metisfl.api.client import ControllerClient, read_token
 from metisfl.api.rounds import RoundLog
 from metisfl.api.statistics import StatisticsDocument
@@ -134,8 +135,8 @@ class Session:
         self._has_noted_loading = False
         self._undelivered = ""
         """Why models could not be copied to spec.output at the last poll; empty if they could."""
-        self.saved: list[Path] = []
-        """The files of the models that `collect` has saved."""
+        self.saved: dict[Path, ModelId] = {}
+        """The models that `collect` has saved, by file."""
         self.unsaved = ""
         """Why a model could not be saved in the run's folder; empty if all were."""
         self.latest: FederationDocument | None = None
@@ -196,7 +197,8 @@ class Session:
     def _start_groups(self) -> None:
         """Start the controllers and learners behind aggregators, on all levels."""
         groups = prepare_groups(self._folder, self._federation)
-        host = replace(self._host, listen=None, processors=self._host.processors // max(1, len(groups)))
+        processors = self._host.processors // max(1, len(groups))
+        host = replace(self._host, listen=None, page_port=0, processors=processors)
 
         def group_controller_launch(aggregator: str, endpoints: Endpoints | None) -> Launch:
             federation, folder, uid = groups[aggregator]
@@ -366,6 +368,16 @@ class Session:
             self._save_model(file, model)
         return record
 
+    def report_ending(self, ending: EndingDocument) -> None:
+        """Tell the open web pages how the run ends, and update `latest`, so that the terminal shows the same round.
+
+        Without a controller, the pages only see that it does not answer.
+        """
+        if self._client is not None:
+            with suppress(ControllerApiError):
+                self.latest = self._client.federation()
+                self._client.report_ending(ending)
+
     def close(self) -> None:
         """Close the connection to the controller."""
         self._connections.close()
@@ -392,7 +404,7 @@ class Session:
             self.unsaved = f"{file.name} could not be saved: {error}"
             self._display.note(self.unsaved)
         else:
-            self.saved.append(file)
+            self.saved[file] = model
 
     def _controller_launch(self, endpoints: Endpoints | None) -> Launch:
         return controller_launch(self._federation, self._folder, self._host, self._uid, endpoints)

@@ -68,6 +68,7 @@ async def write_results(
 async def _record(view: ConductorView, scenario: Scenario, folder: RunFolder) -> RunRecord:
     """Return the controller's documents, with only the learners that are listed."""
     document = await view.status(MAX_LISTED)
+    document = document.model_copy(update={"inactive_seconds": None})  # The simulated clock stops with the run.
     listed = {learner.id for learner in (*document.learners, *document.evaluators)}
     evaluations = await view.evaluations(evaluated_version(document), 1)
     return RunRecord.of(

@@ -6,7 +6,7 @@ import { plural } from "./format.js";
 const MAX_LISTED = 12;
 
 export class AboutSection {
-  static fields = ["federation", "settings", "evaluations", "run"];
+  static fields = ["federation", "settings", "evaluations", "run", "ending"];
 
   update(state) {
     const facts = [...predictionFacts(state), ...resultFacts(state)], shown = JSON.stringify(facts);

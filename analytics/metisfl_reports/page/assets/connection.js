@@ -4,7 +4,7 @@ import { saveFile } from "./elements.js";
 
 const MAX_SILENCE_SECONDS = 25;
 const FIRST_PAUSE_SECONDS = 0.25;
-const LAST_PAUSE_SECONDS = 5;
+const LAST_PAUSE_SECONDS = 2;
 const MAX_CLOCK_DIFFERENCE_SECONDS = 2;
 
 /** An answer other than success; the message is the server's own. */
@@ -17,7 +17,8 @@ export class RequestError extends Error {
 
 export class Connection {
   constructor(token) {
-    this.token = token;
+    // A header cannot hold the quotation mark or the ellipsis that a chat program adds to an address.
+    this.token = token?.replace(/[^ -~]/g, "");
     /** Id of the last event, from which the next request goes on. */
     this.lastId = undefined;
     /** Seconds by which the server's clock is ahead of this machine's; 0 if they are nearly the same. */
@@ -35,28 +36,54 @@ export class Connection {
   }
 
   /**
-   * Pass each event to `receive` until `isDone()`. Connects again when the connection breaks:
-   * `onBreak` is called with the reason, and with nothing when events arrive again. Raises RequestError if the token is
-   * refused.
+   * Pass each event to `receive`. Connects again when the connection ends, and calls `onBreak` with the reason if that
+   * fails. Only returns by raising RequestError, if the token is refused.
+   *
+   * A browser opens only six connections to a server. So one tab reads the events, and passes them on to the others.
    */
-  async follow(receive, onBreak, isDone) {
-    for (let pause = FIRST_PAUSE_SECONDS; !isDone(); pause = Math.min(2 * pause, LAST_PAUSE_SECONDS)) {
+  async follow(receive, onBreak) {
+    const name = `${location.pathname} ${this.token}`, tabs = new BroadcastChannel(name);
+    const take = ({ changes, problem }) => (changes ? receive(changes) : onBreak(problem));
+    const share = (news) => {
+      tabs.postMessage({ ...news, clockAhead: this.clockAhead });
+      take(news);
+    };
+    tabs.addEventListener("message", ({ data }) => {
+      this.clockAhead = data.clockAhead;
+      take(data);
+    });
+    // Browsers have no locks for a page that another machine serves without HTTPS.
+    if (!navigator.locks) return this.keepReading(take, new AbortController().signal);
+    // A new tab takes over, because it needs the events from the beginning. Then it waits for its turn like the others.
+    for (let steal = true; ; steal = false) {
+      const turn = new AbortController();
       try {
-        await this.readEvents((changes) => {
+        await navigator.locks.request(name, { steal }, () => this.keepReading(share, turn.signal));
+      } catch (error) {
+        if (error.name !== "AbortError") throw error;
+        turn.abort();
+      }
+    }
+  }
+
+  /** Call `tell` with {changes} for each event, and with {problem} for each request that fails, until `signal` aborts. */
+  async keepReading(tell, signal) {
+    for (let pause = FIRST_PAUSE_SECONDS; !signal.aborted; pause = Math.min(2 * pause, LAST_PAUSE_SECONDS)) {
+      try {
+        await this.readEvents(signal, (changes) => {
           pause = FIRST_PAUSE_SECONDS;
-          onBreak();
-          receive(changes);
+          tell({ changes });
         });
       } catch (error) {
         if (error.status === 401) throw error;
-        if (!isDone()) onBreak(error.name === "AbortError" ? "the controller is silent" : error.message);
+        if (!signal.aborted) tell({ problem: error.name === "AbortError" ? "the controller is silent" : error.message });
       }
       await new Promise((resolve) => setTimeout(resolve, 1000 * pause));
     }
   }
 
   /** One request for events. Returns when the server ends it; raises an error when it breaks or is silent for long. */
-  async readEvents(receive) {
+  async readEvents(signal, receive) {
     const abort = new AbortController();
     let timer;
     const restartTimer = () => {
@@ -66,7 +93,7 @@ export class Connection {
     restartTimer();
     try {
       const headers = this.lastId ? { "Last-Event-ID": this.lastId } : {};
-      const response = await this.request("v1/events", { headers, signal: abort.signal });
+      const response = await this.request("v1/events", { headers, signal: AbortSignal.any([signal, abort.signal]) });
       const difference = Date.parse(response.headers.get("Date")) / 1000 - Date.now() / 1000;
       this.clockAhead = Math.abs(difference) > MAX_CLOCK_DIFFERENCE_SECONDS ? difference : 0;
       const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();

@@ -1,5 +1,13 @@
 // Creates and updates elements. Strings always become text, never markup.
 
+/** The last letter of a name that is written from right to left, if a number or the next entry of a list follows. */
+const END_OF_NAME = /[\p{sc=Hebrew}\p{sc=Arabic}\p{sc=Syriac}\p{sc=Thaana}\p{sc=Nko}]\p{M}*(?=[,;:] | = |\P{L}*\d)/gu;
+
+/** A browser would put what follows such a name to its left, unless a mark stands between them. Code stays as it is. */
+function inOrder(node, text) {
+  return ["pre", "code"].includes(node.localName) ? text : text.replace(END_OF_NAME, "$&\u200e");
+}
+
 export function element(name, attributes = {}, ...children) {
   return fill(document.createElement(name), attributes, children);
 }
@@ -10,7 +18,8 @@ export function svgElement(name, attributes = {}, ...children) {
 
 function fill(node, attributes, children) {
   for (const [key, value] of Object.entries(attributes)) if (value !== undefined) node.setAttribute(key, value);
-  node.append(...children.filter((child) => child !== undefined && child !== null));
+  const given = children.filter((child) => child !== undefined && child !== null);
+  node.append(...given.map((child) => (typeof child === "string" ? inOrder(node, child) : child)));
   return node;
 }
 
@@ -20,7 +29,8 @@ export function find(selector, within = document) {
 
 /** Set an element's text. Unchanged text is not touched, so that selections and screen readers are left alone. */
 export function setText(node, text) {
-  if (node.textContent !== text) node.textContent = text;
+  const shown = inOrder(node, text);
+  if (node.textContent !== shown) node.textContent = shown;
 }
 
 export function show(node, shown) {

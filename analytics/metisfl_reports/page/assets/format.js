@@ -55,6 +55,11 @@ export function sentence(text) {
   return text && `${text[0].toUpperCase()}${text.slice(1)}.`;
 }
 
+/** A path as one argument of a command. */
+export function shellWord(text) {
+  return /^[\w./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
+}
+
 /** Seconds since the epoch of an RFC 3339 time. */
 export function seconds(time) {
   return Date.parse(time) / 1000;

@@ -17,7 +17,7 @@ const ACCOUNT_COLUMNS = [
 ];
 
 export class LearnersSection {
-  static fields = ["learners", "evaluators", "gone", "federation", "absent"];
+  static fields = ["learners", "evaluators", "gone", "federation", "absent", "ending"];
 
   constructor() {
     this.groups = new Table("Learner groups");
@@ -66,12 +66,12 @@ export class LearnersSection {
   }
 }
 
-function updateLearners(table, { run, absent }, learners, [name, ...counts]) {
+function updateLearners(table, { run, isLive }, learners, [name, ...counts]) {
   const hasErrors = learners.some(({ message }) => message), hasCode = learners.some(({ codeSha256 }) => codeSha256);
   show(table.node, learners.length > 0);
   table.update([
     name,
-    ...(run || absent ? [] : [{ title: "now", cell: activityCell }]),
+    ...(isLive ? [{ title: "now", cell: activityCell }] : []),
     ...(hasErrors ? [{ title: "last error", kind: "error", cell: ({ message }) => message }] : []),
     ...counts,
     ...(hasCode ? [{ title: "code", cell: (learner) => codeOf(learner, run).slice(0, 10) }] : []),
@@ -111,7 +111,7 @@ function sharesOfRows(learners) {
 }
 
 function activityCell(learner) {
-  return { text: activityText(learner), kind: `activity ${kindOf(learner.activity)}` };
+  return { text: activityText(learner), kind: `activity ${kindOf(learner.state === "Lost" ? "Lost" : learner.activity)}` };
 }
 
 const problemsFirst = (a, b) => isHealthy(a) - isHealthy(b) || byName(a, b);

@@ -29,31 +29,31 @@ async function showLive(token) {
 
   const draw = () => {
     page.update(state, changed);
-    showActions(state.actions, act);
+    showActions(state.isAway ? [] : state.actions, act);
+    setText(find("#footer"), state.isAway ? "" : "Connected; this page updates itself.");
     changed.clear();
   };
+  const redraw = (fields) => {
+    if (!changed.size) requestAnimationFrame(draw);
+    for (const field of fields) changed.add(field);
+  };
   const receive = (changes) => {
+    if (state.isAway) showNotice("");
     state.clockAhead = connection.clockAhead;
     state.apply(changes);
-    if (!changed.size) requestAnimationFrame(draw);
-    for (const field of Object.keys(changes)) changed.add(field);
+    redraw(Object.keys(changes));
   };
-  let known;
-  const showConnection = (problem = "") => {
-    // This is called with each event; another notice stays.
-    if (problem === known) return;
-    known = problem;
-    setText(find("#footer"), problem ? "" : "Connected; this page updates itself.");
-    showNotice(problem ? `Connecting again: ${problem}.` : "");
+  const onBreak = (problem) => {
+    if (!state.ending) showNotice(`Connecting again: ${problem}.`);
+    state.disconnect();
+    redraw(["absent"]);
   };
   const timer = setInterval(() => {
     if (!document.hidden && state.federation) page.update(state, ["time"]);
   }, 1000);
 
   try {
-    await connection.follow(receive, showConnection, () => state.final && !state.actions.length);
-    page.update(state, ["time"]);
-    setText(find("#footer"), "The federation has ended.");
+    await connection.follow(receive, onBreak);
   } catch {
     askForToken(token ? "This token was not accepted." : "");
   } finally {
@@ -96,7 +96,8 @@ function askForToken(reason) {
   find("#token").focus();
   find("#access").addEventListener("submit", (event) => {
     event.preventDefault();
-    location.hash = new URLSearchParams({ token: find("#token").value.trim() });
+    const text = find("#token").value.trim(), [, ofAddress] = text.split("#token=");
+    location.hash = ofAddress ? `token=${ofAddress}` : new URLSearchParams({ token: text });
   });
 }
 

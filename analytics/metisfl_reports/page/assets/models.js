@@ -2,13 +2,13 @@
 
 import { Coverage } from "./coverage.js";
 import { element, find, setText, show } from "./elements.js";
-import { decimals, size } from "./format.js";
+import { decimals, shellWord, size } from "./format.js";
 import { Table } from "./table.js";
 
 const MAX_METRICS = 6;
 
 export class ModelsSection {
-  static fields = ["models"];
+  static fields = ["models", "ending"];
 
   /** `download(version)` saves a version; a report has none. */
   constructor({ download }) {
@@ -18,7 +18,10 @@ export class ModelsSection {
     this.encrypted = element("p", { class: "soft" },
       "The controller stores trained versions encrypted. Size and SHA-256 are those of the encrypted file.",
       download ? " To read a download, use metisfl model decrypt." : null);
-    find("#models").append(this.encrypted, this.table.node, this.none);
+    this.folder = element("code");
+    this.command = element("code");
+    this.files = element("p", { class: "soft" }, "The files are in ", this.folder, ". To save another version, use ", this.command);
+    find("#models").append(this.encrypted, this.table.node, this.files, this.none);
   }
 
   update(state) {
@@ -28,6 +31,12 @@ export class ModelsSection {
     setText(this.none, state.run ? "No model was committed." : "No model is stored yet.");
     show(this.table.node, models.length > 0);
     show(this.encrypted, models.some((model) => model.encrypted));
+    const { ending } = state;
+    show(this.files, Boolean(ending) && models.length > 0);
+    if (ending) {
+      setText(this.folder, ending.folder);
+      setText(this.command, `metisfl model get ${shellWord(ending.folder)} --version NUMBER -o FILE`);
+    }
     const names = new Set(models.flatMap((model) => (model.metrics ?? []).map(({ name }) => name)));
     const metric = (model, name) => model.metrics?.find((each) => each.name === name)?.value;
     this.table.update([
@@ -37,7 +46,7 @@ export class ModelsSection {
       ...new Coverage(state).columns(models),
       { title: "size", number: true, cell: ({ bytes }) => size(bytes) },
       { title: "SHA-256", kind: "checksum", cell: ({ sha256 }) => ({ text: sha256, title: sha256 }) },
-      this.download
+      this.download && !ending
         ? { title: "file", create: ({ version }) => this.createButton(version) }
         : { title: "file", cell: ({ version }) => fileNames(state, version) },
     ], models, ({ version }) => version);
@@ -63,8 +72,8 @@ function evaluatedModels({ namedModels }) {
   return namedModels ? "the named models, not this file" : "this file";
 }
 
-function fileNames({ federation: { globalModel, best }, result, run }, version) {
-  const versions = {
+function fileNames({ federation: { globalModel, best }, result, run, ending }, version) {
+  const versions = ending?.models ?? {
     "model.safetensors": run?.hasFinalFile ? result?.version : globalModel?.version,
     "best.safetensors": best?.version,
     "final.safetensors": run?.hasFinalFile ? globalModel?.version : null,

@@ -58,16 +58,16 @@ function stacked(counts, from, to) {
 export function describeSlowest({ rounds, spans, unit }) {
   const round = rounds.at(-1);
   if (!round || unit === "version") return "";
-  const from = seconds(round.startedAt), to = seconds(round.endedAt), uploads = [];
+  const from = seconds(round.startedAt), to = seconds(round.endedAt), ends = new Map();
   for (const [id, entries] of spans) {
-    entries.forEach((entry, index) => {
-      const end = entries[index + 1]?.from ?? to;
-      const isUpdate = entry.activity === "Uploading" && entries[index - 1]?.activity !== "Merging";
-      if (isUpdate && end > from && entry.from < to) uploads.push({ id, end: Math.min(end, to) });
+    entries.forEach(({ activity, from: begin }, index) => {
+      // The news of the last upload can arrive after the round's end, so the training before it counts too.
+      const isUpdate = activity === "Training" || (activity === "Uploading" && entries[index - 1]?.activity !== "Merging");
+      if (isUpdate && begin >= from && begin < to) ends.set(id, Math.min(entries[index + 1]?.from ?? to, to));
     });
   }
-  const [last, previous] = uploads.sort((a, b) => b.end - a.end);
+  const [last, previous] = [...ends].map(([id, end]) => ({ id, end })).sort((a, b) => b.end - a.end);
   const wait = previous ? last.end - previous.end : 0;
-  if (wait < 0.1 * (to - from) || last.id === previous?.id) return "";
+  if (wait <= 0.1 * (to - from)) return "";
   return `Round ${round.number} waited ${duration(wait)} longer for ${last.id} than for the others.`;
 }

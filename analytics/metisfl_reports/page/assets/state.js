@@ -5,6 +5,7 @@ import { seconds } from "./format.js";
 const MAX_ROWS = 200;
 const MAX_SPANS = 500;
 const MAX_SPANS_IN_AGGREGATE = 50;
+const MIN_LOSS_SECONDS = 1;
 const FIELDS = ["actions", "absent", "settings", "federation", "endsBy", "models", "evaluations", "statistics", "analysisViews", "run"];
 
 export class State {
@@ -13,6 +14,9 @@ export class State {
     this.absent = "";
     /** When the controller ended, as seconds since the epoch. */
     this.absentSince = undefined;
+    /** How the local run has ended, until it is continued. */
+    this.ending = undefined;
+    this.isDisconnected = false;
     this.settings = null;
     this.federation = null;
     this.endsBy = null;
@@ -27,20 +31,38 @@ export class State {
     this.rounds = [];
     /** For each learner, a list of {activity, from}: it does this until the next entry begins. */
     this.spans = new Map();
+    /** For each learner that was lost and has returned, the seconds of each absence, by its start. */
+    this.losses = new Map();
     /** Seconds by which the controller's clock is ahead of this machine's. */
     this.clockAhead = 0;
   }
 
   /** Take in one ChangesDocument. A field that is missing is as before. */
   apply(changes) {
+    if (this.federation && changes.federation?.incarnation > this.federation.incarnation) this.forgetMembers();
     for (const name of FIELDS) if (changes[name] !== undefined) this[name] = changes[name];
-    this.absentSince = this.absent ? this.absentSince ?? Date.now() / 1000 + this.clockAhead : undefined;
+    this.ending = changes.ending;
+    this.isDisconnected = false;
+    this.absentSince = this.absent || this.ending ? this.absentSince ?? this.clock : undefined;
     for (const name of ["learners", "evaluators"]) {
       for (const learner of changes[name] ?? []) this[name].set(learner.id, learner);
     }
     for (const id of changes.gone ?? []) this.learners.delete(id) || this.evaluators.delete(id);
     if (changes.rounds) this.addRounds(changes.rounds);
     for (const activity of changes.activities ?? []) this.addActivity(activity);
+  }
+
+  /** Stop the time until the next event. */
+  disconnect() {
+    this.isDisconnected = true;
+    this.absentSince ??= this.clock;
+  }
+
+  /** What learners did has ended with the earlier controller. The new one sends all of its own learners. */
+  forgetMembers() {
+    for (const spans of this.spans.values()) spans.push({ activity: "Left", from: Math.max(this.now, spans.at(-1).from) });
+    this.learners.clear();
+    this.evaluators.clear();
   }
 
   addRounds(rounds) {
@@ -56,14 +78,32 @@ export class State {
     // After a broken connection, known entries can come again.
     if (last && last.from > from) return;
     if (last?.from === from) spans.pop();
+    if (last?.activity === "Lost" && from - last.from >= MIN_LOSS_SECONDS) {
+      this.losses.set(learner, (this.losses.get(learner) ?? new Map()).set(last.from, from - last.from));
+    }
     spans.push({ activity, from });
     if (spans.length > (this.inAggregate ? MAX_SPANS_IN_AGGREGATE : MAX_SPANS)) spans.shift();
   }
 
-  /** Seconds since the epoch by the controller's clock, or the end of the run. */
+  /** Seconds since the epoch by the controller's clock. */
+  get clock() {
+    return Date.now() / 1000 + this.clockAhead;
+  }
+
+  /** Whether the page's server has ended or does not answer, so that it takes no requests. */
+  get isAway() {
+    return this.isDisconnected || Boolean(this.ending);
+  }
+
+  /** Whether what the page shows is happening now. */
+  get isLive() {
+    return !this.run && !this.absent && !this.isAway;
+  }
+
+  /** The time of `clock`, or the end of the run. */
   get now() {
     const end = this.federation?.completionTime ?? this.run?.createdAt;
-    return end ? seconds(end) : this.absentSince ?? Date.now() / 1000 + this.clockAhead;
+    return end ? seconds(end) : this.absentSince ?? this.clock;
   }
 
   /** Learners and evaluators. */
@@ -85,9 +125,15 @@ export class State {
     return ["Complete", "Failed"].includes(this.federation?.state);
   }
 
+  /** The names of the learners that are lost, unless their connection has only just closed. */
+  get lost() {
+    const isLost = (span) => span?.activity === "Lost" && this.now - span.from >= MIN_LOSS_SECONDS;
+    return this.members.map(({ id }) => id).filter((id) => isLost(this.spans.get(id)?.at(-1)));
+  }
+
   /** The run's result, once the run has ended or stopped. */
   get result() {
-    return this.final || this.run ? this.federation?.result : undefined;
+    return this.final || this.run || this.ending?.report ? this.federation?.result : undefined;
   }
 
   /** The metrics, matrices and curves to show: those of the result, or else the newest ones. */

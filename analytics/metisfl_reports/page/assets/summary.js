@@ -14,14 +14,17 @@ const STATES = {
   Delivering: ["Delivering the model", ""],
   Complete: ["Complete", "good"],
   Failed: ["Failed", "bad"],
+  Interrupted: ["Interrupted", "warn"],
 };
 const MAX_NAMES = 3;
 const MAX_LEARNER_METRICS = 4;
 const MAX_EVALUATOR_METRICS = 2;
 
 /** A text for the run's state, and its colour. */
-function stateLabel({ federation, absent, run, final, actions, analysisViews }) {
+function stateLabel({ federation, absent, ending, isDisconnected, run, final, actions, analysisViews }) {
   if (run && !final) return ["Unfinished", "warn"];
+  if (ending && ending.state !== "Complete") return STATES[ending.state];
+  if (isDisconnected && !final) return ["Not connected", "warn"];
   if (absent) return absentLabel(absent);
   if (actions.includes("resume") && !final) return [federation?.round ? "Pausing" : "Paused", "warn"];
   if (federation?.state === "Complete" && !Object.values(analysisViews ?? {}).every(({ hasEstimates }) => hasEstimates)) return ["Results missing", "warn"];
@@ -37,12 +40,14 @@ function absentLabel(absent) {
 }
 
 export function showSummary(state) {
-  const { federation, settings, run, absent, unit } = state, [label, colour] = stateLabel(state);
+  const { federation, settings, run, absent, ending, unit } = state, [label, colour] = stateLabel(state);
   setText(find("#name"), settings?.name ?? federation?.name ?? "");
   setText(find("#shape"), settings ? `${settings.shape}; ${settings.goal}` : "");
   setText(find("#state"), label);
   find("#state").className = `state ${colour}`;
-  setText(find("#status"), absent.replace(CONDITION, "") || run?.ending || (federation ? statusText(state) : ""));
+  setText(find("#status"), absent.replace(CONDITION, "") || run?.ending || ending?.message || statusText(state));
+  showNextSteps(state);
+  showLosses(state);
   // The publication of a federation with a model has only the statistics.
   const hasModel = Boolean(federation?.globalModel);
   const hasExactStatistics = Boolean(state.statistics) && !state.statistics.countError;
@@ -56,10 +61,33 @@ export function showSummary(state) {
   setText(find("#reached"), reached);
   find("#progress").value = federation.state === "Complete" ? 1 : committedRounds / (maxRounds || Infinity);
   find("#progress").className = colour;
-  document.title = `${name}: ${run || state.final || !reached ? label.toLowerCase() : reached}`;
+  document.title = `${name}: ${!state.isLive || state.final || !reached ? label.toLowerCase() : reached}`;
   showFigures(state);
   showComparedNames(federation);
   showTimes(state);
+}
+
+/** Where the files of a local run are, and how it goes on. */
+function showNextSteps({ ending }) {
+  const steps = [];
+  if (ending?.log) steps.push(["The log is", ending.log]);
+  if (ending?.report) steps.push(["The report is", ending.report]);
+  if (ending?.command) steps.push(["Continue with", ending.command]);
+  const list = find("#next");
+  resize(list, steps.length, () => element("p", {}, element("span"), " ", element("code")));
+  steps.forEach((texts, index) => texts.forEach((text, part) => setText(list.children[index].children[part], text)));
+}
+
+/** The learners that are lost, or were. A report has their restarts and its timeline instead. */
+function showLosses({ lost, losses, run }) {
+  const texts = lost.map((id) => `${id} is lost`);
+  for (const [id, absences] of losses) {
+    const total = [...absences.values()].reduce((sum, each) => sum + each);
+    if (!lost.includes(id)) texts.push(`${id} was lost ${absences.size > 1 ? `${absences.size} times, ` : ""}for ${duration(total)}`);
+  }
+  const others = texts.length > MAX_NAMES ? `; and ${texts.length - MAX_NAMES} more` : "";
+  setText(find("#losses"), `${texts.slice(0, MAX_NAMES).join("; ")}${others}.`);
+  show(find("#losses"), !run && texts.length > 0);
 }
 
 function showComparedNames({ comparedNames }) {
@@ -75,16 +103,20 @@ function showComparedNames({ comparedNames }) {
 
 /** What changes with time alone. */
 function showTimes(state) {
-  const { federation, endsBy, run, final, absent, actions } = state;
-  const moves = endsBy && seconds(endsBy) > state.now && !final && !absent && !run && !actions.includes("resume");
+  const { federation, endsBy, run, final, isLive, actions } = state;
+  const moves = endsBy && seconds(endsBy) > state.now && !final && isLive && !actions.includes("resume");
   setText(find("#left"), moves ? `about ${wholeDuration(seconds(endsBy) - state.now)} left` : "");
   const elapsed = find("#elapsed");
   if (!elapsed || !federation?.startTime) return;
-  setText(elapsed, (final || run ? duration : wholeDuration)(state.now - seconds(federation.startTime)));
+  // In a pause, the inactive time grows in steps, so that the difference would go back and forth.
+  if (federation.reason === "Paused" && elapsed.textContent) return;
+  const active = state.now - seconds(federation.startTime) - (federation.inactiveSeconds ?? 0);
+  setText(elapsed, (final || run ? duration : wholeDuration)(active));
 }
 
 /** What the run does or waits for, in a sentence. */
-function statusText({ federation, learners }) {
+function statusText({ federation, learners, isDisconnected, final }) {
+  if (!federation || (isDisconnected && !final)) return "";
   const { compiling, round, reason, message } = federation;
   if (compiling) return `Compiling kernels, which later runs reuse: ${compiling.ready} of ${compiling.needed}`;
   if (!round || message) return message || reason || "";
@@ -95,7 +127,7 @@ function statusText({ federation, learners }) {
 }
 
 function showFigures(state) {
-  const { federation, run, members, final, learners, absent, hasRounds, result } = state;
+  const { federation, run, members, final, learners, isLive, hasRounds, result } = state;
   const { metrics = [], evaluatorMetrics = [] } = state.measured;
   const metric = (label, { value, error, version, pooled }, coverage = "") =>
     ({ label, value: `${number(value)}${error ? ` ± ${number(error, 2)}` : ""}`, remark: `version ${version}, ${pooled ? "pooled" : "mean over sites"}${coverage}` });
@@ -126,7 +158,7 @@ function showFigures(state) {
     setText(find("#guarantee"), `ε covers ${covers.join(", ")}. It does not cover ${notCovered.join(", ")}.${masks}`);
     show(find("#guarantee"), covers.length > 0);
   }
-  if (!final && !run && !absent && (hasRounds || federation.desiredLearners)) {
+  if (!final && isLive && (hasRounds || federation.desiredLearners)) {
     const problems = members.filter((learner) => !isHealthy(learner)).length;
     const connected = [...learners.values()].filter((learner) => learner.connected).length;
     const value = `${connected} of ${federation.desiredLearners}`;
@@ -143,8 +175,8 @@ function showFigures(state) {
   figures.forEach(({ label, value, remark = "", kind = "", id = "" }, index) => {
     const [title, shown, below] = list.children[index].children;
     setText(title, label);
+    if (!id || shown.id !== id) setText(shown, value ?? "");
     if (shown.id !== id) shown.id = id;
-    if (!id) setText(shown, value);
     setText(below, remark);
     below.className = `remark ${kind}`;
   });

@@ -2,6 +2,9 @@
 
 import { element, setText } from "./elements.js";
 
+/** The pixels of A4 between margins of 16 mm. */
+const PAPER_WIDTH = 670;
+
 /**
  * Columns are {title, number, kind, cell}. `number` aligns to the right, and `kind` is a class of the cells.
  * `cell(item)` returns a text, or {text, kind, title} with a class and a tooltip. With `create(item)` instead, the
@@ -19,7 +22,7 @@ export class Table {
 
   /** Show a row for each item; `keyOf(item)` tells which row it had before. */
   update(columns, items, keyOf) {
-    const header = JSON.stringify(columns);
+    const header = JSON.stringify(columns.map((column) => [column, Boolean(column.create)]));
     if (header !== this.header) {
       this.header = header;
       this.rows.clear();
@@ -36,6 +39,17 @@ export class Table {
     }
   }
 }
+
+// Paper does not scroll, so a table that is too wide for it is printed smaller.
+addEventListener("beforeprint", () => {
+  document.body.classList.add("printing");
+  for (const table of document.querySelectorAll("table")) {
+    table.style.width = "min-content";
+    table.style.setProperty("--zoom", Math.min(1, PAPER_WIDTH / table.offsetWidth));
+    table.style.width = "";
+  }
+});
+addEventListener("afterprint", () => document.body.classList.remove("printing"));
 
 function classOf({ number, kind }) {
   return [number && "number", kind].filter(Boolean).join(" ") || undefined;

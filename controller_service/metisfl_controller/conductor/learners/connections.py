@@ -192,6 +192,7 @@ class Connections:
         stream = self._streams[learner.id] = TaskStream(learner, outbox or asyncio.Queue())
         if learner.evaluator:
             self._evaluators.add(learner.id)
+        self._note_activity(learner)
         self.log.info(
             "ready",
             extra={"learner": learner.id, "train": ready.train_examples, "test": ready.test_examples},
@@ -298,6 +299,8 @@ class Connections:
         if self._streams.get(stream.learner.id) is stream:
             self._remove_stream(stream.learner)
             self.log.info("connection closed", extra={"learner": stream.learner.id})
+            if self.committed.outcome is None and not self.hides_activity:
+                self.activities.note(stream.learner.id, "Lost", self.clock())
             self.handle(m.LearnerDisconnected(stream.learner.id))
 
     def leave(self, learner: Learner, error: str, reason: int = pb.LEAVE_REASON_UNSPECIFIED) -> None:

@@ -1,4 +1,4 @@
-"""The address at which sites reach the controller of a local run. A resumed run keeps it."""
+"""The addresses at which sites and web pages reach the controller of a local run. A resumed run keeps them."""
 
 from __future__ import annotations
 
@@ -78,6 +78,16 @@ def from_this_machine(listen: str) -> str:
     """The address at which processes of this machine reach a server that listens there."""
     host, _, port = listen.rpartition(":")
     return f"{_EVERYWHERE.get(host, host)}:{port}"
+
+
+def earlier_page_port(folder: RunFolder) -> int:
+    """Return the port of the run's last start, at which open web pages wait for it, or 0 if it is unknown or taken."""
+    try:
+        host, port = _host_and_port("http", json.loads(folder.endpoints.read_bytes())["http"])
+        _check_free(host, port, is_kept=False)
+    except (OSError, ValueError, KeyError, TypeError, RunFolderError):
+        return 0
+    return port
 
 
 def _read_stored_address(folder: RunFolder) -> SiteAddress:

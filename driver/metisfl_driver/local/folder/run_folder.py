@@ -174,6 +174,11 @@ class RunFolder:
         return self.root / "last-status.json"
 
     @property
+    def restarts(self) -> Path:
+        """The file that says how often each process was restarted, in all starts of the run."""
+        return self.root / "restarts.json"
+
+    @property
     def origin(self) -> Path:
         return self.root / "origin.json"
 

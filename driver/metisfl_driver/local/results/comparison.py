@@ -26,6 +26,8 @@ from metisfl_reports.page.comparison import Point, RunComparison, RunGroup, Spre
 T = TypeVar("T")
 
 _NONE = "–"
+_SPACES_IN_NAMES = "\u00a0\u200c\u200d\u3000"
+"""Python does not count these spaces and joiners as printable, but French, Persian and Japanese names have them."""
 
 
 class _Run(NamedTuple):
@@ -336,11 +338,18 @@ def _usage_by_round(record: RunRecord) -> dict[int, tuple[float, int]]:
     start = record.document.start_time
     usage = {0: (0.0, 0)}
     traffic_bytes = 0
+    between_rounds = 0.0
+    previous_end = start
     for entry in record.rounds:
         traffic_bytes += entry.bytes_sent + entry.bytes_received
         # Rounds from an archive ended before this run began.
         seconds = max(0.0, (entry.ended_at - start).total_seconds()) if start else 0.0
-        usage[entry.number] = (seconds, traffic_bytes)
+        if previous_end and entry.ended_at > previous_end:
+            between_rounds += max(0.0, (entry.started_at - previous_end).total_seconds())
+            previous_end = entry.ended_at
+        # The time in which a run was paused or interrupted lies between its rounds.
+        inactive = min(between_rounds, record.document.inactive_seconds or 0)
+        usage[entry.number] = (seconds - inactive, traffic_bytes)
     return usage
 
 
@@ -350,4 +359,4 @@ def printable(text: str) -> str:
 
 
 def _escaped(character: str) -> str:
-    return character if character.isprintable() else ascii(character).strip("'")
+    return character if character.isprintable() or character in _SPACES_IN_NAMES else ascii(character).strip("'")

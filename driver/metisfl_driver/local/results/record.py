@@ -139,11 +139,13 @@ def collect_record(
     The caller reads the `statistics`, because the error that says that there are none depends on its transport.
     """
     document = client.federation()
+    # A federation that has not ended can commit further rounds between these requests.
+    last = document.committed_rounds
     return RunRecord.of(
         federation_yaml,
         document,
-        rounds=read_rounds(client.rounds),
-        models=client.models(),
+        rounds=[entry for entry in read_rounds(client.rounds) if entry.number <= last],
+        models=[model for model in client.models() if model.version <= last],
         activities=client.activities(),
         evaluations=client.evaluations(evaluated_version(document), 1),
         statistics=statistics() if federation.spec.table else None,
