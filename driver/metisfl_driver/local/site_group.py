@@ -171,6 +171,7 @@ def _member_settings(variables: Mapping[str, str]) -> dict[str, str]:
         LearnerVariable.COMMAND_DIR,
         LearnerVariable.GROUP_MODEL,
         LearnerVariable.FIXED_SEEDS,
+        LearnerVariable.ACCEPT,
         LearnerVariable.SPLIT_KEY,
         LearnerVariable.POLICY,
         LearnerVariable.BUDGET_DIR,
