@@ -194,6 +194,7 @@ def test_everything_describes_the_result(study, browser):  # noqa: F811
     assert {name: int(row["rounds in the result"]) for name, row in learners.items()} == rounds
     assert {name[:-2]: int(row["training examples"]) for name, row in learners.items()} == ROWS
     stored = table_in(browser, "#models")[f"{LAST_GOOD} (result, best)"]
-    assert (stored["SHA-256"], stored["file"]) == (hashlib.sha256(file.read_bytes()).hexdigest(), file.name)
+    assert stored["SHA-256"] == hashlib.sha256(file.read_bytes()).hexdigest()
+    assert stored["file"] == "model.safetensors, best.safetensors"
     assert {name: float(stored[name]) for name in metrics} == close
     assert browser.complaints() == []
