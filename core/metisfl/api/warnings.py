@@ -105,8 +105,8 @@ class WarningReason(StrEnum):
     CODE_CHANGED = "CodeChanged"
     """The code in learner.sourceRef was replaced after some rounds, or a learner has rejoined with different code."""
     CODE_DIFFERS = "CodeDiffers"
-    """Learners have joined with other code than the coordinator or other learners. Set learner.sameCode to refuse
-    such learners. In a local run, it can also mean that create_predictor() disagrees with the learner's evaluation."""
+    """Learners have joined with other code than the coordinator or other learners. Set learner.sameCode to refuse such
+    learners. In a local run, it can also mean that create_predictor() raised an exception."""
     MODEL_NOT_RECEIVED = "ModelNotReceived"
     """Sites have asked for the final model with `metisfl join --output`, or need it for a script or for personal
     layers, and have not stored it."""
@@ -243,20 +243,19 @@ class WarningReason(StrEnum):
     EXAMPLES_NOT_COUNTED = "ExamplesNotCounted"
     """The number of examples in a stream, or behind a sampler, had to be assumed, so the site's weight may be wrong."""
     EXAMPLES_REPEATED = "ExamplesRepeated"
-    """Several learners of a local run train on the same examples, which therefore count several times. At an
-    external site: other learners are given the same path, and the site has not confirmed with `metisfl join -p` that
-    the data is its own."""
+    """Examples may be used twice. An external site has the same path as other learners, and has not confirmed with
+    `metisfl join -p` that the data is its own; a Flower evaluator may score training rows; or many near-duplicate
+    images are on both sides of the split."""
     PARAMETER_NOT_READ = "ParameterNotRead"
     """A parameter was not read by any learner or evaluator that received it, so its name may be misspelt."""
     SETTING_IGNORED = "SettingIgnored"
-    """A setting, such as a field of spec.training, is not applied. For example, batchSize is ignored if the learner
-    brings its own DataLoader."""
+    """A setting is not read or not applied, such as a field of spec.training in a script's own loop, or a Keras
+    callback's monitor. The value that is used instead may be the same."""
     DEFAULT_SETTING_USED = "DefaultSettingUsed"
-    """Flower: the client reads a setting, such as lr, that neither the app nor the Federation is known to give. It
-    gets the default of spec.training, which may not be the app's value. A parameter of that name settles it."""
+    """Flower: the client gets a default of spec.training, and a cluster cannot tell whether you have written it. A
+    parameter of that name settles it."""
     TRAINED_OUTSIDE_MODEL = "TrainedOutsideModel"
-    """PyTorch: an optimiser trains tensors outside the model, such as a classifier inside the loss function. They are
-    neither sent to the controller nor kept as personal layers."""
+    """A script or a Flower client trains tensors outside the model. They are not sent to the controller."""
     METRIC_OF_LOCAL_MODEL = "MetricOfLocalModel"
     """Lightning: a module logs the best value of a metric so far. That value was reached by the site's locally trained
     model, not by any version of the global model. Scripts: `torch.save` writes the locally trained model inside the
@@ -289,7 +288,7 @@ class WarningReason(StrEnum):
     LOSS_IN_MICRO_BATCHES = "LossInMicroBatches"
     """PyTorch: the loss that the model returns is not a mean over examples, so `micro_batch_size` changes the steps."""
     EXPORT_NOT_CHECKED = "ExportNotChecked"
-    """PyTorch: an exported model could not be loaded again, because its class needs further arguments."""
+    """PyTorch: an exported model or adapter could not be compared with the trained model."""
     EXPORT_NEEDS_CODE = "ExportNeedsCode"
     """Keras: `load_model` cannot build the exported model, so only `load_weights` reads the file."""
     NO_METRICS_LOGGED = "NoMetricsLogged"
@@ -307,8 +306,8 @@ class WarningReason(StrEnum):
     """scikit-learn: the federation's shared scaler produces far too large values in some of a site's columns, so
     training may diverge."""
     EARLIER_LAYOUT = "EarlierLayout"
-    """The federation was started with an older release that misclassified some of the model's tensors as parameters,
-    statistics or constants. Clipping, server optimisers and codecs treat these tensors wrongly."""
+    """The federation's stored model, from an earlier release or a Flower learner, confuses some parameters, statistics
+    and constants. Clipping, server optimisers and codecs treat these tensors wrongly."""
     STEPS_ROUNDED = "StepsRounded"
     """The model's weights have 16 bits, and most steps of the first round were too small to change them."""
     INTEGERS_ROUNDED = "IntegersRounded"

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from metisfl.api import WarningDocument
 from metisfl.federation.names import WHOLE_GROUP
-from metisfl_learner.warnings.harmless_warnings import ABOUT_VALUES
+from metisfl_learner.warnings.harmless_warnings import ABOUT_VALUES, ABOUT_VALUES_IN_STORED_LISTS
 from metisfl_learner.warnings.pending_warnings import PendingWarnings
 
 
@@ -23,7 +23,7 @@ def forward_warnings(of_group: Iterable[WarningDocument], pending: PendingWarnin
         member = warning.learner or WHOLE_GROUP
         previous = forwarded.pop((warning.reason, member), None)
         if previous is None or (previous.message, previous.rounds) != (warning.message, warning.rounds):
-            harmless = warning.reason not in ABOUT_VALUES
+            harmless = warning.reason not in ABOUT_VALUES | ABOUT_VALUES_IN_STORED_LISTS
             pending.add(warning.reason, warning.message, harmless=harmless, member=member, rounds=warning.rounds)
 
     # The entries that remain are warnings that the group no longer has.

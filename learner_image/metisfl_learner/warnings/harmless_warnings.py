@@ -91,3 +91,8 @@ ABOUT_VALUES = frozenset(
     }
 )
 """The other built-in warnings of a learner. The values or lengths of examples decide whether they occur."""
+
+ABOUT_VALUES_IN_STORED_LISTS = frozenset(
+    {"ExamplesOneAtATime", "MetricsDropped", "NegativeTargets", "RowsDropped", "UnlabelledTestSplit"}
+)
+"""Further such reasons, which the stored list of an aggregator's group can have."""

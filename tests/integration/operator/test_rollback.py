@@ -37,7 +37,7 @@ SPECS: dict[str, dict[str, Any]] = {
     "suspended": {**NOISE, "suspend": True},
     "retained": {**NOISE, "controller": {"storage": {"retain": True}}},
     "continued": {**NOISE, "controller": {"storage": {"existingClaim": "kept"}}},
-    "masks": {"privacy": {"secureAggregation": {}}},
+    "masks": {"privacy": {"secureAggregation": {"clippingRange": "4"}}},
     "table": {"table": {"columns": [{"name": "age"}, {"name": "outcome"}], "target": "outcome", "person": "patient"}},
     "own": {"learnerGroups": [on_claim("a"), on_claim("b")]},
     "swarm": {"topology": {"type": "Swarm"}},

@@ -16,7 +16,6 @@ import pytest
 import torch
 
 from metisfl.archive import unpack
-from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_learner import TrainingResult
 from metisfl_learner.exits import FatalError
 from tests.integration.sending.sites import (
@@ -33,9 +32,6 @@ from tests.support.in_process import controller, federation, learn
 from tests.support.kernels import compile_once
 
 compile_once()
-
-OLD = [number for number in pb.Capability.values() if number != pb.CAPABILITY_PARTIAL_MODELS]
-"""What learners of the first release announce."""
 
 
 @pytest.mark.parametrize(
@@ -93,30 +89,19 @@ async def test_personal_tensors_stay_with_their_learner(tmp_path: Path) -> None:
         await asyncio.gather(*(learn(addresses["grpc"], site, Personal, tmp_path / "learners") for site in range(2)))
 
 
+class UndeclaredTies(TiedSite):
+    def __init__(self, context):
+        super().__init__(context)
+        self.ties = {}
+
+
 async def test_tied_tensors_travel_once(tmp_path: Path) -> None:
     embedding = 50 * 8 * 4
     once, rounds = await run(tmp_path / "once", TiedSite)
-    twice, old_rounds = await run(tmp_path / "twice", TiedSite, capabilities=(None, OLD))
-    assert old_rounds[-1]["bytesReceived"] - rounds[-1]["bytesReceived"] == pytest.approx(2 * embedding, abs=200)
+    twice, both_names = await run(tmp_path / "twice", UndeclaredTies)
+    assert both_names[-1]["bytesReceived"] - rounds[-1]["bytesReceived"] == pytest.approx(2 * embedding, abs=200)
     assert_same(once, twice, rtol=1e-6, atol=1e-7)
     np.testing.assert_array_equal(once["output.weight"], once["embedding.weight"])
-
-
-@pytest.mark.parametrize(
-    ("spec", "warns"),
-    [
-        ({"aggregation": {"clipNorm": "1"}}, True),
-        ({"aggregation": {"rule": "CenteredClip"}}, True),
-        ({"transport": {"codec": "TopK"}}, True),
-        ({"transport": {"codec": "TopK"}, "capabilities": (None, None)}, False),
-        ({"aggregation": {"rule": "Median"}}, False),
-    ],
-)
-async def test_tied_tensors_that_are_sent_twice_cause_a_warning_if_results_change(
-    spec: dict[str, Any], warns: bool, tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
-    await run(tmp_path, TiedSite, rounds=1, **{"capabilities": (None, OLD), **spec})
-    assert ("'output.weight' are sent twice" in caplog.text) == warns
 
 
 async def test_tied_tensors_stay_equal_with_a_codec_that_loses_something(tmp_path: Path) -> None:
@@ -147,11 +132,8 @@ async def test_a_restarted_controller_and_an_archive_go_on(tmp_path: Path) -> No
 
 
 async def test_learners_that_send_something_else_are_refused_with_the_reason(tmp_path: Path) -> None:
-    """All or part: one of today's that sends all, and one of the first release, which cannot do otherwise."""
     await run(tmp_path, Site)
     everything = kind(Site, send="all")
     async with controller(tmp_path, federation(2, 4)) as addresses:
         with pytest.raises(FatalError, match=r"it sends tensor 'base.weight' and 1 more in each round, which"):
             await learn(addresses["grpc"], 0, everything, tmp_path / "learners")
-        with pytest.raises(FatalError, match="does not leave out tensors that need not travel"):
-            await learn(addresses["grpc"], 1, everything, tmp_path / "learners", capabilities=OLD)

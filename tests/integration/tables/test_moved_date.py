@@ -6,7 +6,7 @@ import pandas as pd
 import pytest
 
 from metisfl.api import FederationDocument, FederationState
-from tests.integration.tables.test_next_month import Site
+from tests.integration.tables.monthly_site import Site
 from tests.support.controller_rest import get
 from tests.support.in_process import controller, federation, learn
 

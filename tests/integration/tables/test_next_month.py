@@ -10,26 +10,12 @@ from metisfl import read_model
 from metisfl.api import FederationDocument
 from metisfl.display.rows import rows_facts, rows_status
 from metisfl.wire.model_files import read_preparation
-from metisfl_learner import Evaluation
+from tests.integration.tables.monthly_site import Site
 from tests.support.controller_rest import get
 from tests.support.in_process import controller, federation, learn
-from tests.support.row_learners import IdleLearner
 
 TABLE = {"columns": [{"name": "x"}, {"name": "snow"}, {"name": "y"}], "target": "y"}
 BEST = {"best": {"metric": "loss", "goal": "Minimise"}}
-
-
-class Site(IdleLearner):
-    """Each round adds 1 to its weight, which is best at 1. It also reports the offset of the target."""
-
-    def __init__(self, context):
-        super().__init__(context)
-        table = context.table(context.parameters["data"], divide=True)
-        self.train_examples, self.test_examples = len(table.train.x), len(table.test.x)
-        self.offset, _ = table.target_scale
-
-    def evaluate(self, weights):
-        return Evaluation(self.test_examples, {"loss": 9 + abs(float(weights["w"][0]) - 1), "offset": self.offset})
 
 
 async def month(folder, rows, unit=1, **spec):

@@ -81,6 +81,7 @@ LEARNER_EXITS = {
     8: Reason.REFUSED_BY_POLICY,
     ExitCode.SCRIPT_UNFINISHED: Reason.LEARNER_CODE_FAILED,
     10: Reason.DATA_UNUSABLE,
+    11: Reason.FAULT_FOUND,
 }
 
 

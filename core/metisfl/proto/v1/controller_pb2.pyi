@@ -330,7 +330,7 @@ class _OutcomeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Outcome.Value
     OUTCOME_DUPLICATE: _Outcome.ValueType  # 2
     """This task_id was accepted before."""
     OUTCOME_LATE: _Outcome.ValueType  # 3
-    """The round has closed, or the task is no longer known. Forget the result."""
+    """The round has closed, or the task is no longer known. Forget the result, unless it is masked: see Task.continues."""
     OUTCOME_REJECTED: _Outcome.ValueType  # 4
     """The content is invalid. `message` says why."""
 
@@ -341,7 +341,7 @@ OUTCOME_ACCEPTED: Outcome.ValueType  # 1
 OUTCOME_DUPLICATE: Outcome.ValueType  # 2
 """This task_id was accepted before."""
 OUTCOME_LATE: Outcome.ValueType  # 3
-"""The round has closed, or the task is no longer known. Forget the result."""
+"""The round has closed, or the task is no longer known. Forget the result, unless it is masked: see Task.continues."""
 OUTCOME_REJECTED: Outcome.ValueType  # 4
 """The content is invalid. `message` says why."""
 Global___Outcome: _TypeAlias = Outcome  # noqa: Y015
@@ -1293,7 +1293,8 @@ class Roster(_message.Message):
     """If set, it replaces SecureAggregation.clipping_range: one of metisfl.secure_aggregation.quantisation.RANGES."""
     clips: _builtins.bool
     """The spec sets the range, so larger values are clipped. Otherwise, the learner replies with
-    TaskFailure.range_exceeded. Release 0.10.0 never sets this, but a range outside of RANGES means the same.
+    TaskFailure.range_exceeded. Release 0.10.0 never sets this, but a SecureAggregation.clipping_range other than 8
+    means the same.
     """
     @_builtins.property
     def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___MaskingKeys]:

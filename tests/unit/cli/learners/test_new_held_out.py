@@ -7,11 +7,9 @@ from pathlib import Path
 import numpy as np
 import pandas as pd
 import pytest
-from click.testing import CliRunner
 
-from metisfl.spec import FederationFile
-from metisfl_cli.main import main
 from metisfl_cli.projects.persons import find_person
+from tests.unit.cli.learners.new_tables import names, new
 
 pytestmark = pytest.mark.extended
 
@@ -19,17 +17,6 @@ pytestmark = pytest.mark.extended
 @pytest.fixture(autouse=True)
 def folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-
-
-def new(frames, *options, exit_code=0):
-    """Return what the command prints, and the spec that it writes."""
-    arguments = ["new", "project", "--target", "y", *options]
-    for name, frame in zip("abc", frames, strict=False):
-        frame.to_csv(f"{name}.csv", index=False)
-        arguments += ["--data", f"{name}.csv"]
-    result = CliRunner().invoke(main, arguments, catch_exceptions=False)
-    assert result.exit_code == exit_code, result.output
-    return result.output, None if exit_code else FederationFile.read(Path("project/federation.yaml")).checked().spec
 
 
 def series(start="2020-01-01", days=1000):
@@ -43,10 +30,6 @@ def panel():
     persons = pd.DataFrame({"nr": chance.choice(9000, 300, replace=False), "height": chance.integers(8, 18, 300)})
     rows = persons.loc[persons.index.repeat(6)].sample(frac=1, random_state=0)
     return rows.assign(x=chance.random(1800), y=chance.random(1800))
-
-
-def names(spec):
-    return [column.name for column in spec.table.columns]
 
 
 def test_all_sites_share_one_date_and_get_the_elapsed_time():

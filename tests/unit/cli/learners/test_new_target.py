@@ -11,7 +11,7 @@ import pytest
 from metisfl.spec import FederationFile
 from metisfl_cli.learners import learners_of
 from metisfl_learner.tasks.local import local_context
-from tests.unit.cli.learners.test_new_held_out import names, new
+from tests.unit.cli.learners.new_tables import names, new
 
 pytestmark = pytest.mark.extended
 

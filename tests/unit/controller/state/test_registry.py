@@ -15,6 +15,7 @@ from metisfl.federation.sources import Sources
 from metisfl.logs import logger
 from metisfl.spec import parse_federation
 from metisfl.spec.federation import FederationSpec
+from metisfl.spec.termination import MetricSource
 from metisfl.wire.input_names import NO_NAMES
 from metisfl.wire.layout import Layout
 from metisfl.wire.unsent import ALL_SENT
@@ -230,6 +231,7 @@ def test_a_plan_from_the_defaults() -> None:
         round_deadline=600,
         waits_for_work=True,
         max_rounds=10,
+        required_metrics={MetricSource.LEARNERS: {}, MetricSource.EVALUATORS: {}},
         group_sizes=GROUP_SIZES,
         merging=Merging(deadline=600, waits_for_work=True),
     )
@@ -265,7 +267,8 @@ def test_a_plan_from_everything() -> None:
         keeps_best=True,
         evaluates_earlier_results=True,
         criteria={"termination.targetMetric": "loss"},
-        target=Target("loss", at_most=-0.5),
+        required_metrics={MetricSource.LEARNERS: {"termination.targetMetric": "loss"}, MetricSource.EVALUATORS: {}},
+        target=Target("loss", at_most=-0.5, counts_version_0=False),
         group_sizes=GROUP_SIZES,
         merging=Merging(deadline=600, waits_for_work=True),
     )

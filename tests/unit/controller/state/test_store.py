@@ -87,12 +87,13 @@ def test_a_learner_that_keeps_its_metrics_to_itself_is_in_the_mean_alone(tmp_pat
         "a-0": EvaluationReport(10, {"accuracy": 0.5}, {"accuracy": 0.375}),
         "a-1": EvaluationReport(30, {"accuracy": private}, only_for_means=True),
         "a-2": EvaluationReport(0, {}),
+        "a-3": EvaluationReport(20, {"accuracy": 0.6734375}),  # Hidden too, or the mean would give away a-1's.
     }
-    store.record_metrics(0, {"accuracy": Mean(0.6734375, 40)}, reports=reports)
+    store.record_metrics(0, {"accuracy": Mean(0.6734375, 60)}, reports=reports)
     assert store.history.learner_evaluations(0, 100) == [
         LearnerEvaluation(0, "a-0", 10, {"accuracy": 0.5}, {"accuracy": 0.375})
     ]
-    assert store.history.metrics()[0]["accuracy"].examples == 40
+    assert store.history.metrics()[0]["accuracy"].examples == 60
     for file in tmp_path.rglob("history.sqlite*"):
         assert str(private).encode() not in file.read_bytes()
 

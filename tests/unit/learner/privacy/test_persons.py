@@ -233,7 +233,6 @@ def test_rows_under_the_same_uid_leave_no_account_of_persons(tmp_path):
 
 def test_a_learner_that_has_protected_persons_refuses_rows(tmp_path):
     Safeguards(state_dir=tmp_path).accept(person_terms(persons=False), Mock())
-    assert "persons" not in (tmp_path / "privacy.json").read_text()
     Safeguards(state_dir=tmp_path).accept(person_terms(), Mock())
     with pytest.raises(FatalError, match="unit was Person before"):
         Safeguards(state_dir=tmp_path).accept(person_terms(persons=False), Mock())

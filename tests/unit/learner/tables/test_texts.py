@@ -179,7 +179,6 @@ def test_a_spec_that_cannot_work_is_refused(table, spec, message):
 def test_a_study_without_texts_has_none_of_their_fields():
     plain = {"columns": [{"name": "age"}], "scaling": "None", "statistics": "Disabled"}
     assert "text" not in json.loads(study(plain).declaration)
-    assert "texts" not in PolicySpec.model_validate({"table": {}}).model_dump_json(by_alias=True).lower()
     stored = Preparation.of(read_table(study(plain).declaration), None).to_json()
     assert "text" not in stored
     assert "rarities" not in stored

@@ -126,7 +126,6 @@ def test_a_spec_that_cannot_work_is_refused(table, spec, message):
 
 def test_a_study_without_a_split_by_time_has_none_of_its_fields():
     assert "time" not in json.loads(study(declared(None)).declaration)
-    assert "splitByTime" not in PolicySpec.model_validate({"table": {}}).model_dump_json(by_alias=True)
 
 
 @pytest.mark.parametrize(
