@@ -10,7 +10,6 @@ import os
 import re
 import socket
 import ssl
-import tempfile
 import threading
 import time
 from collections.abc import Iterator
@@ -19,6 +18,7 @@ from datetime import datetime
 from pathlib import Path
 
 from metisfl.host.files import regular_file
+from metisfl.host.memory_files import memory_path
 from metisfl.tls.pem import PemError, read_certificates, renewal_time
 from metisfl_coordinator.folder import CoordinatorFolder
 from metisfl_coordinator.settings import Certificate
@@ -143,7 +143,6 @@ def _head(status: str, length: int) -> bytes:
 def _context_of(pem: bytes) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     # The module only reads keys from files. Without a password, it would ask for one on the terminal.
-    with tempfile.NamedTemporaryFile(buffering=0) as file:
-        file.write(pem)
-        context.load_cert_chain(file.name, password="")
+    with memory_path(pem) as file:
+        context.load_cert_chain(file, password="")
     return context

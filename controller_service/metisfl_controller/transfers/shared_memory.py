@@ -6,7 +6,6 @@ last process. Only pages in use count towards the memory limit. Linux only.
 
 from __future__ import annotations
 
-import ctypes
 import itertools
 import mmap
 import os
@@ -20,6 +19,7 @@ from typing import Protocol
 
 import numpy as np
 
+from metisfl.host.memory_files import memory_file
 from metisfl.wire.layout import Buffer
 
 _ADDRESSES_PER_BYTE = 8
@@ -28,7 +28,6 @@ _ADDRESSES_PER_BYTE = 8
 _TRIMMED_BYTES = 16 << 20
 """Memory is returned in pieces of this size, because the interpreter's lock is held meanwhile."""
 
-_MFD_CLOEXEC = 1
 
 _serials = itertools.count()
 
@@ -58,8 +57,9 @@ class SharedMemory:
 
     def __init__(self, available: int) -> None:
         """Create the memory for a controller that may use `available` bytes. Raises OSError."""
-        self.descriptor = _create_memory_file()
-        weakref.finalize(self, os.close, self.descriptor)
+        file = memory_file()
+        self.descriptor = file.fileno()
+        weakref.finalize(self, file.close)
         os.ftruncate(self.descriptor, _ADDRESSES_PER_BYTE * available)
         self._mapping = mmap.mmap(self.descriptor, 0)
         self._whole: Buffer = np.frombuffer(self._mapping, np.uint8)
@@ -122,16 +122,6 @@ class SharedMemory:
                 raise MemoryError(f"no room for {nbytes} bytes in the shared memory")
             self._top += size
             return Block(self._whole, self._top - size, nbytes, freed)
-
-
-def _create_memory_file() -> int:
-    """Return the descriptor of a new, empty file in memory. Raises OSError."""
-    # The Python of conda-forge lacks os.memfd_create, because it is built against an old C library.
-    descriptor: int = ctypes.CDLL(None, use_errno=True).memfd_create(b"metisfl-transfers", _MFD_CLOEXEC)
-    if descriptor < 0:
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number))
-    return descriptor
 
 
 def _keep_until_called(block: Block) -> None:

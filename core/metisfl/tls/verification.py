@@ -6,16 +6,14 @@ including intermediate ones. With the flag for that, gRPC accepts all certificat
 
 from __future__ import annotations
 
-import os
 import ssl
-import tempfile
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
 from datetime import datetime, timedelta
 
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
+from metisfl.host.memory_files import memory_path
 from metisfl.tls.authority import Authority, issue_client, make_root, new_key
 from metisfl.tls.names import BootstrapIdentity
 from metisfl.tls.pem import KeyPair, pair, time_flaw
@@ -92,7 +90,7 @@ def _context(protocol: int, shown: KeyPair) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
-    with _path_of(shown.key + shown.certificate) as path:
+    with memory_path(shown.key + shown.certificate) as path:
         context.load_cert_chain(path)
     return context
 
@@ -112,23 +110,3 @@ def _handshake(verifier: ssl.SSLContext, presenter: ssl.SSLContext, *, verifier_
                 unfinished_sides.remove(side)
             except ssl.SSLWantReadError:
                 pass
-
-
-@contextmanager
-def _path_of(content: bytes) -> Iterator[str]:
-    """Yield the path of a temporary file with this content, because `ssl` only reads keys from files.
-
-    The file is in memory if the system supports that.
-    """
-    if hasattr(os, "memfd_create"):
-        descriptor = os.memfd_create("certificate")
-        try:
-            os.write(descriptor, content)
-            yield f"/proc/self/fd/{descriptor}"
-        finally:
-            os.close(descriptor)
-    else:
-        with tempfile.NamedTemporaryFile() as file:
-            file.write(content)
-            file.flush()
-            yield file.name

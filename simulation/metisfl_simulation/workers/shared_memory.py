@@ -10,8 +10,6 @@ from __future__ import annotations
 import mmap
 import os
 import pickle
-import sys
-import tempfile
 import weakref
 from collections import deque
 from collections.abc import Iterable
@@ -23,6 +21,7 @@ from typing import Any, BinaryIO, NamedTuple
 
 import numpy as np
 
+from metisfl.host.memory_files import memory_file
 from metisfl.wire.layout import Buffer, aligned, aligned_zeros
 
 SHARED_BYTES = 1 << 16
@@ -170,7 +169,7 @@ class SharingConnection:
 
     def _create_segment(self, nbytes: int) -> int:
         number = next(self._numbers)
-        file = self._new_files[number] = _anonymous_file()
+        file = self._new_files[number] = memory_file()
         file.truncate(nbytes)
         self._own_segments[number] = np.frombuffer(mmap.mmap(file.fileno(), nbytes), np.uint8)
         return number
@@ -198,10 +197,3 @@ def _copy_missing(arrays: list[Buffer], draft: _Draft) -> list[tuple[int, int]]:
 def _close_all(files: Iterable[BinaryIO]) -> None:
     for file in files:
         file.close()
-
-
-def _anonymous_file() -> BinaryIO:
-    """Open a file that disappears with the processes. Unlike /dev/shm, it is not limited to 64 MiB in a container."""
-    if sys.platform == "linux" and hasattr(os, "memfd_create"):
-        return os.fdopen(os.memfd_create("metisfl-models"), "r+b")
-    return tempfile.TemporaryFile()

@@ -4,7 +4,8 @@ CKKS returns each value with some noise, and that noise together with the cipher
 2021, doi:10.1007/978-3-030-77870-5_23). So integers are scaled far above the noise, and rounded after decryption.
 
 This module uses TenSEAL's binding of Microsoft SEAL, because its tensors leave the imaginary half of each ciphertext
-empty. SEAL draws fresh random numbers for each encryption from the operating system.
+empty. SEAL draws fresh random numbers for each encryption from the operating system. The binding saves and loads
+objects only by file name.
 
 The binding is imported without the package `tenseal`. That package loads its own copy of the C++ protobuf library,
 which aborts the process if another package, such as grpcio-tools, has loaded a different version.
@@ -12,13 +13,8 @@ which aborts the process if another package, such as grpcio-tools, has loaded a 
 
 from __future__ import annotations
 
-import os
 import struct
-import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
-from tempfile import NamedTemporaryFile
 
 import _sealapi_cpp as sealapi
 import numpy as np
@@ -26,6 +22,7 @@ import zstandard
 from numpy.typing import NDArray
 
 from metisfl.encryption.keys import ModelKey
+from metisfl.host.memory_files import memory_path
 from metisfl.wire.ckks import DEGREE, MODULUS, RECORD_BYTES, RECORD_WORDS, Words
 
 _SCALE = 2.0**16
@@ -52,7 +49,7 @@ class Cipher:
         self._encoder = sealapi.CKKSEncoder(self._context)
 
         secret = sealapi.SecretKey()
-        with _scratch_file() as file:
+        with memory_path() as file:
             # A secret key is serialised as the plaintext of its polynomial.
             self._plaintext_of(_slots_of(secret_polynomial(key)), scale=1.0).save(str(file))
             secret.load(self._context, str(file))
@@ -68,7 +65,7 @@ class Cipher:
     def encrypt(self, digits: NDArray[np.float64], into: Words) -> None:
         """Write one record for every DEGREE `digits`, which are whole numbers up to 2³² in magnitude. Scaled, the sum
         of MAX_SUMMANDS of them stays below half the modulus."""
-        with _scratch_file() as file:
+        with memory_path() as file:
             for values, record in zip(digits.reshape(-1, DEGREE), into.reshape(-1, RECORD_WORDS), strict=True):
                 _, content = self._encrypt_record(values, file)
                 record[:] = np.frombuffer(content, "<u8", offset=len(content) - RECORD_BYTES)
@@ -83,7 +80,7 @@ class Cipher:
         slots = np.empty((len(records), DEGREE // 2), np.complex128)
         ciphertext = sealapi.Ciphertext()
         plaintext = sealapi.Plaintext()
-        with _scratch_file() as file:
+        with memory_path() as file:
             for values, record in zip(slots, records, strict=True):
                 file.write_bytes(self._preamble + record.tobytes())
                 ciphertext.load(self._context, str(file))
@@ -135,15 +132,3 @@ def _slots_of(polynomial: list[int]) -> NDArray[np.complex128]:
     at_all_powers = np.fft.ifft(polynomial, 2 * DEGREE, norm="forward")
     slot_exponents = [pow(3, slot, 2 * DEGREE) for slot in range(DEGREE // 2)]
     return at_all_powers[slot_exponents]
-
-
-@contextmanager
-def _scratch_file() -> Iterator[Path]:
-    """Provide a temporary file, because the binding saves and loads objects only by file name. On Linux, the file
-    exists only in memory."""
-    if sys.platform == "linux" and hasattr(os, "memfd_create"):  # The Python of conda-forge lacks it.
-        with os.fdopen(os.memfd_create("ckks"), "rb") as memory:
-            yield Path(f"/proc/self/fd/{memory.fileno()}")
-    else:
-        with NamedTemporaryFile() as file:
-            yield Path(file.name)

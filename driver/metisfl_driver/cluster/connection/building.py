@@ -5,12 +5,10 @@ from __future__ import annotations
 import os
 import socket
 import ssl
-import tempfile
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
-from pathlib import Path
 from threading import Lock
 from typing import Any, Self
 
@@ -20,6 +18,7 @@ from urllib3.connection import HTTPConnection
 from urllib3.exceptions import HTTPError
 from websocket import WebSocket
 
+from metisfl.host.memory_files import memory_path
 from metisfl_driver.cluster.connection import proxies
 from metisfl_driver.cluster.connection.credentials import Credentials, impersonation, obtain_credentials
 from metisfl_driver.cluster.connection.kubeconfig import Context, KubeconfigError, Server
@@ -183,9 +182,7 @@ def _present(tls: ssl.SSLContext, credentials: Credentials) -> None:
     """Use the client certificate, if there is one. Python only reads it from a file. Raises KubeconfigError."""
     if not credentials.certificate:
         return
-    with tempfile.TemporaryDirectory() as private_folder:
-        file = Path(private_folder, "client.pem")
-        file.write_bytes(credentials.certificate)
+    with memory_path(credentials.certificate) as file:
         try:
             tls.load_cert_chain(file, password="")
         except ssl.SSLError as error:
