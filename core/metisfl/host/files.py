@@ -16,6 +16,7 @@ from metisfl.host.durability import sync
 
 PRIVATE = 0o600
 """Permissions of files that only their owner may read."""
+PRIVATE_FOLDER = 0o700
 
 
 class TextError(ValueError):
@@ -123,3 +124,14 @@ def write_private(path: Path, content: bytes) -> None:
     """Create or replace a file that only its owner can read. Raises OSError."""
     with replacing(path, PRIVATE) as file:
         file.write(content)
+
+
+def make_private_folder(path: Path) -> None:
+    """Create a folder that only its owner can enter, or restrict an empty one. Raises OSError.
+
+    A folder that already has files keeps its permissions, because it may be the user's project or home.
+    """
+    path.mkdir(mode=PRIVATE_FOLDER, parents=True, exist_ok=True)
+    if not any(path.iterdir()):
+        with suppress(PermissionError):  # It belongs to another user, as a mounted volume often does.
+            path.chmod(stat.S_IMODE(path.stat().st_mode) & ~(stat.S_IRWXG | stat.S_IRWXO))

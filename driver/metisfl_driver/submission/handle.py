@@ -18,7 +18,7 @@ from metisfl.encryption.errors import EncryptionError
 from metisfl.encryption.files import is_encrypted
 from metisfl.encryption.keys import ModelKey, ModelKeyError
 from metisfl.host.downloads import DownloadError
-from metisfl.host.files import write_text
+from metisfl.host.files import make_private_folder, write_text
 from metisfl.spec import SpecError
 from metisfl.wire.model_choice import ModelId, WantedModel
 from metisfl_driver.cluster import federations, formatting
@@ -171,7 +171,7 @@ class SubmittedFederation:
 
     def _download(self, root: Path, key: ModelKey | None) -> RunResult:
         """Download the models and documents of a complete federation into `root`, and write its report."""
-        root.mkdir(parents=True, exist_ok=True)
+        make_private_folder(root)
         # An existing federation.yaml may be the user's own, so it is not replaced.
         users_file = root / "federation.yaml"
         folder = RunFolder(root, given=users_file if users_file.exists() else None)

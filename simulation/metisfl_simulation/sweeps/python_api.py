@@ -19,6 +19,7 @@ from rich.console import Console
 
 from metisfl.host.disks import DiskError, disk_errors
 from metisfl.host.extras import LOCAL, lacking
+from metisfl.host.files import make_private_folder
 from metisfl.host.gpus import visible_gpus
 from metisfl.host.platforms import usable_processors
 from metisfl.spec import FederationSpec
@@ -128,7 +129,7 @@ class _Sweep:
         self._quiet = quiet
         self._stack = stack
         self._import_paths = program_paths()
-        root.mkdir(parents=True, exist_ok=True)
+        make_private_folder(root)
         self._lock = os.open(root, os.O_RDONLY)
         stack.callback(os.close, self._lock)
         try:

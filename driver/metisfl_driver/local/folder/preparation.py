@@ -18,7 +18,7 @@ from metisfl.federation.groups import groups_of
 from metisfl.federation.partitions import PartitionPlan, PlanError
 from metisfl.federation.sources import Sources
 from metisfl.host.disks import disk_errors
-from metisfl.host.files import remove_left_overs, write_private, write_text
+from metisfl.host.files import PRIVATE_FOLDER, make_private_folder, remove_left_overs, write_private, write_text
 from metisfl.spec import Federation
 from metisfl.spec.reading.documents import yaml_text
 from metisfl.tls.pem import PemError
@@ -76,7 +76,7 @@ def prepare_run(
         if resume and folder.federation.exists():
             folder.changes.record(folder.federation, federation.spec, folder.history)
 
-        folder.logs.mkdir(parents=True, exist_ok=True)
+        folder.logs.mkdir(mode=PRIVATE_FOLDER, exist_ok=True)  # Logs can quote rows.
         folder.endpoints.unlink(missing_ok=True)
         _write_federation(folder, federation, run.uid)
         _create_credentials(folder, federation, run.uid)
@@ -145,7 +145,7 @@ def _as_folder_errors(folder: RunFolder, archive: Path | None) -> Iterator[None]
 
 def _mark(folder: RunFolder, run: RunIdentity, resume: bool) -> None:
     """Create the folder and its marker. If several new runs start in one folder at once, only one succeeds."""
-    folder.root.mkdir(parents=True, exist_ok=True)
+    make_private_folder(folder.root)
     try:
         run.mark(folder.root)
     except FileExistsError:

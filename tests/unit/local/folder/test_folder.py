@@ -35,6 +35,20 @@ def test_a_new_folder_holds_the_federation_as_it_is_run(tmp_path: Path) -> None:
     assert folder.logs.is_dir()
 
 
+@pytest.mark.parametrize("exists", [False, True])
+def test_only_its_owner_can_enter_the_folder_of_a_new_run(tmp_path: Path, exists: bool) -> None:
+    folder = RunFolder(tmp_path / "out")
+    if exists:
+        folder.root.mkdir()
+        folder.root.chmod(0o755)
+    prepare_run(folder, federation(), resume=False)
+    assert [path.stat().st_mode & 0o777 for path in (folder.root, folder.logs)] == [0o700, 0o700]
+
+    folder.root.chmod(0o750)
+    prepare_run(folder, federation(), resume=True)
+    assert folder.root.stat().st_mode & 0o777 == 0o750
+
+
 def test_two_runs_have_different_uids(tmp_path: Path) -> None:
     uids = {prepare_run(RunFolder(tmp_path / name), federation(), resume=False) for name in "ab"}
     assert len(uids) == 2
