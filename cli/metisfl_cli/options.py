@@ -85,6 +85,12 @@ def opened_run(
         raise click.ClickException(str(error)) from error
 
 
+trust_option = click.option(
+    "--trust",
+    is_flag=True,
+    help="Accept an archive with the pickled state of a Flower strategy, which can execute any code.",
+)
+
 model_option = click.option(
     "--model",
     metavar="NAME",

@@ -8,6 +8,9 @@ import sqlite3
 from contextlib import closing
 from datetime import UTC, datetime
 
+import numpy as np
+import safetensors.numpy
+
 from metisfl.archive import Manifest, Member, write
 from metisfl.federation.partitions import PartitionPlan
 
@@ -49,3 +52,12 @@ MANIFEST = Manifest(
 
 def archive(manifest: Manifest = MANIFEST) -> bytes:
     return b"".join(write(manifest, [io.BytesIO(content) for content in CONTENTS.values()]))
+
+
+def archive_with_rule_state(name: str) -> bytes:
+    """An archive whose aggregation rule has stored an array with this name."""
+    state = safetensors.numpy.save({name: np.zeros(3, np.uint8)})
+    row = f"INSERT INTO rule_states VALUES (7, 'v000007-rule.safetensors', '{hashlib.sha256(state).hexdigest()}')"
+    contents = {"history.sqlite": history(row), **MODELS, "models/v000007-rule.safetensors": state}
+    manifest = MANIFEST.model_copy(update={"members": [member(*entry) for entry in contents.items()]})
+    return b"".join(write(manifest, [io.BytesIO(content) for content in contents.values()]))

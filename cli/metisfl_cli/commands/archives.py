@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 
-from metisfl_cli.options import cluster_options, connected_cluster, opened_run, target_argument
+from metisfl_cli.options import cluster_options, connected_cluster, opened_run, target_argument, trust_option
 
 
 @click.command(short_help="Save a federation to an archive.")
@@ -67,6 +67,7 @@ def export(name: str, output: Path | None, namespace: str | None, kube_context: 
     show_default=True,
     help="How long to wait until the volume and the pod that unpacks the archive are ready.",
 )
+@trust_option
 @cluster_options
 def restore(
     archive: Path,
@@ -76,6 +77,7 @@ def restore(
     image: str | None,
     pull_secret: str | None,
     timeout: float,
+    trust: bool,
     namespace: str | None,
     kube_context: str | None,
 ) -> None:
@@ -96,11 +98,14 @@ def restore(
       metisfl restore digits.tar
       metisfl restore digits.tar -n hospital --claim digits-2 --size 20Gi
     """
-    from metisfl.archive import ArchiveError, verify
+    from metisfl.archive import ArchiveError, check_no_pickles, verify
     from metisfl.spec.fields import quantity_bytes
 
     try:
         manifest, sha256 = verify(archive)
+        if not trust:
+            with archive.open("rb") as file:
+                check_no_pickles(file)
     except ArchiveError as error:
         raise click.ClickException(f"{archive} cannot be restored: {error}") from error
     except OSError as error:

@@ -14,7 +14,14 @@ from typing import TYPE_CHECKING
 import click
 
 from metisfl_cli.commands.key import key_option
-from metisfl_cli.options import DiskFailed, json_option, no_progress_option, output_option, overrides_option
+from metisfl_cli.options import (
+    DiskFailed,
+    json_option,
+    no_progress_option,
+    output_option,
+    overrides_option,
+    trust_option,
+)
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -40,6 +47,7 @@ if TYPE_CHECKING:
     type=click.Path(path_type=Path, dir_okay=False),
     help="Start a new run that continues from an archive saved by `metisfl export`.",
 )
+@trust_option
 @click.option(
     "--listen",
     metavar="HOST:PORT",
@@ -73,6 +81,7 @@ def run(
     output: Path | None,
     resume: bool,
     archive: Path | None,
+    trust: bool,
     listen: str | None,
     endpoint: str | None,
     mock: bool,
@@ -150,6 +159,7 @@ def run(
             display_for(console, quiet=no_progress),
             resume=resume,
             archive=archive,
+            trust=trust,
             startup_timeout=startup_timeout,
             opens=opens,
             key_file=key_file,

@@ -10,15 +10,13 @@ from typing import Any, TypeVar
 
 import numpy as np
 
+from metisfl.archive.rule_state import RULE_PREFIX
 from metisfl.extensions import Weights
 from metisfl.wire.layout import Buffer
 from metisfl.wire.tensor_files import mapped
 from metisfl_controller.aggregation.changes import Array, TensorRange, read_only
 
 T = TypeVar("T")
-
-PREFIX = "custom."
-"""The prefix of the names in the stored state, so that a user's name is never one that the file format reserves."""
 
 
 class _Lazy(Mapping[str, T]):
@@ -49,18 +47,18 @@ def serialise_state(state: Mapping[str, Any]) -> dict[str, Buffer]:
     for name, value in state.items():
         file = io.BytesIO()
         np.save(file, value, allow_pickle=False)
-        stored[PREFIX + name] = np.frombuffer(file.getbuffer(), np.uint8)
+        stored[RULE_PREFIX + name] = np.frombuffer(file.getbuffer(), np.uint8)
     return dict(sorted(stored.items()))
 
 
 def state_copy(stored: Mapping[str, Buffer]) -> dict[str, Any]:
     """Return the state that `serialise_state` has stored, as new arrays."""
-    return {name.removeprefix(PREFIX): _array(data) for name, data in stored.items()}
+    return {name.removeprefix(RULE_PREFIX): _array(data) for name, data in stored.items()}
 
 
 def state_view(stored: Mapping[str, Buffer]) -> Mapping[str, Array]:
     """Return a read-only view of a stored state. It is empty for the state of a built-in rule."""
-    own = {name.removeprefix(PREFIX): data for name, data in stored.items() if name.startswith(PREFIX)}
+    own = {name.removeprefix(RULE_PREFIX): data for name, data in stored.items() if name.startswith(RULE_PREFIX)}
     return _Lazy(own, cache(lambda name: read_only(_array(own[name]))))
 
 

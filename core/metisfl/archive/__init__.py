@@ -6,7 +6,7 @@ can point outside of the target directory.
 """
 
 from metisfl.archive.manifest import ArchiveError, Manifest, Member
-from metisfl.archive.reading import unpack, verify
+from metisfl.archive.reading import check_no_pickles, unpack, verify
 from metisfl.archive.writing import archive_bytes, write
 
-__all__ = ["ArchiveError", "Manifest", "Member", "archive_bytes", "unpack", "verify", "write"]
+__all__ = ["ArchiveError", "Manifest", "Member", "archive_bytes", "check_no_pickles", "unpack", "verify", "write"]

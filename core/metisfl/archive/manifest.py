@@ -59,6 +59,10 @@ class Member(_Document):
     bytes: _Count
     sha256: Annotated[str, StringConstraints(pattern=r"^[0-9a-f]{64}$")]
 
+    @property
+    def is_rule_state(self) -> bool:
+        return self.name.endswith("-rule.safetensors") and "-model-" not in self.name
+
 
 class Manifest(_Document):
     """The first member of an archive. The other members follow in the order of `members`."""

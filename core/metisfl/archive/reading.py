@@ -14,6 +14,7 @@ from typing import BinaryIO, Protocol
 
 from metisfl.archive.history import check_history, stored_code, stored_fixed_fields
 from metisfl.archive.manifest import HISTORY, MANIFEST, MAX_MANIFEST_BYTES, MODELS, ArchiveError, Manifest, Member
+from metisfl.archive.rule_state import FLOWER_CONFIG, FLOWER_STRATEGY, RULE_PREFIX
 from metisfl.archive.writing import PIECE_BYTES, padded
 from metisfl.federation.fixed_fields import FixedValues
 from metisfl.host.durability import sync
@@ -72,6 +73,35 @@ def _history_of(source: ArchiveStream) -> Iterator[Path]:
             if member.name == HISTORY:
                 break
         yield history
+
+
+def check_no_pickles(source: ArchiveStream) -> None:
+    """Raise ArchiveError if continuing from an archive would unpickle a part of it, or if it is damaged.
+
+    Raises OSError if it cannot be read.
+    """
+    from metisfl.wire.tensor_files import read_header  # It imports NumPy, which would delay the start of commands.
+
+    hashed = _HashingReader(source)
+    members = _read_manifest(hashed).members
+    if not any(member.is_rule_state for member in members):
+        return
+    with tempfile.TemporaryDirectory() as folder:
+        state = Path(folder) / "state"
+        for member in members:
+            _read_member(hashed, member, lambda member: state.open("wb") if member.is_rule_state else None)
+            if not member.is_rule_state:
+                continue
+            try:
+                with state.open("rb") as file:
+                    names = {name.removeprefix(RULE_PREFIX) for name in read_header(file).locations}
+            except ValueError as error:
+                raise ArchiveError(f"{member.name} is damaged: {error}") from error
+            if names & {FLOWER_STRATEGY, FLOWER_CONFIG}:
+                raise ArchiveError(
+                    "it has the pickled state of a Flower strategy, which can execute any code when it is loaded; if "
+                    "you trust the archive, add --trust, or trust=True in Python"
+                )
 
 
 def unpack(source: ArchiveStream, directory: Path, sha256: str | None = None) -> Manifest:

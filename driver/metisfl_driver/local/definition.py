@@ -125,6 +125,7 @@ class Definition:
         *,
         resume: bool = False,
         archive: Path | None = None,
+        trust: bool = False,
         startup_timeout: float | None = None,
         import_paths: Sequence[Path] = (),
         opens: bool = False,
@@ -135,7 +136,7 @@ class Definition:
 
         Learners look for modules in the folder of the file, and then in `import_paths`. With `opens`, the run's web
         page is opened in the user's browser. `key_file` replaces the run's own model key. `address` says where sites
-        reach the controller.
+        reach the controller. With `trust`, the `archive` may contain pickles.
 
         Raises RunFolderError, DiskError, and OSError.
         """
@@ -160,7 +161,7 @@ class Definition:
         address = (address or SiteAddress()).checked(self.federation.spec, folder, resume=resume)
         federation = with_seed(self.federation, folder if resume else None, archive)
         page_port = earlier_page_port(folder) if resume else 0
-        uid = prepare_run(folder, federation, resume, archive)
+        uid = prepare_run(folder, federation, resume, archive, trust=trust)
         if key_file is not None:
             create_key(key_file)
 

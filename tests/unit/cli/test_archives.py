@@ -19,7 +19,7 @@ from metisfl.user_code.kept_code import CodeCopy, CodeFiles
 from metisfl_driver.cluster.access import ClusterError, connect
 from metisfl_driver.cluster.controller import kept_code
 from metisfl_driver.cluster.install import default_image
-from tests.support.archives import MANIFEST, MODELS, history, member
+from tests.support.archives import MANIFEST, MODELS, archive_with_rule_state, history, member
 from tests.support.cluster_answers import answer
 from tests.support.scripted_api_server import Answer, ApiServer, federation, status
 from tests.unit.cli.archive_paths import CONTENT, OBJECT, PROXY
@@ -291,3 +291,11 @@ def test_a_whole_claim_stays_when_its_pod_cannot_be_removed(server: ApiServer, m
     assert "kubectl delete pod digits-restored-restore -n lab" in re.sub(r"\s+", " ", result.output)
     assert "existingClaim: digits-restored" in result.output
     assert server.deleted == [POD]
+
+
+def test_pickles_reach_the_cluster_only_with_trust(server: ApiServer, metisfl: Metisfl, file: Path) -> None:
+    file.write_bytes(archive_with_rule_state("custom.strategy"))
+    refused = metisfl("restore", str(file))
+    assert (refused.exit_code, "add --trust" in refused.output, server.asked) == (1, True, [])
+    assert "add --trust" not in metisfl("restore", str(file), "--trust").output
+    assert server.asked

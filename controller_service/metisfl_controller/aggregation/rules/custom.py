@@ -12,6 +12,7 @@ from functools import partial
 from typing import ClassVar, Self
 
 from metisfl.api.warnings import WarningReason
+from metisfl.archive.rule_state import RULE_PREFIX
 from metisfl.extensions import Update, Weights
 from metisfl.extensions.instructions import ValuesNotSent, has_instructions, instruction_for, instructs
 from metisfl.extensions.loading import AGGREGATION, load
@@ -25,7 +26,6 @@ from metisfl.wire.limits import MAX_VALUES_BYTES
 from metisfl.wire.values import decode_values
 from metisfl_controller.aggregation.changes import Changes, trainable_ranges
 from metisfl_controller.aggregation.kept_by_rule import (
-    PREFIX,
     models_view,
     serialise_state,
     state_copy,
@@ -125,7 +125,7 @@ class Custom(ConfiguredRule):
         return named if instructs(self._class) else None
 
     def restore(self, state: Mapping[str, Buffer]) -> None:
-        super().restore({name: data for name, data in state.items() if not name.startswith(PREFIX)})
+        super().restore({name: data for name, data in state.items() if not name.startswith(RULE_PREFIX)})
         self._state = dict(sorted(state.items()))
 
     def _update(self, upload: Staged, model: Weights, models: Mapping[str, Weights]) -> Update:

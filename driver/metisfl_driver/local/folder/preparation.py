@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import BinaryIO, NamedTuple
 from uuid import uuid4
 
-from metisfl.archive import ArchiveError, unpack
+from metisfl.archive import ArchiveError, check_no_pickles, unpack
 from metisfl.federation.fixed_fields import FixedFieldsError, check_adopted, fixed_values
 from metisfl.federation.groups import groups_of
 from metisfl.federation.partitions import PartitionPlan, PlanError
@@ -42,11 +42,13 @@ def prepare_run(
     resume: bool,
     archive: Path | None = None,
     controlled: Federation | None = None,
+    *,
+    trust: bool = False,
 ) -> str:
     """Prepare the folder and return the federation's uid, which a resumed run keeps.
 
-    A new run continues from `archive`, if one is given. If a new run cannot be prepared, the folder is left empty. In a
-    simulation, the controller gets `controlled` instead of `federation`.
+    A new run continues from `archive`, if one is given. It may contain pickles only with `trust`. If a new run cannot
+    be prepared, the folder is left empty. In a simulation, the controller gets `controlled` instead of `federation`.
 
     Raises DiskError, and RunFolderError if the archive cannot be used, or if the folder contains something else, or a
     run that is not to be resumed, has nothing more to do or had other fixed fields.
@@ -70,6 +72,9 @@ def prepare_run(
         _remove_left_overs(folder)
 
         if archive_file is not None:
+            if not trust:
+                check_no_pickles(archive_file)
+                archive_file.seek(0)
             folder.partitions.save(_restore(folder, archive_file, federation), federation.spec)
         elif controlled is None:  # The clients of a simulation cannot change.
             folder.partitions.save(_partition_plan(folder, federation), federation.spec)

@@ -12,6 +12,7 @@ from weakref import WeakKeyDictionary
 
 import numpy as np
 
+from metisfl.archive.rule_state import FLOWER_CONFIG, FLOWER_STRATEGY
 from metisfl.extensions import Aggregation, Instruction, Update, Weights
 from metisfl_learner.adapters.flower.kept_strategy import KeptStrategy
 from metisfl_learner.adapters.flower.recorded_server import RecordedMessages
@@ -47,7 +48,8 @@ class StrategyRule(Aggregation):
     def instruct(self, learner: str) -> Instruction:
         # Even without values, this method lets clients send the metrics that are not numbers.
         del learner
-        return Instruction(values=pickle.loads(self.state["config"].tobytes()) if "config" in self.state else {})
+        config = self.state.get(FLOWER_CONFIG)
+        return Instruction(values={} if config is None else pickle.loads(config.tobytes()))
 
     def aggregate(self, model: Weights, updates: Sequence[Update]) -> Weights:
         kept = self._strategy(model)
@@ -55,7 +57,7 @@ class StrategyRule(Aggregation):
         sent = _completed(model, probed.weights)
         earlier_values = self.instruct("").values
         # As in Flower, a round in which the strategy asks no client leaves the model as it is.
-        is_skipped = self.state.pop("config", None) is None and not probed.requests(self.round, True, sent)
+        is_skipped = self.state.pop(FLOWER_CONFIG, None) is None and not probed.requests(self.round, True, sent)
 
         results = []
         for update in sorted(updates, key=_node):
@@ -70,10 +72,10 @@ class StrategyRule(Aggregation):
         with suppress(Exception) if is_last else nullcontext():
             if (changes := self._next_changes(probed, aggregated)) is not None:
                 values = {key: config_value(changes[key]) for key in changes if not is_last or key in earlier_values}
-                self.state["config"] = np.frombuffer(pickle.dumps(values), np.uint8)
+                self.state[FLOWER_CONFIG] = np.frombuffer(pickle.dumps(values), np.uint8)
 
         dumped = kept.dump()
-        self.state["strategy"] = np.frombuffer(dumped, np.uint8)
+        self.state[FLOWER_STRATEGY] = np.frombuffer(dumped, np.uint8)
         _RUNNING[type(self)] = kept, dumped
         return {name: aggregated[name] for name in model}
 
@@ -89,7 +91,7 @@ class StrategyRule(Aggregation):
 
     def _strategy(self, model: Weights) -> KeptStrategy:
         """Return the strategy as the previous round has left it."""
-        stored = self.state["strategy"].tobytes() if "strategy" in self.state else b""
+        stored = self.state[FLOWER_STRATEGY].tobytes() if FLOWER_STRATEGY in self.state else b""
         kept, dumped = _RUNNING.pop(type(self), (None, None))
         if kept is None or dumped not in (None, stored):
             kept, dumped = KeptStrategy(self.start_server()), None

@@ -16,7 +16,7 @@ from metisfl.spec import Federation, load_federation, parse_federation
 from metisfl_driver.local.folder.marker import MARKER
 from metisfl_driver.local.folder.preparation import prepare_run
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError, new_folder
-from tests.support.archives import CONTENTS, MANIFEST, archive
+from tests.support.archives import CONTENTS, MANIFEST, archive, archive_with_rule_state
 from tests.support.local_samples import YAML
 
 
@@ -191,6 +191,24 @@ def test_a_new_run_goes_on_from_an_archive(tmp_path: Path) -> None:
     assert folder.history.read_bytes() == CONTENTS["history.sqlite"]
     # Shares of groups that are not in this file stay taken; those of this one come after them.
     assert json.loads(folder.plan.read_text()) == {"count": 4, "offsets": {"a": 0, "b": 2, "silo-a": 3}}
+
+
+@pytest.mark.parametrize("name", ["custom.strategy", "custom.config", "strategy"])
+def test_an_archive_with_the_pickles_of_a_flower_rule_needs_trust(tmp_path: Path, name: str) -> None:
+    file, folder = tmp_path / "digits.tar", RunFolder(tmp_path / "out")
+    file.write_bytes(archive_with_rule_state(name))
+    with pytest.raises(RunFolderError, match=r"can execute any code.*add --trust"):
+        prepare_run(folder, federation(), resume=False, archive=file)
+    assert list(folder.root.iterdir()) == []
+    prepare_run(folder, federation(), resume=False, archive=file, trust=True)
+    assert (folder.versions / "v000007-rule.safetensors").exists()
+
+
+def test_the_state_of_another_rule_needs_no_trust(tmp_path: Path) -> None:
+    file, folder = tmp_path / "digits.tar", RunFolder(tmp_path / "out")
+    file.write_bytes(archive_with_rule_state("custom.momentum"))
+    prepare_run(folder, federation(), resume=False, archive=file)
+    assert (folder.versions / "v000007-rule.safetensors").exists()
 
 
 def test_a_restore_that_fails_half_way_leaves_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
