@@ -83,9 +83,11 @@ networkPolicies:
   # Create NetworkPolicies for every federation and for the operator. Learners can connect to the controller's gRPC
   # port, the operator and the peers below can connect to its REST port, and nothing can connect to a learner.
   enabled: true
-  # Let pods with the label `app.kubernetes.io/name: prometheus` connect to the REST port and metrics of controllers,
-  # and to the operator's metrics.
+  # Let pods with the label `app.kubernetes.io/name: prometheus` in `prometheusNamespace` connect to the REST port and
+  # metrics of controllers, and to the operator's metrics.
   allowPrometheus: true
+  # The namespace in which Prometheus runs.
+  prometheusNamespace: monitoring
   # Additional peers that may connect to the same ports, as in a NetworkPolicy.
   httpFrom: []
   # Let the API server's proxy connect to the same ports, for users who may not forward ports. Helm looks up its
@@ -110,6 +112,9 @@ networkPolicies:
 metrics:
   # Port of the operator's metrics. 0 disables them.
   port: 8082
+  # A Secret in the release's namespace, whose key `token` has at least 16 random characters. Prometheus needs this token
+  # for the metrics of single sites, which the dashboard of a site shows.
+  tokenSecret: ""
   monitor:
     # Create monitors so that Prometheus Operator scrapes the operator and all controllers. Prometheus Operator must be
     # installed.

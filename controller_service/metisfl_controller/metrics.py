@@ -5,7 +5,8 @@ from __future__ import annotations
 import math
 from collections.abc import Container, Iterable, Mapping, Sequence
 
-from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
+from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, Metric
+from prometheus_client.registry import Collector
 
 from metisfl.api.documents import WorkDocument
 from metisfl.logs import ContextLogger
@@ -20,6 +21,17 @@ MAX_METRIC_SERIES = MAX_METRICS
 """Maximum number of names of model metrics for each source: as many as one learner may report."""
 
 _STALENESS = (0, 1, 2, 3, 5, 10, 20, 50, 100)
+_LEARNER_METRIC = "metisfl_learner_metric"
+
+
+class PublicMetrics(Collector):
+    """The metrics that anybody may read: all but those of the model on a single learner's data."""
+
+    def __init__(self, registry: CollectorRegistry) -> None:
+        self._registry = registry
+
+    def collect(self) -> list[Metric]:
+        return [metric for metric in self._registry.collect() if metric.name != _LEARNER_METRIC]
 
 
 class ControllerMetrics:
@@ -176,9 +188,9 @@ class ControllerMetrics:
             "source",
         )
         self._learner_metric = gauge(
-            "metisfl_learner_metric",
+            _LEARNER_METRIC,
             f"Newest metrics of the model on one learner's held-out data, for the first {MAX_LEARNER_SERIES} pairs of "
-            "learner and metric; none for sites that join with --no-report",
+            "learner and metric; only for requests with a token, and none for sites that join with --no-report",
             "learner",
             "metric",
         )

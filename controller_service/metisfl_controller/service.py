@@ -35,7 +35,7 @@ from metisfl_controller.configuration import Configuration, ConfigurationFiles, 
 from metisfl_controller.creation import create_conductor
 from metisfl_controller.open_files import max_connections, max_rest_connections
 from metisfl_controller.rounds.messages import Warn
-from metisfl_controller.security.api import TokenGuard, security_routes, token_source
+from metisfl_controller.security.api import TokenGuard, may_read_learner_metrics, security_routes, token_source
 from metisfl_controller.security.setup import Security
 from metisfl_controller.server.actions import action_routes
 from metisfl_controller.server.call_limits import CallLimits, StreamHandler
@@ -205,14 +205,16 @@ async def _serve_until_stopped(
 def _rest_app(conductor: Conductor, security: Security, settings: Settings, events: Events) -> ASGIApp:
     """Create the REST application with all its routes. Raises SettingsError if a token is required, but missing."""
     view = ConductorView(conductor)
-    app = build_app(view, events, conductor.metrics.registry)
+    token = token_source(settings.api_token_file) if settings.api_token_file else None
+    may_read_all = partial(may_read_learner_metrics, token, settings.metrics_token_sha256)
+    app = build_app(view, events, conductor.metrics.registry, may_read_all)
     app.include_router(action_routes(conductor, events, settings.user_actions))
     app.include_router(security_routes(security))
     app.include_router(pod_routes(conductor.note_pods))
     app.include_router(table_routes(conductor.tables, view))
     if view.federation.spec.parent is not None:
         app.include_router(request_routes(conductor))
-    return TokenGuard(app, token_source(settings.api_token_file)) if settings.api_token_file else app
+    return TokenGuard(app, token) if token else app
 
 
 async def _serve_learners(

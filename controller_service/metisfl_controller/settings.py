@@ -61,6 +61,7 @@ class Settings:
     certificate_seconds: int | None = None
     announced_pods: bool = False
     api_token_file: Path | None = None
+    metrics_token_sha256: str = ""
     user_actions: bool = False
     earlier_controller: str | None = None
     earlier_token_file: Path | None = None
@@ -92,6 +93,7 @@ class Settings:
             certificate_seconds=reader.integer(Variable.CERTIFICATE_SECONDS, 1),
             announced_pods=reader.flag(Variable.ANNOUNCED_PODS),
             api_token_file=reader.path(Variable.API_TOKEN_FILE),
+            metrics_token_sha256=reader.text(Variable.METRICS_TOKEN_SHA256),
             user_actions=reader.flag(Variable.USER_ACTIONS),
             earlier_controller=reader.text(Variable.EARLIER_CONTROLLER) or None,
             earlier_token_file=reader.path(Variable.EARLIER_TOKEN_FILE),

@@ -85,6 +85,11 @@ class ControllerVariable(Variable):
         "file with the token that requests need, except those for `/`, `/healthz`, `/readyz` and `/metrics`",
         "none: requests need no token",
     )
+    METRICS_TOKEN_SHA256 = (
+        "METISFL_METRICS_TOKEN_SHA256",
+        "SHA-256 of a further token, in lower-case hex, with which `/metrics` has the metrics of single learners",
+        "none: these need the API token",
+    )
     USER_ACTIONS = (
         "METISFL_USER_ACTIONS",
         "`true`: users can pause, resume and stop the run on the web page and with `POST /v1/pause` and the like. "
@@ -365,6 +370,11 @@ class OperatorVariable(Variable):
     )
     NAMESPACES = "METISFL_NAMESPACES", "comma-separated namespaces that the operator watches", "all namespaces"
     METRICS_PORT = "METISFL_METRICS_PORT", "port of the operator's own metrics; 0 disables them", "`0`"
+    METRICS_TOKEN = (
+        "METISFL_METRICS_TOKEN",
+        "token of at least 16 characters with which Prometheus gets the metrics of single learners from controllers",
+        "none: these need a federation's API token",
+    )
     NETWORK_POLICIES = (
         "METISFL_NETWORK_POLICIES",
         'JSON object `{"httpFrom": […], "controllerEgress": […], "learnerEgress": […]}` with peers and rules as in a '

@@ -3,6 +3,8 @@
 scrape_configs:
   - job_name: metisfl
     scrape_interval: 30s
+    # For the metrics of single sites, mount the token of the chart's metrics.tokenSecret, and name its file:
+    # authorization: {credentials_file: /etc/metisfl-metrics/token}
     kubernetes_sd_configs:
       - role: pod
         selectors:

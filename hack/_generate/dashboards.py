@@ -316,7 +316,7 @@ def _site() -> Json:
         "The latest evaluation on this learner's held-out examples, which may be of an earlier version, and the range "
         "of all learners that share their metrics."
     )
-    empty = "No learner has shared its metrics in the chosen period"
+    empty = "No learner has shared its metrics in the chosen period, or Prometheus lacks the metrics token"
     columns = [Column(title, _last_known(query), 110, METRIC_CELL) for title, query in compared().items()]
     metrics = table("Metrics on this learner's data", description, [Column("Metric"), *columns], empty, ["Metric"])
     names = " or ".join(map(seen, ("learner_metric", "work_stalled", "learner_absent")))

@@ -1157,33 +1157,33 @@ data:
     \ examples, which may be of an earlier version, and the range of all learners that share their metrics.\",\n   \"datasource\"\
     : {\n    \"type\": \"prometheus\",\n    \"uid\": \"${datasource}\"\n   },\n   \"fieldConfig\": {\n    \"defaults\": {\n\
     \     \"unit\": \"none\",\n     \"color\": {\n      \"mode\": \"fixed\",\n      \"fixedColor\": \"text\"\n     },\n  \
-    \   \"noValue\": \"No learner has shared its metrics in the chosen period\",\n     \"custom\": {\n      \"minWidth\":\
-    \ 70\n     }\n    },\n    \"overrides\": [\n     {\n      \"matcher\": {\n       \"id\": \"byName\",\n       \"options\"\
-    : \"Metric\"\n      },\n      \"properties\": [\n       {\n        \"id\": \"noValue\",\n        \"value\": \"-\"\n  \
-    \     }\n      ]\n     },\n     {\n      \"matcher\": {\n       \"id\": \"byName\",\n       \"options\": \"Lowest\"\n\
-    \      },\n      \"properties\": [\n       {\n        \"id\": \"noValue\",\n        \"value\": \"-\"\n       },\n    \
-    \   {\n        \"id\": \"custom.width\",\n        \"value\": 110\n       },\n       {\n        \"id\": \"mappings\",\n\
-    \        \"value\": [\n         {\n          \"type\": \"special\",\n          \"options\": {\n           \"match\": \"\
-    nan\",\n           \"result\": {\n            \"text\": \"NaN\",\n            \"color\": \"red\"\n           }\n     \
-    \     }\n         }\n        ]\n       },\n       {\n        \"id\": \"custom.cellOptions\",\n        \"value\": {\n \
-    \        \"type\": \"color-text\"\n        }\n       }\n      ]\n     },\n     {\n      \"matcher\": {\n       \"id\"\
-    : \"byName\",\n       \"options\": \"Highest\"\n      },\n      \"properties\": [\n       {\n        \"id\": \"noValue\"\
-    ,\n        \"value\": \"-\"\n       },\n       {\n        \"id\": \"custom.width\",\n        \"value\": 110\n       },\n\
+    \   \"noValue\": \"No learner has shared its metrics in the chosen period, or Prometheus lacks the metrics token\",\n\
+    \     \"custom\": {\n      \"minWidth\": 70\n     }\n    },\n    \"overrides\": [\n     {\n      \"matcher\": {\n    \
+    \   \"id\": \"byName\",\n       \"options\": \"Metric\"\n      },\n      \"properties\": [\n       {\n        \"id\":\
+    \ \"noValue\",\n        \"value\": \"-\"\n       }\n      ]\n     },\n     {\n      \"matcher\": {\n       \"id\": \"\
+    byName\",\n       \"options\": \"Lowest\"\n      },\n      \"properties\": [\n       {\n        \"id\": \"noValue\",\n\
+    \        \"value\": \"-\"\n       },\n       {\n        \"id\": \"custom.width\",\n        \"value\": 110\n       },\n\
     \       {\n        \"id\": \"mappings\",\n        \"value\": [\n         {\n          \"type\": \"special\",\n       \
     \   \"options\": {\n           \"match\": \"nan\",\n           \"result\": {\n            \"text\": \"NaN\",\n       \
     \     \"color\": \"red\"\n           }\n          }\n         }\n        ]\n       },\n       {\n        \"id\": \"custom.cellOptions\"\
     ,\n        \"value\": {\n         \"type\": \"color-text\"\n        }\n       }\n      ]\n     },\n     {\n      \"matcher\"\
-    : {\n       \"id\": \"byName\",\n       \"options\": \"This learner\"\n      },\n      \"properties\": [\n       {\n \
-    \       \"id\": \"noValue\",\n        \"value\": \"-\"\n       },\n       {\n        \"id\": \"custom.width\",\n     \
-    \   \"value\": 110\n       },\n       {\n        \"id\": \"mappings\",\n        \"value\": [\n         {\n          \"\
-    type\": \"special\",\n          \"options\": {\n           \"match\": \"nan\",\n           \"result\": {\n           \
-    \ \"text\": \"NaN\",\n            \"color\": \"red\"\n           }\n          }\n         }\n        ]\n       },\n  \
-    \     {\n        \"id\": \"custom.cellOptions\",\n        \"value\": {\n         \"type\": \"color-text\"\n        }\n\
-    \       }\n      ]\n     }\n    ]\n   },\n   \"options\": {\n    \"cellHeight\": \"sm\"\n   },\n   \"targets\": [\n  \
-    \  {\n     \"refId\": \"A\",\n     \"datasource\": {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\
-    \n     },\n     \"expr\": \"min by (metric) (metisfl_learner_metric{namespace=\\\"$namespace\\\", federation=\\\"$federation\\\
-    \"}) or (last_over_time((min by (metric) (metisfl_learner_metric{namespace=\\\"$namespace\\\", federation=\\\"$federation\\\
-    \"}))[$__range:30s]) and on () (group by (namespace, federation) (label_replace(metisfl_operator_federation_condition{federation_namespace=\\\
+    : {\n       \"id\": \"byName\",\n       \"options\": \"Highest\"\n      },\n      \"properties\": [\n       {\n      \
+    \  \"id\": \"noValue\",\n        \"value\": \"-\"\n       },\n       {\n        \"id\": \"custom.width\",\n        \"\
+    value\": 110\n       },\n       {\n        \"id\": \"mappings\",\n        \"value\": [\n         {\n          \"type\"\
+    : \"special\",\n          \"options\": {\n           \"match\": \"nan\",\n           \"result\": {\n            \"text\"\
+    : \"NaN\",\n            \"color\": \"red\"\n           }\n          }\n         }\n        ]\n       },\n       {\n  \
+    \      \"id\": \"custom.cellOptions\",\n        \"value\": {\n         \"type\": \"color-text\"\n        }\n       }\n\
+    \      ]\n     },\n     {\n      \"matcher\": {\n       \"id\": \"byName\",\n       \"options\": \"This learner\"\n  \
+    \    },\n      \"properties\": [\n       {\n        \"id\": \"noValue\",\n        \"value\": \"-\"\n       },\n      \
+    \ {\n        \"id\": \"custom.width\",\n        \"value\": 110\n       },\n       {\n        \"id\": \"mappings\",\n \
+    \       \"value\": [\n         {\n          \"type\": \"special\",\n          \"options\": {\n           \"match\": \"\
+    nan\",\n           \"result\": {\n            \"text\": \"NaN\",\n            \"color\": \"red\"\n           }\n     \
+    \     }\n         }\n        ]\n       },\n       {\n        \"id\": \"custom.cellOptions\",\n        \"value\": {\n \
+    \        \"type\": \"color-text\"\n        }\n       }\n      ]\n     }\n    ]\n   },\n   \"options\": {\n    \"cellHeight\"\
+    : \"sm\"\n   },\n   \"targets\": [\n    {\n     \"refId\": \"A\",\n     \"datasource\": {\n      \"type\": \"prometheus\"\
+    ,\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"min by (metric) (metisfl_learner_metric{namespace=\\\"\
+    $namespace\\\", federation=\\\"$federation\\\"}) or (last_over_time((min by (metric) (metisfl_learner_metric{namespace=\\\
+    \"$namespace\\\", federation=\\\"$federation\\\"}))[$__range:30s]) and on () (group by (namespace, federation) (label_replace(metisfl_operator_federation_condition{federation_namespace=\\\
     \"$namespace\\\", federation=\\\"$federation\\\", condition=\\\"ControllerAvailable\\\", status=\\\"False\\\"}, \\\"namespace\\\
     \", \\\"$1\\\", \\\"federation_namespace\\\", \\\"(.*)\\\")) and max by (namespace, federation) (label_replace(metisfl_operator_federation_rounds{federation_namespace=\\\
     \"$namespace\\\", federation=\\\"$federation\\\", kind=\\\"result\\\"}, \\\"namespace\\\", \\\"$1\\\", \\\"federation_namespace\\\
@@ -1281,18 +1281,18 @@ data:
     \ held-out examples, which may be of an earlier version, and the range of all learners that share their metrics.\",\n\
     \   \"datasource\": {\n    \"type\": \"prometheus\",\n    \"uid\": \"${datasource}\"\n   },\n   \"fieldConfig\": {\n \
     \   \"defaults\": {\n     \"unit\": \"none\",\n     \"color\": {\n      \"mode\": \"palette-classic\"\n     },\n     \"\
-    noValue\": \"No learner has shared its metrics in the chosen period\",\n     \"custom\": {\n      \"lineInterpolation\"\
-    : \"stepAfter\",\n      \"lineWidth\": 2,\n      \"showPoints\": \"auto\"\n     }\n    },\n    \"overrides\": []\n   },\n\
-    \   \"options\": {},\n   \"targets\": [\n    {\n     \"refId\": \"A\",\n     \"datasource\": {\n      \"type\": \"prometheus\"\
-    ,\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"min by (metric) (metisfl_learner_metric{namespace=\\\"\
-    $namespace\\\", federation=\\\"$federation\\\", metric=~\\\"$metric\\\"})\",\n     \"legendFormat\": \"Lowest\",\n   \
-    \  \"instant\": false,\n     \"range\": true,\n     \"interval\": \"30s\"\n    },\n    {\n     \"refId\": \"B\",\n   \
-    \  \"datasource\": {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"max\
-    \ by (metric) (metisfl_learner_metric{namespace=\\\"$namespace\\\", federation=\\\"$federation\\\", metric=~\\\"$metric\\\
-    \"})\",\n     \"legendFormat\": \"Highest\",\n     \"instant\": false,\n     \"range\": true,\n     \"interval\": \"30s\"\
-    \n    },\n    {\n     \"refId\": \"C\",\n     \"datasource\": {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\
+    noValue\": \"No learner has shared its metrics in the chosen period, or Prometheus lacks the metrics token\",\n     \"\
+    custom\": {\n      \"lineInterpolation\": \"stepAfter\",\n      \"lineWidth\": 2,\n      \"showPoints\": \"auto\"\n  \
+    \   }\n    },\n    \"overrides\": []\n   },\n   \"options\": {},\n   \"targets\": [\n    {\n     \"refId\": \"A\",\n \
+    \    \"datasource\": {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"\
+    min by (metric) (metisfl_learner_metric{namespace=\\\"$namespace\\\", federation=\\\"$federation\\\", metric=~\\\"$metric\\\
+    \"})\",\n     \"legendFormat\": \"Lowest\",\n     \"instant\": false,\n     \"range\": true,\n     \"interval\": \"30s\"\
+    \n    },\n    {\n     \"refId\": \"B\",\n     \"datasource\": {\n      \"type\": \"prometheus\",\n      \"uid\": \"${datasource}\"\
     \n     },\n     \"expr\": \"max by (metric) (metisfl_learner_metric{namespace=\\\"$namespace\\\", federation=\\\"$federation\\\
-    \", learner=\\\"$learner\\\", metric=~\\\"$metric\\\"})\",\n     \"legendFormat\": \"This learner\",\n     \"instant\"\
-    : false,\n     \"range\": true,\n     \"interval\": \"30s\"\n    }\n   ],\n   \"repeat\": \"metric\",\n   \"repeatDirection\"\
-    : \"h\",\n   \"maxPerRow\": 3,\n   \"gridPos\": {\n    \"x\": 0,\n    \"w\": 24,\n    \"h\": 7,\n    \"y\": 12\n   }\n\
-    \  }\n ]\n}\n"
+    \", metric=~\\\"$metric\\\"})\",\n     \"legendFormat\": \"Highest\",\n     \"instant\": false,\n     \"range\": true,\n\
+    \     \"interval\": \"30s\"\n    },\n    {\n     \"refId\": \"C\",\n     \"datasource\": {\n      \"type\": \"prometheus\"\
+    ,\n      \"uid\": \"${datasource}\"\n     },\n     \"expr\": \"max by (metric) (metisfl_learner_metric{namespace=\\\"\
+    $namespace\\\", federation=\\\"$federation\\\", learner=\\\"$learner\\\", metric=~\\\"$metric\\\"})\",\n     \"legendFormat\"\
+    : \"This learner\",\n     \"instant\": false,\n     \"range\": true,\n     \"interval\": \"30s\"\n    }\n   ],\n   \"\
+    repeat\": \"metric\",\n   \"repeatDirection\": \"h\",\n   \"maxPerRow\": 3,\n   \"gridPos\": {\n    \"x\": 0,\n    \"\
+    w\": 24,\n    \"h\": 7,\n    \"y\": 12\n   }\n  }\n ]\n}\n"

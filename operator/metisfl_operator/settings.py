@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -20,6 +21,7 @@ TEMPLATE_VERSION = 5
 """The version of the pod templates for a federation that starts now."""
 OLDEST_TEMPLATE_VERSION = 5
 """The oldest version that this operator can build, which is that of release 0.10.0."""
+_MIN_TOKEN_CHARACTERS = 16
 _OWN_NAMESPACE = Path("/var/run/secrets/kubernetes.io/serviceaccount/namespace")
 
 
@@ -106,6 +108,8 @@ class Settings:
     ttl_seconds_after_finished: int | None = None
     """The value for federations that do not set this field; None keeps their controllers."""
     template_version: int = TEMPLATE_VERSION
+    metrics_token_sha256: str | None = None
+    """Digest of the token with which Prometheus reads the metrics of single learners. Pods get only this digest."""
     metadata: MetadataSettings = field(default_factory=MetadataSettings)
     lease: tuple[str, str] | None = None
     """Namespace and name of the Lease with which replicas elect their leader; None for no election."""
@@ -123,6 +127,7 @@ class Settings:
             # Set but empty means that the platform chooses the user.
             run_as_user=reader.integer(Variable.RUN_AS_USER, 1) if Variable.RUN_AS_USER in environment else USER,
             metrics_port=reader.integer(Variable.METRICS_PORT, 0, 65535) or 0,
+            metrics_token_sha256=reader.parsed(Variable.METRICS_TOKEN, None, _token_digest, "a token"),
             network=reader.parsed(Variable.NETWORK_POLICIES, None, NetworkSettings.parse, "a JSON object of lists"),
             namespaces=tuple(part for part in reader.text(Variable.NAMESPACES).split(",") if part),
             pull_secrets=reader.path(Variable.PULL_SECRETS_DIR),
@@ -139,6 +144,13 @@ class Settings:
         )
         reader.check()
         return settings
+
+
+def _token_digest(token: str) -> str:
+    """Return the SHA-256 of a token. Raises SettingsError if it is so short that it could be guessed from that."""
+    if len(token.strip()) < _MIN_TOKEN_CHARACTERS:
+        raise SettingsError(f"{Variable.METRICS_TOKEN} has fewer than {_MIN_TOKEN_CHARACTERS} characters")
+    return hashlib.sha256(token.strip().encode()).hexdigest()
 
 
 def _lease(text: str) -> tuple[str, str]:

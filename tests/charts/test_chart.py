@@ -325,6 +325,16 @@ def test_the_operator_understands_its_settings(render: Render) -> None:
     assert found.network is None
 
 
+@pytest.mark.parametrize(("values", "namespace"), [({}, "monitoring"), ({"prometheusNamespace": "ops"}, "ops")])
+def test_prometheus_is_admitted_from_one_namespace(render: Render, values: dict[str, str], namespace: str) -> None:
+    objects = render(networkPolicies=values)
+    network = OperatorSettings.from_environment(environment(objects)).network
+    assert network is not None
+    (peer,) = network.http_from
+    assert peer["namespaceSelector"] == {"matchLabels": {"kubernetes.io/metadata.name": namespace}}
+    assert one(objects, "NetworkPolicy")["spec"]["ingress"][1]["from"] == [peer]
+
+
 def test_further_peers_do_not_replace_prometheus(render: Render) -> None:
     def peers(**values: Any) -> list[str]:
         network = OperatorSettings.from_environment(environment(render(networkPolicies=values))).network

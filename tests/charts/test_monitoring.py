@@ -101,6 +101,16 @@ def test_monitors_find_the_operator_and_the_controllers(render: Render, kind: st
     assert controllers["spec"][endpoints][0]["port"] == "http"
 
 
+def test_the_operator_and_the_monitor_of_controllers_get_the_same_token(render: Render) -> None:
+    objects = render(metrics={"tokenSecret": "scraping", "monitor": {"enabled": True}})
+    (monitor,) = [m for m in objects if m["metadata"]["name"] == "metisfl-controllers"]
+    (deployment,) = [m for m in objects if m["kind"] == "Deployment"]
+    variables = deployment["spec"]["template"]["spec"]["containers"][0]["env"]
+    key = {"name": "scraping", "key": "token"}
+    assert {"name": "METISFL_METRICS_TOKEN", "valueFrom": {"secretKeyRef": key}} in variables
+    assert monitor["spec"]["podMetricsEndpoints"][0]["authorization"] == {"credentials": key}
+
+
 def test_monitors_look_where_the_operator_works(render: Render) -> None:
     objects = render(namespaces=["team-a"], **EVERYTHING)
     (controllers,) = [m for m in objects if m["metadata"]["name"] == "metisfl-controllers"]

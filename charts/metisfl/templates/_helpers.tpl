@@ -34,10 +34,12 @@ Without a cluster, as in `helm template`, the lookup finds nothing.
 {{/* Peers that may reach controllers' REST port and the operator's metrics, as JSON: Prometheus, httpFrom, and the API server's proxy. */}}
 {{- define "metisfl.httpFrom" -}}
 {{- $peers := .Values.networkPolicies.httpFrom | default list -}}
-{{- /* After `--reuse-values`, allowPrometheus is missing, and httpFrom has the same peer as its earlier default. */ -}}
+{{- /* After `--reuse-values`, the values that earlier releases did not have are missing. */ -}}
 {{- if dig "allowPrometheus" true .Values.networkPolicies -}}
 {{- $prometheus := dict "matchLabels" (dict "app.kubernetes.io/name" "prometheus") -}}
-{{- $peers = prepend $peers (dict "namespaceSelector" dict "podSelector" $prometheus) | uniq -}}
+{{- $name := dig "prometheusNamespace" "monitoring" .Values.networkPolicies -}}
+{{- $namespace := dict "matchLabels" (dict "kubernetes.io/metadata.name" $name) -}}
+{{- $peers = prepend $peers (dict "namespaceSelector" $namespace "podSelector" $prometheus) -}}
 {{- end -}}
 {{- if and .Values.networkPolicies.allowApiServer (include "metisfl.mayLookUp" .) (.Capabilities.APIVersions.Has "discovery.k8s.io/v1") -}}
 {{- range (lookup "discovery.k8s.io/v1" "EndpointSlice" "default" "kubernetes").endpoints -}}

@@ -72,6 +72,11 @@ spec:
               value: {{ join "," .Values.namespaces | quote }}
             - name: METISFL_METRICS_PORT
               value: {{ .Values.metrics.port | int | quote }}
+            {{- with .Values.metrics.tokenSecret }}
+            - name: METISFL_METRICS_TOKEN
+              valueFrom:
+                secretKeyRef: {name: {{ . | quote }}, key: token}
+            {{- end }}
             - name: METISFL_LEASE
               value: {{ include "metisfl.name" . | quote }}
             - name: METISFL_UPGRADE

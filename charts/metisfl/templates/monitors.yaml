@@ -56,5 +56,9 @@ spec:
   {{ $endpoints }}:
     - port: http
       path: /metrics
+      {{- with .Values.metrics.tokenSecret }}
+      authorization:
+        credentials: {name: {{ . | quote }}, key: token}
+      {{- end }}
       interval: {{ .Values.metrics.monitor.interval }}
 {{- end }}

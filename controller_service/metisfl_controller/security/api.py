@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import hmac
 from collections.abc import Callable
 from datetime import UTC, datetime
@@ -24,7 +25,7 @@ from metisfl_controller.security.setup import Security
 from metisfl_controller.settings import text_in
 
 OPEN = frozenset({"/", "/healthz", "/readyz", "/metrics"})
-"""Paths that need no token."""
+"""Paths that need no token. Without one, `/metrics` lacks the metrics of single learners."""
 
 MIN_TOKEN_CHARACTERS = 16
 _TOKEN_FILE = ControllerVariable.API_TOKEN_FILE
@@ -65,7 +66,7 @@ class TokenGuard:
         self._token = token
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if scope["type"] == "http" and scope["path"] not in OPEN and not self._has_valid_token(scope):
+        if scope["type"] == "http" and scope["path"] not in OPEN and not _has_token(scope, self._token()):
             refusal = JSONResponse(
                 {"detail": f"a token is required: send it as 'Authorization: Bearer …' or '{TOKEN_HEADER}: …'"},
                 status_code=401,
@@ -75,12 +76,23 @@ class TokenGuard:
             return
         await self._app(scope, receive, send)
 
-    def _has_valid_token(self, scope: Scope) -> bool:
-        """Return whether a request carries the API token, as a bearer token or else in the token header."""
-        headers = {name.lower(): value for name, value in scope["headers"]}
-        scheme, _, bearer = headers.get(b"authorization", b"").partition(b" ")
-        given_token = bearer.strip() if scheme.lower() == b"bearer" else headers.get(TOKEN_HEADER.lower().encode(), b"")
-        return hmac.compare_digest(given_token, self._token().encode())
+
+def may_read_learner_metrics(token: Callable[[], str] | None, metrics_token_sha256: str, scope: Scope) -> bool:
+    """Return whether a request has the API token or the token of Prometheus, or the controller requires none."""
+    if token is None or _has_token(scope, token()):
+        return True
+    return hashlib.sha256(_given_token(scope)).hexdigest() == metrics_token_sha256
+
+
+def _has_token(scope: Scope, token: str) -> bool:
+    return hmac.compare_digest(_given_token(scope), token.encode())
+
+
+def _given_token(scope: Scope) -> bytes:
+    """Return a request's bearer token, or else the content of its token header."""
+    headers: dict[bytes, bytes] = {name.lower(): value for name, value in scope["headers"]}
+    scheme, _, bearer = headers.get(b"authorization", b"").partition(b" ")
+    return bearer.strip() if scheme.lower() == b"bearer" else headers.get(TOKEN_HEADER.lower().encode(), b"")
 
 
 def token_source(file: Path) -> Callable[[], str]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Any, BinaryIO
@@ -20,6 +20,7 @@ from fastapi.responses import (
 )
 from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, generate_latest
 from pydantic import BaseModel, Field
+from starlette.types import Scope
 
 from metisfl.api import (
     ActivityDocument,
@@ -35,6 +36,7 @@ from metisfl.host.downloads import RESULT_HEADER, SHA256_HEADER, VERSION_HEADER
 from metisfl.result import ONLY_UNTRAINED
 from metisfl.wire.model_choice import ModelChoiceError, WantedModel, WantedVersion, choose_model
 from metisfl_controller.conductor.view import ConductorView
+from metisfl_controller.metrics import PublicMetrics
 from metisfl_controller.server.events import MAX_VIEWERS, Events, Position
 from metisfl_controller.state.history import HistoryReader
 from metisfl_controller.state.records import StateError, StoredVersion
@@ -91,8 +93,13 @@ def _content(media_type: str, **errors: str) -> dict[int | str, dict[str, Any]]:
     return answers
 
 
-def build_app(view: ConductorView, events: Events, metrics: CollectorRegistry) -> FastAPI:
-    """Create the REST application for a conductor that has started. Close `events` before stopping its server."""
+def build_app(
+    view: ConductorView, events: Events, metrics: CollectorRegistry, may_read_all: Callable[[Scope], bool]
+) -> FastAPI:
+    """Create the REST application for a conductor that has started. Close `events` before stopping its server.
+
+    `may_read_all` says whether a request for `metrics` also gets those of single learners.
+    """
     app = FastAPI(
         title="MetisFL controller",
         version="v1",
@@ -110,13 +117,13 @@ def build_app(view: ConductorView, events: Events, metrics: CollectorRegistry) -
     async def disk_failed(_: Request, error: StateError) -> JSONResponse:
         return JSONResponse({"detail": str(error)}, status_code=503)
 
-    _add_service_routes(app, metrics)
+    _add_service_routes(app, metrics, may_read_all)
     _add_status_routes(app, view, events)
     _add_model_routes(app, view)
     return app
 
 
-def _add_service_routes(app: FastAPI, registry: CollectorRegistry) -> None:
+def _add_service_routes(app: FastAPI, registry: CollectorRegistry, may_read_all: Callable[[Scope], bool]) -> None:
     """Add the web page, the probes and the Prometheus metrics."""
 
     @app.get("/", response_class=HTMLResponse, summary="The web page")
@@ -132,8 +139,9 @@ def _add_service_routes(app: FastAPI, registry: CollectorRegistry) -> None:
         return "ok"
 
     @app.get("/metrics", summary="Prometheus metrics", response_class=PlainTextResponse)
-    async def metrics() -> Response:
-        return Response(generate_latest(registry), media_type=CONTENT_TYPE_LATEST)
+    async def metrics(request: Request) -> Response:
+        shown = registry if may_read_all(request.scope) else PublicMetrics(registry)
+        return Response(generate_latest(shown), media_type=CONTENT_TYPE_LATEST)
 
 
 def _add_status_routes(app: FastAPI, view: ConductorView, events: Events) -> None:

@@ -461,7 +461,7 @@ spec:
         - name: METISFL_METADATA
           value: '{"annotations":{},"inheritedAnnotations":[],"inheritedLabels":[],"labels":{}}'
         - name: METISFL_NETWORK_POLICIES
-          value: '{"controllerEgress":[],"dnsPorts":[53],"httpFrom":[{"namespaceSelector":{},"podSelector":{"matchLabels":{"app.kubernetes.io/name":"prometheus"}}}]}'
+          value: '{"controllerEgress":[],"dnsPorts":[53],"httpFrom":[{"namespaceSelector":{"matchLabels":{"kubernetes.io/metadata.name":"monitoring"}},"podSelector":{"matchLabels":{"app.kubernetes.io/name":"prometheus"}}}]}'
         ports:
         - name: metrics
           containerPort: 8082
@@ -534,7 +534,9 @@ spec:
     - port: 8081
       protocol: TCP
   - from:
-    - namespaceSelector: {}
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: monitoring
       podSelector:
         matchLabels:
           app.kubernetes.io/name: prometheus

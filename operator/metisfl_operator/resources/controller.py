@@ -145,6 +145,7 @@ def _environment(owner: Owner, federation: Federation, settings: Settings, editi
             ControllerVariable.HTTP_ADDRESS: f"0.0.0.0:{names.HTTP_PORT}",
             ControllerVariable.ENDPOINT_FILE: ENDPOINT_FILE if federation.spec.parent else None,
             ControllerVariable.API_TOKEN_FILE: _TOKEN,
+            ControllerVariable.METRICS_TOKEN_SHA256: settings.metrics_token_sha256,
             ControllerVariable.TLS_DIR: pod.ACCESS_DIRECTORY if federation.spec.security.tls.enabled else None,
             ControllerVariable.ANNOUNCED_PODS: "true" if federation.spec.security.tls.enabled else None,
             ControllerVariable.EARLIER_CONTROLLER: names.controller_api(earlier) if earlier else None,

@@ -27,6 +27,7 @@ _FROM_SETTINGS = (
     "log_format",
     "run_as_user",
     "template_version",
+    "metrics_token_sha256",
 )
 
 
@@ -40,6 +41,7 @@ class PodSettings(BaseModel):
     run_as_user: int | None
     template_version: int = 1
     """Settings that release 0.5.0 has stored lack it."""
+    metrics_token_sha256: str | None = None
     pull_secret: bool = False
     labels: dict[str, str] = {}
     annotations: dict[str, str] = {}

@@ -23,8 +23,16 @@ LEARNER = {
 PROMETHEUS = {"app.kubernetes.io/name": "prometheus"}
 
 
+@pytest.fixture
+def monitoring(lab: Any) -> Any:
+    """The namespace from which the chart admits Prometheus. It is kept, because it may be the cluster's own."""
+    namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "monitoring"}}
+    lab.kubectl("apply", "--server-side", "-f", "-", input=json.dumps(namespace))
+    return type(lab)(lab.kubectl, "monitoring")
+
+
 def test_only_those_who_have_to_reach_a_controller(
-    lab: Any, run: Run, example: Example, images: Any, cluster: Any
+    lab: Any, monitoring: Any, run: Run, example: Example, images: Any, cluster: Any
 ) -> None:
     if cluster.is_ours:
         pytest.skip("the bridge network of hack/cluster enforces no NetworkPolicy")
@@ -32,7 +40,8 @@ def test_only_those_who_have_to_reach_a_controller(
     lab.until_complete(name)
     host = f"{name}-controller.{lab.namespace}.svc"
     assert reaches(lab, images["learner"], LEARNER, host, GRPC)
-    assert reaches(lab, images["learner"], PROMETHEUS, host, HTTP)
+    assert reaches(monitoring, images["learner"], PROMETHEUS, host, HTTP)
+    assert not reaches(lab, images["learner"], PROMETHEUS, host, HTTP)
     assert not reaches(lab, images["learner"], LEARNER, host, HTTP)
     assert not reaches(lab, images["learner"], {"app.kubernetes.io/name": "stranger"}, host, GRPC)
 
@@ -40,7 +49,7 @@ def test_only_those_who_have_to_reach_a_controller(
 @pytest.mark.alone
 @pytest.mark.slow
 def test_the_policies_allow_every_connection_that_pods_make(
-    tiny: Any, other_lab: Any, images: Any, cluster: Any
+    tiny: Any, other_lab: Any, monitoring: Any, images: Any, cluster: Any
 ) -> None:
     if not (cluster.is_ours and TABLE.exists()):
         pytest.skip(f"connections are recorded from {TABLE} of the node of hack/cluster")
@@ -55,8 +64,8 @@ def test_the_policies_allow_every_connection_that_pods_make(
         tiny.code("next")
         tiny.start("next", {}, initialModel={"from": "Federation", "federation": "f"})
         assert tiny.until_ended("next", 2) == 4
-        assert reaches(other_lab, images["learner"], PROMETHEUS, host, HTTP)
-        assert reaches(other_lab, images["learner"], PROMETHEUS, own["status"]["podIP"], 8082)
+        assert reaches(monitoring, images["learner"], PROMETHEUS, host, HTTP)
+        assert reaches(monitoring, images["learner"], PROMETHEUS, own["status"]["podIP"], 8082)
         # The comparison must find this one: the labels of a learner, but in another namespace.
         assert reaches(other_lab, images["learner"], LEARNER | {"metisfl.dev/federation": "next"}, host, GRPC)
     policies = json.loads(lab.kubectl("get", "networkpolicies", "-A", "-o", "json"))["items"]

@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
+import time
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
+from metisfl.api.access import token_headers
+from metisfl_operator.settings import Settings
 from tests.integration.controller.event_stream import events
 from tests.support.controller_rest import plain_client
+from tests.support.prometheus import running
 from tests.support.waiting import until
 
 SECRET = 0.73125
@@ -61,3 +67,32 @@ async def test_versions_are_read_in_pages(training: Callable[..., Any]) -> None:
 async def until_there(table: Any, count: int) -> list[dict[str, Any]]:
     """`GET /v1/evaluations`, once it has so many entries."""
     return (await until(lambda: table.get("/v1/evaluations"), accept=lambda page: len(page.json()) >= count)).json()
+
+
+async def test_prometheus_needs_a_token_for_the_metrics_of_a_learner(
+    training: Callable[..., Any], tmp_path: Path
+) -> None:
+    tokens = {"api": "the-token-of-the-federation", "metrics": "the-token-of-prometheus", "wrong": "another-token"}
+    (tmp_path / "token").write_text(tokens["api"])
+    images = {"METISFL_CONTROLLER_IMAGE": "c:1", "METISFL_LEARNER_IMAGE": "l:1"}
+    digest = Settings.from_environment(images | {"METISFL_METRICS_TOKEN": tokens["metrics"]}).metrics_token_sha256
+    settings = {"METISFL_API_TOKEN_FILE": str(tmp_path / "token"), "METISFL_METRICS_TOKEN_SHA256": digest}
+    async with training(settings=settings) as (table, (player,), (task,)):
+        await player.evaluate(task, examples=10, accuracy=0.5)
+        async with plain_client(base_url=f"http://{table.http}") as client:
+            await until(
+                lambda: client.get("/metrics", headers=token_headers(tokens["api"])),
+                accept=lambda page: "metisfl_learner_metric{" in page.text,
+            )
+            assert (await client.get("/v1/federation", headers=token_headers(tokens["metrics"]))).status_code == 401
+
+        target = {"scrape_interval": "1s", "static_configs": [{"targets": [table.http]}]}
+        jobs = [{"job_name": name, "authorization": {"credentials": token}, **target} for name, token in tokens.items()]
+        with running(tmp_path, {"scrape_configs": [*jobs, {"job_name": "none", **target}]}) as prometheus:
+
+            async def jobs_with(metric: str) -> set[str]:
+                found = await asyncio.to_thread(prometheus.query, metric, time.time())
+                return {series["metric"]["job"] for series in found}
+
+            await until(lambda: jobs_with("metisfl_round"), accept=lambda found: found == {*tokens, "none"})
+            assert await jobs_with("metisfl_learner_metric") == {"api", "metrics"}

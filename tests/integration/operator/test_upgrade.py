@@ -66,6 +66,17 @@ def test_pods_stay_until_the_owner_asks(world, tmp_path):
     assert images(space) == NEW, "a request counts once"
 
 
+def test_a_controller_gets_the_digest_of_a_new_metrics_token_when_its_owner_asks(world):
+    world.start()
+    space, before = world.space, contents(world.space, "statefulsets", "spec")
+    upgrade(world, 1, metrics_token_sha256="ab" * 32)
+    assert (contents(space, "statefulsets", "spec"), is_offered(space)) == (before, True)
+    ask(space)
+    world.reconcile()
+    (container,) = space.get("statefulsets", "demo-controller")["spec"]["template"]["spec"]["containers"]
+    assert {"name": "METISFL_METRICS_TOKEN_SHA256", "value": "ab" * 32} in container["env"]
+
+
 def record_settings(space, name, **changes):
     """Change the settings that the operator has stored, or remove them if there are no changes."""
     stored = space.get("configmaps", name)["metadata"]["annotations"][SETTINGS_ANNOTATION]

@@ -24,6 +24,7 @@ def test_namespaces() -> None:
         ({"METISFL_IMAGE_PULL_POLICY": "Maybe"}, "METISFL_IMAGE_PULL_POLICY is 'Maybe'; it must be one of Always"),
         ({"METISFL_LEASE": "system/"}, "METISFL_LEASE is 'system/'"),
         ({"METISFL_METADATA": '{"lables": {}}'}, "it must be a JSON object with labels"),
+        ({"METISFL_METRICS_TOKEN": "short"}, "METISFL_METRICS_TOKEN has fewer than 16 characters"),
         ({"METISFL_LOG_FORMAT": "xml"}, "METISFL_LOG_FORMAT is 'xml'"),
         ({"METISFL_RUN_AS_USER": "root"}, "METISFL_RUN_AS_USER is 'root'"),
         ({"METISFL_RUN_AS_USER": "0"}, "METISFL_RUN_AS_USER is '0'"),
