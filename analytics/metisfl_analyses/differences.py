@@ -11,7 +11,15 @@ from dataclasses import dataclass
 from itertools import combinations
 from typing import NamedTuple, TypeAlias
 
-from metisfl.api.analyses import AnalysisResult, Cell, RegressionResult, SubgroupEffect, TableResult, Term
+from metisfl.api.analyses import (
+    AnalysisResult,
+    BuiltInResult,
+    Cell,
+    RegressionResult,
+    SubgroupEffect,
+    TableResult,
+    Term,
+)
 from metisfl.disclosure.counts import rounded_count
 from metisfl_analyses.built_in import listed
 
@@ -87,7 +95,7 @@ def _between_models(models: Mapping[str, RegressionResult], counts: Mapping[str,
         wholes = []
         columns = []
         for other, whole in models.items():
-            if whole.outcome != part.outcome or not _criteria(whole) < _criteria(part):
+            if whole.outcome != part.outcome or not criteria(whole) < criteria(part):
                 continue
             differences = _differences(counts[other], counts[name])
             small = _columns_with_small(differences, part.min_count)
@@ -162,7 +170,7 @@ def _between_tables_and_subgroups(
         wholes = [
             other
             for other, table in tables.items()
-            if _criteria(table) <= _criteria(model)
+            if criteria(table) <= criteria(model)
             and _columns_with_small(_differences(counts[other], cells), model.min_count)
         ]
         if wholes:
@@ -194,7 +202,8 @@ def _have_other_rows(differences: list[int], min_count: int) -> bool:
     return max(differences) >= min_count and min(differences) <= -min_count
 
 
-def _criteria(result: RegressionResult | TableResult) -> set[str]:
+def criteria(result: BuiltInResult) -> set[str]:
+    """Return the parts of `where` that have excluded rows from a result."""
     return {criterion for exclusion in result.excluded for criterion in exclusion.criteria}
 
 

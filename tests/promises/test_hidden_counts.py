@@ -58,5 +58,4 @@ def test_the_number_of_rows_does_not_depend_on_a_hidden_group(entry):
     one, ten = (run(frame, by="arm", **entry) for frame in frames)
     assert (one.rows, one.rounded_rows) == (None, ten.rounded_rows)
     model = run(frames[0], type="Glm", family="Gaussian", outcome="pressure", terms=["age"])
-    (listed,) = publication_of(AnalysesDocument({"groups": one, "model": model})).similar_rows
-    assert listed.startswith("Compare groups with model: the size of a hidden group")
+    assert publication_of(AnalysesDocument({"groups": one, "model": model})).left_out == ["model"]

@@ -3,7 +3,6 @@
 The true values come from pandas, statsmodels and lifelines on the pooled rows.
 """
 
-import re
 from itertools import combinations
 
 import numpy as np
@@ -17,6 +16,7 @@ from scipy.special import expit
 from metisfl.api.analyses import AnalysesDocument
 from metisfl.api.flow import Exclusion
 from metisfl_reports.publication import publication_of
+from metisfl_reports.result_files.publication import publication_files
 from tests.support.analyses_in_memory import patients, run
 from tests.support.true_numbers import is_rounding
 
@@ -176,35 +176,52 @@ def remission_tables(counts):
     return {name: run(part, type="Table", by="arm", columns=["remission"]) for name, part in parts.items()}
 
 
-def test_two_tables_whose_difference_is_a_hidden_count_are_listed_without_that_count():
+def test_two_tables_whose_difference_is_a_hidden_count_are_not_both_published():
     team = remission_tables({("a", "f"): (13, 44), ("b", "f"): (17, 32), ("a", "m"): (2, 29), ("b", "m"): (6, 30)})
     assert [cell.count for cell in team["men"].characteristics[1].cells] == [None, None]
     publication = publication_of(AnalysesDocument(team))
-    (listed,) = publication.similar_rows
-    assert listed.startswith("Compare women with everyone")
-    assert ("'remission'" in listed, re.findall(r"\d+", listed)) == (True, ["11"])
-    assert [warning.reason for warning in publication.analysis_views["women"].warnings] == ["SmallDifference"]
+    assert list(publication.analyses.root) == list(publication.analysis_views) == ["everyone", "men"]
+    assert "Left out, because it reveals a hidden count together with everyone: women." in publication.notes
+    assert not [name for name in publication_files(publication) if name.startswith("women")]
+    assert publication_of(AnalysesDocument(dict(reversed(team.items())))).left_out == ["everyone"]
 
 
-def test_tables_whose_differences_are_large_or_count_nobody_are_not_listed():
+@pytest.mark.parametrize("minors", [1, 10, 11])
+@pytest.mark.parametrize(
+    "entry",
+    [
+        {"type": "Table", "columns": ["pressure"]},
+        {"type": "Glm", "family": "Binomial", "outcome": "ill", "terms": ["age"]},
+        {"type": "KaplanMeier", "time": "time", "event": "died"},
+    ],
+    ids=lambda entry: entry["type"],
+)
+def test_a_result_whose_criteria_exclude_a_few_patients_is_left_out(entry, minors):
+    frame = patients()
+    adults = run(frame[minors:], **entry).model_copy(update={"excluded": [Exclusion(criteria=["age >= 18"])]})
+    team = {"everybody": run(frame, type="Table", columns=["age"]), "adults": adults}
+    assert publication_of(AnalysesDocument(team)).left_out == ["adults"] * (minors < 11)
+
+
+def test_tables_whose_differences_are_large_or_count_nobody_are_published():
     """Women and men differ by 2 in one cell, but neither table has the other's patients."""
     team = remission_tables({("a", "f"): (20, 84), ("b", "f"): (17, 32), ("a", "m"): (22, 29), ("b", "m"): (46, 30)})
-    assert publication_of(AnalysesDocument(team)).similar_rows == []
+    assert publication_of(AnalysesDocument(team)).left_out == []
 
 
-@pytest.mark.parametrize(("events", "is_listed"), [(3, True), (30, False)])
-def test_a_model_without_one_site_is_listed_if_that_site_has_a_few_events(events, is_listed):
+@pytest.mark.parametrize(("events", "is_left_out"), [(3, True), (30, False)])
+def test_a_model_without_one_site_is_left_out_if_that_site_has_a_few_events(events, is_left_out):
     frame = patients()
     at_site = frame.index[frame.site == 0]
     frame.loc[at_site, "ill"] = 1.0 * (np.arange(len(at_site)) < events)
     model = {"type": "Glm", "family": "Binomial", "outcome": "ill", "terms": ["age"], "sites": "Pooled"}
     excluded = [Exclusion(criteria=["centre != 'a'"], rows=len(at_site))]
     without = run(frame.drop(at_site), **model).model_copy(update={"excluded": excluded})
-    listed = publication_of(AnalysesDocument({"all": run(frame, **model), "without": without})).similar_rows
-    assert [line.partition(":")[0] for line in listed] == ["Compare without with all"] * is_listed
+    publication = publication_of(AnalysesDocument({"all": run(frame, **model), "without": without}))
+    assert publication.left_out == ["without"] * is_left_out
 
 
-def test_a_table_is_listed_with_the_results_that_show_the_total_which_it_has_rounded():
+def test_results_are_left_out_that_show_the_total_which_a_table_has_rounded():
     frame = patients()
     smokers = [*frame.index[frame.arm == "drug"][:3], *frame.index[frame.arm == "placebo"][:64]]
     frame["smokes"] = pd.Categorical(np.where(frame.index.isin(smokers), "yes", "no"))
@@ -216,8 +233,7 @@ def test_a_table_is_listed_with_the_results_that_show_the_total_which_it_has_rou
     }
     line = team["baseline"].characteristics[1]
     assert ([cell.count for cell in line.cells], team["model"].terms[1].rows) == ([64, None], 67)
-    (listed,) = publication_of(AnalysesDocument(team)).similar_rows
-    assert listed.startswith("Compare baseline with overall, model: the table 'baseline' hides or rounds cells of")
+    assert publication_of(AnalysesDocument(team)).left_out == ["overall", "model"]
 
 
 def trial_with_missing_outcomes(missing):
@@ -234,7 +250,7 @@ BY_SEX = {"subgroups": {"of": "arm", "by": "sex"}}
 
 
 @pytest.mark.parametrize("missing", [0, 3, 60])
-def test_a_table_is_listed_with_the_models_that_reveal_a_few_missing_outcomes(missing):
+def test_models_are_left_out_that_reveal_the_few_missing_outcomes_of_a_table(missing):
     frame = trial_with_missing_outcomes(missing)
     team = {
         "baseline": run(frame, type="Table", by="arm", columns=["sex"]),
@@ -244,19 +260,21 @@ def test_a_table_is_listed_with_the_models_that_reveal_a_few_missing_outcomes(mi
         "linear": run(frame, **RELAPSE | {"family": "Gaussian", "outcome": "pressure"}),
         "sexes": run(frame, **RELAPSE | BY_SEX),
     }
-    listed = publication_of(AnalysesDocument(team)).similar_rows
-    pairs = [line.partition(":")[0].removeprefix("Compare ") for line in listed if line.startswith("Compare")]
-    assert pairs == ["outcomes with odds, linear, sexes", "women with sexes", "sexes with baseline"] * (missing == 3)
+    assert publication_of(AnalysesDocument(team)).left_out == ["odds", "linear", "sexes"] * (missing == 3)
 
 
-def test_a_model_is_listed_if_an_interval_reveals_the_hidden_events_of_a_subgroup():
+def test_an_estimate_is_left_out_whose_interval_reveals_the_hidden_events_of_a_subgroup():
     frame = trial_with_missing_outcomes(0)
     cell = frame.index[(frame.sex == "f") & (frame.arm == "drug")]
     frame.loc[cell, "relapse"] = np.where(np.arange(len(cell)) < 4, "yes", "no")
-    publication = publication_of(AnalysesDocument({"sexes": run(frame, **RELAPSE | BY_SEX)}))
-    women = publication.analyses.root["sexes"].subgroups[0]
+    team = run(frame, **RELAPSE | BY_SEX)
+    women = team.subgroups[0]
     others = (women.rows, women.reference_events, women.reference_rows - women.reference_events)
     assert (women.events, round(1 / (women.standard_error**2 - sum(1 / count for count in others)))) == (None, 4)
-    (listed,) = publication.similar_rows
-    assert listed.startswith("Estimates of sexes rest on a count below 11")
-    assert ("arm=drug in sex=f" in listed, "in sex=m" in listed) == (True, False)
+
+    publication = publication_of(AnalysesDocument({"sexes": team}))
+    public = publication.analyses.root["sexes"]
+    assert [effect.standard_error is not None for effect in public.subgroups] == [False, True]
+    assert [term.name for term in public.terms if term.column != "age" and "arm" in term.name and term.p] == []
+    assert public.interaction is None
+    assert "arm=drug in sex=f" in publication_files(publication)["index.html"]

@@ -21,8 +21,10 @@ from metisfl.api.documents import _Document
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.api.views import ResultView
 from metisfl.disclosure.counts import ROUNDING
+from metisfl.spec.table import TableSpec
 from metisfl_reports.publication.corrections import corrected
 from metisfl_reports.publication.fields import with_rounded_numbers
+from metisfl_reports.publication.leaving_out import revealing_results, without_small_cells
 from metisfl_reports.publication.review import REVIEW, checks, findings
 from metisfl_reports.publication.views import views_of
 
@@ -35,11 +37,20 @@ _WITHHOLDING = (
 )
 
 
+_USUAL_MIN_COUNT: int = TableSpec.model_fields["min_count"].default
+
+
+class NoPublicationError(Exception):
+    """The results cannot be published. The message says why, and what to do."""
+
+
 class Publication(_Document):
     """Rounded results, and what a person should know who reviews them."""
 
     analyses: AnalysesDocument
     statistics: StatisticsDocument | None = None
+    left_out: list[str] = []
+    """The analyses that would reveal a hidden count together with an earlier one."""
     similar_rows: list[str] = []
     """The reviewer's list: the results that could reveal a person, alone or together."""
     checks: list[str] = []
@@ -55,13 +66,25 @@ def publication_of(
 
     `expected`: the names of all analyses of the study.
 
-    Raises TypeError for a number whose field declares no kind.
+    Raises NoPublicationError, and TypeError for a number whose field declares no kind.
     """
+    # `metisfl new` lowers minCount so that a few persons can train, which is no decision to publish their statistics.
+    if statistics and statistics.count_error is None and statistics.min_count < _USUAL_MIN_COUNT:
+        raise NoPublicationError(
+            f"the statistics can describe fewer than {_USUAL_MIN_COUNT} persons, because table.minCount is "
+            f"{statistics.min_count}; to publish them, run the study with a minCount of {_USUAL_MIN_COUNT} or more"
+        )
+
     team_results = analyses.root if analyses else {}
-    built_in_results = {name: result for name, result in team_results.items() if not isinstance(result, CustomResult)}
+    left_out = revealing_results(team_results)
+    built_in_results = {
+        name: without_small_cells(result)
+        for name, result in team_results.items()
+        if not isinstance(result, CustomResult) and name not in left_out
+    }
     public = AnalysesDocument({name: _published(result) for name, result in built_in_results.items()})
     min_count = max((part.min_count for part in (*built_in_results.values(), statistics) if part), default=0)
-    if statistics and statistics.min_count > 1:
+    if statistics and statistics.count_error is None:
         statistics = with_rounded_numbers(statistics)
 
     notes = _rounding_notes(min_count)
@@ -74,7 +97,9 @@ def publication_of(
     names = [name for name, result in built_in_results.items() if result.for_publication]
     if names:
         notes = [f"Copied from another publication: {', '.join(names)}. Publish the run itself for corrected numbers."]
-    names = [name for name in team_results if name not in built_in_results]
+    for name, earlier in left_out.items():
+        notes.append(f"Left out, because it reveals a hidden count together with {earlier}: {name}.")
+    names = [name for name, result in team_results.items() if isinstance(result, CustomResult)]
     if names:
         notes.append(f"Left out, because custom results cannot be rounded: {', '.join(names)}.")
     names = [*public.without_estimates(), *(name for name in expected if name not in team_results)]
@@ -87,6 +112,7 @@ def publication_of(
     return Publication(
         analyses=public,
         statistics=statistics,
+        left_out=list(left_out),
         similar_rows=list(findings(built_in_results, min_count)),
         checks=list(checks(built_in_results, min_count)),
         notes=notes,

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from itertools import combinations
 
-from metisfl.api.analyses import BuiltInResult, RegressionResult, SubgroupEffect, SurvivalResult, TableResult, Term
-from metisfl_analyses.differences import small_differences
+from metisfl.api.analyses import BuiltInResult, RegressionResult, SubgroupEffect, TableResult, Term
 from metisfl_analyses.regression.details import requirement
 
 REVIEW = (
@@ -25,38 +24,31 @@ def checks(results: Mapping[str, BuiltInResult], min_count: int) -> Iterator[str
         yield "In a descriptive table, each range of a count is computed only from that table's exact counts."
     if any(isinstance(result, RegressionResult) and result.small_cells is not None for result in current):
         yield (
-            "A model's estimate for all rows, a subgroup or a site is withheld or listed here if a group that it "
+            "A model's estimate for all rows, a subgroup or a site is withheld if a group that it "
             f"compares has from 1 to {min_count - 1} persons, events, or non-events of a binary outcome."
         )
     if len(current) > 1:
-        yield "Pairs of results are listed here if their rows, or counts that they share, differ by a small count."
+        yield (
+            "Of two results that reveal a hidden count together, the later one is left out. Other pairs are listed "
+            "here if they have nearly the same number of rows."
+        )
 
 
 def findings(results: Mapping[str, BuiltInResult], min_count: int) -> Iterator[str]:
     """Yield the reviewer's list. It names results and terms, but no count."""
     rows = {name: result.rows for name, result in results.items() if result.rows and not result.for_publication}
     yield from _similar_rows(rows, min_count)
-    for difference in small_differences(results):
-        yield f"Compare {difference.analysis} with {', '.join(difference.others)}: {difference.message}."
-    for name, result in results.items():
-        if isinstance(result, TableResult | SurvivalResult):
-            yield from _revealed_groups(name, result, rows)
     if min_count > 1:
         yield from _of_models({name: each for name, each in results.items() if isinstance(each, RegressionResult)})
 
 
 def _of_models(models: Mapping[str, RegressionResult]) -> Iterator[str]:
-    """Yield the estimates that rest on a small cell, and the other models from which a small count may follow."""
+    """Yield the models from which a small count may follow."""
     unchecked = []
     with_hidden_counts = []
     for name, model in models.items():
         effects: list[Term | SubgroupEffect] = [*model.terms, *model.subgroups]
-        if model.small_cells:
-            yield (
-                f"Estimates of {name} rest on a count below {model.min_count}, which a reader can often compute from "
-                f"the confidence interval: {'; '.join(model.small_cells)}. Merge values, or leave these estimates out."
-            )
-        elif model.small_cells is None and model.terms and (model.ratio_name or model.event_value):
+        if model.small_cells is None and model.terms and (model.ratio_name or model.event_value):
             unchecked.append(name)
         if any(effect.withheld for effect in model.subgroups) or any(map(_hides_rows, effects)):
             with_hidden_counts.append(name)
@@ -74,18 +66,6 @@ def _of_models(models: Mapping[str, RegressionResult]) -> Iterator[str]:
 
 def _hides_rows(effect: Term | SubgroupEffect) -> bool:
     return bool(effect.counts_rounded) and effect.rows is None
-
-
-def _revealed_groups(name: str, result: TableResult | SurvivalResult, rows: Mapping[str, int]) -> Iterator[str]:
-    """Yield a finding if other results have the total that this one withholds because of a small group."""
-    sizes = [group.rows for group in (result.groups if isinstance(result, TableResult) else result.curves)]
-    shown = sum(filter(None, sizes))
-    others = [other for other, total in rows.items() if 0 < total - shown < result.min_count]
-    if others and None in sizes:
-        yield (
-            f"Compare {name} with {', '.join(others)}: the size of a hidden group follows from their number of rows; "
-            "merge that group with another one."
-        )
 
 
 def _similar_rows(rows: Mapping[str, int], min_count: int) -> Iterator[str]:

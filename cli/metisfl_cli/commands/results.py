@@ -50,11 +50,15 @@ def results(
     from metisfl.display.formatting import printable
     from metisfl_driver.display.analyses import FOR_THE_TEAM
     from metisfl_driver.runs.folder import FolderRun
+    from metisfl_reports.publication import NoPublicationError
     from metisfl_reports.result_files.tables import write_files
 
     with opened_run(name, namespace, kube_context, prefer_path=True) as run:
         document, expected = run.analyses()
-        rounded = run.publication() if publication else None
+        try:
+            rounded = run.publication() if publication else None
+        except NoPublicationError as error:
+            raise click.ClickException(f"{name} has no publication: {error}") from error
     if missing := [analysis for analysis in expected if analysis not in document.root]:
         click.echo(printable(f"warning: these analyses have no result: {', '.join(missing)}"), err=True)
     if not document.root and rounded is None:

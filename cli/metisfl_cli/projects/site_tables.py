@@ -198,7 +198,7 @@ def _with_division(table: Json, files: Sequence[TableRows], learners: int, notes
     if division.min_count < spec.min_count:
         text = (
             f"table.minCount is {division.min_count} instead of {spec.min_count}, because a learner trains on no more "
-            "persons than that. The table's statistics can describe that few persons: check them before you share them"
+            "persons than that. The table's statistics can describe that few persons, so runs write no publication"
         )
         notes.add(Note(text))
         table = {**table, "minCount": division.min_count}

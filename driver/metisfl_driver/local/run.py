@@ -31,6 +31,7 @@ from metisfl_driver.local.results.outcome import SCRIPT_UNFINISHED, FailedProces
 from metisfl_driver.local.results.publication import publication_of_run, write_publication
 from metisfl_driver.local.results.record import RunRecord, installed_versions
 from metisfl_driver.local.session import Limits, RunFailedError, ScriptUnfinishedError, Session
+from metisfl_reports.publication import NoPublicationError
 
 ReportWriter = Callable[[RunRecord, Path], None]
 
@@ -274,7 +275,8 @@ def _write_results(folder: RunFolder, record: RunRecord, write_report: ReportWri
     if record.analyses is not None:
         write_text(folder.results, record.analyses.to_json(indent=2))
     if record.analyses is not None or record.statistics is not None:
-        write_publication(publication_of_run(record), folder.publication)
+        with suppress(NoPublicationError):
+            write_publication(publication_of_run(record), folder.publication)
     write_report(record, folder.report)
     # Written last, because a run with a final summary counts as ended.
     write_text(folder.summary, record.model_dump_json(by_alias=True, indent=2, exclude={"activities"}))

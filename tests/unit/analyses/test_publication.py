@@ -71,9 +71,8 @@ def test_each_numeric_field_declares_its_kind():
 @pytest.mark.parametrize(("min_count", "mark"), [(11, "True"), (1, None)])
 def test_each_row_of_a_csv_file_says_if_it_is_rounded(min_count, mark):
     team = AnalysesDocument({"hazards": run(patients(), min_count=min_count, **COX)})
-    columns = statistics(NUMBER, *np.arange(300.0).reshape(3, -1)).model_copy(update={"min_count": min_count})
-    files = publication_files(publication_of(team, columns))
-    for name in ("hazards.csv", "hazards_heterogeneity.csv", "hazards_tests.csv", "statistics.csv"):
+    files = publication_files(publication_of(team))
+    for name in ("hazards.csv", "hazards_heterogeneity.csv", "hazards_tests.csv"):
         assert {row.get("roundedForPublication") for row in csv.DictReader(files[name].splitlines())} == {mark}
 
 

@@ -27,17 +27,21 @@ def reviewers_list(result):
     return " ".join(publication_of(AnalysesDocument({"it": result})).similar_rows)
 
 
+def published(result):
+    return publication_of(AnalysesDocument({"it": result})).analyses.root["it"]
+
+
 @pytest.mark.parametrize("events", [10, 11])
 @pytest.mark.parametrize("codes", [None, (0, 1), (-7.5, 100)], ids=str)
 @pytest.mark.parametrize("entry", [LOGISTIC, COX, LOGISTIC | {"errors": "Clustered"}], ids=["odds", "cox", "clustered"])
-def test_an_adjusted_estimate_of_a_few_events_is_listed(entry, codes, events):
+def test_an_adjusted_estimate_of_a_few_events_is_not_published(entry, codes, events):
     frame = patients(400).assign(person=range(400))
     frame = with_events(frame, frame.arm == "drug", events)
     if codes:
         frame["arm"] = np.take(codes, frame.arm.cat.codes)
     result = run(frame, **entry | {"terms": ["arm", "age"]})
     assert result.small_cells == ["arm" if codes else "arm=drug"] * (events < 11)
-    assert bool(reviewers_list(result)) == (events < 11)
+    assert [term.estimate is None for term in published(result).terms[-2:]] == [events < 11, False]
 
 
 def test_a_model_of_earlier_sites_is_listed_as_not_checked():
@@ -53,7 +57,7 @@ def test_a_site_keeps_the_estimate_of_a_few_events_and_others_cannot_be_subtract
     result = run(frame, consenting=range(sites), log=(log := []), **entry)
     assert [each.site for each in result.site_effects if each.term == "arm=drug"] == shown
     assert np.count_nonzero(log[-1][1]["own:estimates"][:, 0], axis=0).tolist() == [len(shown), sites]
-    assert ("the heterogeneity of arm=drug" in reviewers_list(result)) == (sites == 2)
+    assert ("arm=drug" in [each.term for each in published(result).heterogeneity]) == (sites > 2)
 
 
 def with_four_stages():

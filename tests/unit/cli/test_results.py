@@ -13,6 +13,8 @@ from metisfl.api.analyses import AnalysesDocument
 from metisfl.tables.csv_writing import csv_text
 from metisfl_cli.main import main
 from metisfl_driver.local.results.result import RunResult, analysis_frames
+from tests.support.analyses_in_memory import patients
+from tests.support.analyses_in_memory import run as analyse
 from tests.support.analysis_results import FORMULA, LONG, MARKUP, results, term
 from tests.support.local_samples import record
 from tests.support.table_statistics import NUMBER, statistics
@@ -218,6 +220,26 @@ def test_a_publication_neither_replaces_nor_joins_exact_results(run):
     for folder in (run, run / "tables"):
         assert "choose an empty or new folder" in command(run, "--publication", "-o", folder).stderr
     assert (run / "results.json").read_text(encoding="utf-8") == results().to_json()
+
+
+def test_a_table_that_is_now_left_out_is_removed_from_an_earlier_publication(run):
+    tables = {"everybody": patients(), "adults": patients()[1:]}
+    team = {name: analyse(rows, type="Table", columns=["arm"]) for name, rows in tables.items()}
+    (run / "results.json").write_text(AnalysesDocument({"adults": team["adults"]}).to_json())
+    command(run, "--publication")
+    assert (run / "publication/adults.csv").exists()
+    (run / "results.json").write_text(AnalysesDocument(team).to_json())
+    assert "together with everybody: adults" in command(run, "--publication").stderr
+    assert list(run.glob("publication/adults*")) == []
+
+
+def test_statistics_with_a_lowered_min_count_have_no_publication(tmp_path):
+    few = statistics(NUMBER, np.arange(203.0)).model_copy(update={"min_count": 4})
+    made = record().model_copy(update={"statistics": few})
+    (tmp_path / "summary.json").write_text(made.model_dump_json(by_alias=True), encoding="utf-8")
+    refused = command(tmp_path, "--publication")
+    assert (refused.exit_code, "because table.minCount is 4" in refused.stderr) == (1, True)
+    assert not (tmp_path / "publication").exists()
 
 
 def test_a_run_with_only_statistics_has_a_publication(tmp_path):

@@ -30,6 +30,7 @@ from metisfl_driver.local.results.baseline import trivial_baseline
 from metisfl_driver.local.results.gains import better_alone
 from metisfl_driver.local.results.metrics import by_shown_name, metric_texts
 from metisfl_driver.local.results.record import RunRecord
+from metisfl_reports.publication.leaving_out import revealing_results
 
 _SHOWN_FILES = 5
 
@@ -258,6 +259,8 @@ def _file_lines(outcome: Outcome, folder: RunFolder) -> list[str]:
     has_external_sites = any(group.external for group in record.federation.spec.learner_groups)
     if (has_external_sites or document.global_model is None) and folder.publication.exists():
         lines.append(_publication_line(document, folder))
+        if record.analyses and (left_out := revealing_results(record.analyses.root)):
+            lines.append(f"the publication leaves out {', '.join(left_out)}, from which a hidden count would follow")
     return lines
 
 

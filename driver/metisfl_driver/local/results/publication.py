@@ -12,7 +12,7 @@ from metisfl_reports.result_files.tables import ROUNDED_MARK, write_texts
 
 
 def publication_of_run(record: RunRecord) -> Publication:
-    """Return the rounded results of a run.
+    """Return the rounded results of a run. Raises NoPublicationError.
 
     A publication is passed on without the run, so it repeats the warnings that put all of its numbers in doubt.
     """
@@ -48,8 +48,9 @@ def write_publication(publication: Publication, folder: Path) -> list[Path]:
 
 
 def _earlier_tables(publication: Publication, folder: Path) -> list[Path]:
-    """Return the published tables of the same analyses. An earlier release may have written some that are now empty."""
-    files = [file for file in folder.glob("*.csv") if file.stem.partition("_")[0] in publication.analyses.root]
+    """Return the published tables of the same analyses. An earlier release may have written more of them."""
+    names = {*publication.analyses.root, *publication.left_out}
+    files = [file for file in folder.glob("*.csv") if file.stem.partition("_")[0] in names]
     return [file for file in files if _is_marked_as_rounded(file)]
 
 
