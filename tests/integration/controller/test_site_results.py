@@ -20,18 +20,19 @@ SECRET = 0.73125
 
 
 async def test_each_learner_has_its_own_metrics(training: Callable[..., Any]) -> None:
-    async with training("a-0", "a-1", "a-2") as (table, players, tasks):
-        values = {"a-0": 0.5, "a-1": 0.9, "a-2": SECRET}
+    async with training("a-0", "a-1", "a-2", "a-3") as (table, players, tasks):
+        values = {"a-0": 0.5, "a-1": 0.9, "a-2": SECRET, "a-3": 0.25}
         for player, task in zip(players, tasks, strict=True):
-            await player.evaluate(task, examples=10, only_for_means=player.id == "a-2", accuracy=values[player.id])
+            is_hidden = player.id in ("a-2", "a-3")
+            await player.evaluate(task, examples=10, only_for_means=is_hidden, accuracy=values[player.id])
         found = await until_there(table, 2)
         assert found == [
             {"version": 0, "learner": "a-0", "examples": 10, "metrics": {"accuracy": 0.5}, "localBaseline": {}},
             {"version": 0, "learner": "a-1", "examples": 10, "metrics": {"accuracy": 0.9}, "localBaseline": {}},
         ]
         (mean,) = (await table.get("/v1/federation")).json()["metrics"]
-        assert abs(mean["value"] - sum(values.values()) / 3) < 1e-12
-        assert mean["examples"] == 30
+        assert abs(mean["value"] - sum(values.values()) / 4) < 1e-12
+        assert mean["examples"] == 40
         scraped = (await table.get("/metrics")).text
         assert 'metisfl_learner_metric{federation="test",learner="a-1",metric="accuracy"} 0.9' in scraped
         assert 'learner="a-2",metric=' not in scraped
