@@ -64,9 +64,7 @@ def with_date_parts(
         completed["columns"].append({**column, "parts": parts} if parts else column)
         _note_files_without_times(name, read, note)
         if not is_time:
-            note(
-                Note("is a date whose parts are inputs: remove it if it is not known when you predict", name), None
-            )
+            note(Note("is a date whose parts are inputs: remove it if it is not known when you predict", name), None)
         for file, (_, form) in read.items():
             if form:
                 parameter = f"{PREFIX}dates.{column_key(name)}"
