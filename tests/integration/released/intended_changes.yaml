@@ -8,3 +8,7 @@
 - step: Leave out `--client` of `metisfl bench round`
   lines:
     - metisfl bench round no longer has --client *
+- step: Update alerts and scripts that name other warnings
+  lines:
+    - "metisfl run analyses.yaml --output analysed --json: .json.warnings.AnalysisProblem() is missing"
+    - "metisfl.simulate: .warnings.BatchesDiffer(a-0) is missing"
