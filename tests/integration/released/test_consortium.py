@@ -115,7 +115,9 @@ def test_both_releases_read_each_other_s_descriptions_and_offers(earlier, releas
         shutil.copy(next(tmp_path.glob("*/north.description.yaml")), group.folder.sites)
         group.serve_all()
         group.start_approved("one")
-        assert group.check_result("one", 3)["warnings"] == []
+        reasons = [warning["reason"] for warning in group.check_result("one", 3)["warnings"]]
+        # A site of 0.10.0 says that it does not follow training.seed, which every new run has.
+        assert reasons == (["SeedNotApplied"] if earlier == "north" else [])
         assert "north: no conflict found" in group.metisfl("check", "one.yaml", "--sites", group.folder.sites)
 
 
