@@ -51,6 +51,7 @@ def _play_peers(task_id, keys, drawn):
     roster = pb.Roster(
         session=task_id, members=map(to_message, members), min_contributors=least, largest_examples=largest
     )
+    roster.clips = True  # Otherwise, the site would keep back its updates, whose values are large.
     roster.shifts.extend(drawn.get("shifts", ()))
     shares = pb.Shares()
     with suppress(SecureAggregationError):

@@ -208,6 +208,7 @@ class _Draw:
             "frozenScales": True,
             "hasContributed": True,
             "seed": 7,
+            "accept": ["UnitsDiffer", "RowsLost", "SettingOverridden"],
             "plainMean": self.chance(0.5),
             "wrappedName": self.mostly("", "module.w"),
         }

@@ -36,8 +36,8 @@ SLOW = [range(first, first + 40) for first in range(100, 500, 40)]
 pytestmark = pytest.mark.filterwarnings("ignore::RuntimeWarning")
 
 NOT_DRAWN = {
-    # The scripted controller sets the first two. The others only affect code that divides its data.
-    "JoinResponse": {"lease", "capabilities", "sourcePartitions", "possiblyShared"},
+    # The scripted controller sets the first two. The others name its release, or affect code that divides its data.
+    "JoinResponse": {"lease", "capabilities", "softwareVersion", "sourcePartitions", "possiblyShared"},
     # The controller plays `masking`. The others describe a task, shorten transfers, or refer to other tasks and files.
     "Task": {
         "reason",
