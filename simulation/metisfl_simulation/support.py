@@ -13,7 +13,7 @@ from metisfl.spec.table import StatisticsMode
 
 def refusals(spec: FederationSpec) -> list[str]:
     """Return a message for each field of the spec that is set and cannot be simulated."""
-    document = spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude_defaults=True)
+    document = spec.without_type_none().model_dump(mode="json", by_alias=True, exclude_none=True, exclude_defaults=True)
     drop_earlier_range(document)
     reasons: dict[str, str] = {}
     for key, value in document.items():

@@ -2495,13 +2495,15 @@ spec:
                         enum:
                         - Masks
                         - Ckks
+                        - None
                         type: string
                         default: Masks
                         description: 'Masks: learners add pairwise masks that cancel out in the sum (arXiv 1611.04482). A
                           round tolerates lost learners if more than half of its participants, and at least minContributors,
                           remain. With more than 50 participants, it tolerates the loss of a fifth. Ckks: learners use homomorphic
                           encryption with a model key that they share, so the controller cannot read the model either. Encrypted
-                          models are eight times as large as in float32.'
+                          models are eight times as large as in float32. None: the controller reads each update, which an
+                          external site must allow.'
                       minContributors:
                         default: 3
                         description: 'Minimum number of updates in a sum. With fewer, the round is repeated. If up to k learners

@@ -2669,13 +2669,15 @@ spec:
                         enum:
                         - Masks
                         - Ckks
+                        - None
                         type: string
                         default: Masks
                         description: 'Masks: learners add pairwise masks that cancel out in the sum (arXiv 1611.04482). A
                           round tolerates lost learners if more than half of its participants, and at least minContributors,
                           remain. With more than 50 participants, it tolerates the loss of a fifth. Ckks: learners use homomorphic
                           encryption with a model key that they share, so the controller cannot read the model either. Encrypted
-                          models are eight times as large as in float32.'
+                          models are eight times as large as in float32. None: the controller reads each update, which an
+                          external site must allow.'
                       minContributors:
                         default: 3
                         description: 'Minimum number of updates in a sum. With fewer, the round is repeated. If up to k learners
@@ -3252,51 +3254,52 @@ spec:
                 && double(self.training.epochs) > 1.0)'
               message: 'protocol SemiSynchronous sets how much each learner trains: remove training.steps, and either remove
                 training.epochs or set it to 1'
-            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && !(has(self.privacy) && has(self.privacy.secureAggregation)
-                && self.privacy.secureAggregation.type == ''Ckks'')) || !(self.protocol.type == ''Asynchronous'')'
+            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && self.privacy.secureAggregation.type ==
+                ''Masks'') || !(self.protocol.type == ''Asynchronous'')'
               message: 'privacy.secureAggregation.type Masks requires protocol Synchronous or SemiSynchronous: masks cancel
                 out only in the sum of a whole round'
-            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && !(has(self.privacy) && has(self.privacy.secureAggregation)
-                && self.privacy.secureAggregation.type == ''Ckks'')) || !(has(self.protocol.synchronous) && has(self.protocol.synchronous.lateUpdates)
-                && self.protocol.synchronous.lateUpdates == ''NextRound'')'
+            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && self.privacy.secureAggregation.type ==
+                ''Masks'') || !(has(self.protocol.synchronous) && has(self.protocol.synchronous.lateUpdates) && self.protocol.synchronous.lateUpdates
+                == ''NextRound'')'
               message: 'privacy.secureAggregation.type Masks requires protocol.synchronous.lateUpdates Drop: the masks of
                 an update do not fit into the next round''s sum'
-            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && !(has(self.privacy) && has(self.privacy.secureAggregation)
-                && self.privacy.secureAggregation.type == ''Ckks'')) || self.aggregation.rule in [''FedAvg'', ''FedStride'',
-                ''FedNova'']'
+            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && self.privacy.secureAggregation.type ==
+                ''Masks'') || self.aggregation.rule in [''FedAvg'', ''FedStride'', ''FedNova'']'
               message: 'privacy.secureAggregation.type Masks requires aggregation.rule FedAvg, FedStride or FedNova: other
                 rules use single updates, and the controller learns only their sum'
-            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && !(has(self.privacy) && has(self.privacy.secureAggregation)
-                && self.privacy.secureAggregation.type == ''Ckks'')) || !(self.aggregation.weighting == ''CompletedBatches'')'
+            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && self.privacy.secureAggregation.type ==
+                ''Masks'') || !(self.aggregation.weighting == ''CompletedBatches'')'
               message: 'privacy.secureAggregation.type Masks requires aggregation.weighting TrainingExamples or Participants:
                 learners weight their updates themselves, and the largest weight must be known before training starts'
-            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation)) || self.aggregation.keepUpdates == 0'
+            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && self.privacy.secureAggregation.type in
+                [''Masks'', ''Ckks'']) || self.aggregation.keepUpdates == 0'
               message: 'privacy.secureAggregation requires aggregation.keepUpdates 0: the controller cannot read the updates'
-            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && !(has(self.privacy) && has(self.privacy.secureAggregation)
-                && self.privacy.secureAggregation.type == ''Ckks'')) || !(self.transport.codec == ''TopK'')'
+            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && self.privacy.secureAggregation.type ==
+                ''Masks'') || !(self.transport.codec == ''TopK'')'
               message: 'privacy.secureAggregation.type Masks requires a transport.codec other than TopK: masks cancel out
                 only if all learners send values for the same parameters'
-            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation)) || (self.learnerGroups.exists(g, has(g.aggregator)))
-                && ((self.learnerGroups.all(g, (has(g.role) && g.role == ''Evaluator'') || (has(g.aggregator) && g.aggregator.learners
-                >= self.privacy.secureAggregation.minContributors)))) || !((self.learnerGroups.exists(g, has(g.aggregator))))
-                && (([self.privacy.secureAggregation.minContributors].all(needed, (has(self.selection.random) ? double(self.selection.random.fraction)
-                : 1.0) * double(self.learnerGroups.map(g, has(g.role) && g.role == ''Evaluator'' ? 0 : has(g.maxLearners)
-                ? g.maxLearners : has(g.replicas) ? g.replicas : 1).sum()) > double(needed - 1) && (!has(self.selection.roundRobin)
-                || self.selection.roundRobin.learners >= needed) && (!has(self.selection.powerOfChoice) || self.selection.powerOfChoice.learners
-                >= needed) && (!has(self.selection.custom) || self.selection.custom.learners >= needed) && (!has(self.selection.perGroup)
-                || self.learnerGroups.map(g, [has(g.role) && g.role == ''Evaluator'' ? 0 : has(g.maxLearners) ? g.maxLearners
-                : has(g.replicas) ? g.replicas : 1, self.selection.perGroup.learners].min()).sum() + (has(self.protocol.synchronous)
-                && has(self.protocol.synchronous.overSelect) ? self.protocol.synchronous.overSelect : 0) >= needed))))'
+            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && self.privacy.secureAggregation.type in
+                [''Masks'', ''Ckks'']) || (self.learnerGroups.exists(g, has(g.aggregator))) && ((self.learnerGroups.all(g,
+                (has(g.role) && g.role == ''Evaluator'') || (has(g.aggregator) && g.aggregator.learners >= self.privacy.secureAggregation.minContributors))))
+                || !((self.learnerGroups.exists(g, has(g.aggregator)))) && (([self.privacy.secureAggregation.minContributors].all(needed,
+                (has(self.selection.random) ? double(self.selection.random.fraction) : 1.0) * double(self.learnerGroups.map(g,
+                has(g.role) && g.role == ''Evaluator'' ? 0 : has(g.maxLearners) ? g.maxLearners : has(g.replicas) ? g.replicas
+                : 1).sum()) > double(needed - 1) && (!has(self.selection.roundRobin) || self.selection.roundRobin.learners
+                >= needed) && (!has(self.selection.powerOfChoice) || self.selection.powerOfChoice.learners >= needed) && (!has(self.selection.custom)
+                || self.selection.custom.learners >= needed) && (!has(self.selection.perGroup) || self.learnerGroups.map(g,
+                [has(g.role) && g.role == ''Evaluator'' ? 0 : has(g.maxLearners) ? g.maxLearners : has(g.replicas) ? g.replicas
+                : 1, self.selection.perGroup.learners].min()).sum() + (has(self.protocol.synchronous) && has(self.protocol.synchronous.overSelect)
+                ? self.protocol.synchronous.overSelect : 0) >= needed))))'
               message: 'privacy.secureAggregation requires minContributors learners in each round: add learners, select more
                 of them, or reduce minContributors'
-            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation)) || (self.learnerGroups.map(g, has(g.role)
-                && g.role == ''Evaluator'' ? 0 : has(g.maxLearners) ? g.maxLearners : has(g.replicas) ? g.replicas : 1).sum()
-                <= 1000)'
+            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && self.privacy.secureAggregation.type in
+                [''Masks'', ''Ckks'']) || (self.learnerGroups.map(g, has(g.role) && g.role == ''Evaluator'' ? 0 : has(g.maxLearners)
+                ? g.maxLearners : has(g.replicas) ? g.replicas : 1).sum() <= 1000)'
               message: 'privacy.secureAggregation requires at most 1000 learners: with masks, each learner receives the keys
                 of all others in every round; with CKKS, larger sums would not be exact'
             - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && has(self.privacy.secureAggregation.metrics)
-                && self.privacy.secureAggregation.metrics == ''Masked'') || !(has(self.privacy) && has(self.privacy.secureAggregation)
-                && self.privacy.secureAggregation.type == ''Ckks'')'
+                && self.privacy.secureAggregation.metrics == ''Masked'') || has(self.privacy) && has(self.privacy.secureAggregation)
+                && self.privacy.secureAggregation.type == ''Masks'''
               message: 'privacy.secureAggregation.metrics Masked requires privacy.secureAggregation.type Masks: metrics are
                 not encrypted'
             - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && has(self.privacy.secureAggregation.metrics)
@@ -3328,7 +3331,8 @@ spec:
                 each site''s counts of hashed words'
             - rule: '!(self.topology.type == ''Swarm'') || self.transport.codec == ''Float32'''
               message: 'topology Swarm requires transport.codec Float32: learners encrypt whole models in their own dtypes'
-            - rule: '!(self.topology.type == ''Swarm'') || !(has(self.privacy) && has(self.privacy.secureAggregation))'
+            - rule: '!(self.topology.type == ''Swarm'') || !(has(self.privacy) && has(self.privacy.secureAggregation) && self.privacy.secureAggregation.type
+                in [''Masks'', ''Ckks''])'
               message: 'topology Swarm requires a federation without privacy.secureAggregation: the learner that merges reads
                 each update'
             - rule: '!(self.topology.type == ''Swarm'') || !(has(self.privacy) && has(self.privacy.differentialPrivacy) &&
@@ -3438,15 +3442,15 @@ spec:
               message: 'privacy.differentialPrivacy with unit Person requires evaluation.localBaseline false: the baseline
                 would train on the same examples again, and so spend more of the privacy budget'
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.sharedNoise))
-                || has(self.privacy) && has(self.privacy.secureAggregation) && !(has(self.privacy) && has(self.privacy.secureAggregation)
-                && self.privacy.secureAggregation.type == ''Ckks'') && has(self.privacy) && has(self.privacy.differentialPrivacy)
-                && !(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit ==
-                ''Learner'')'
+                || has(self.privacy) && has(self.privacy.secureAggregation) && self.privacy.secureAggregation.type == ''Masks''
+                && has(self.privacy) && has(self.privacy.differentialPrivacy) && !(has(self.privacy) && has(self.privacy.differentialPrivacy)
+                && self.privacy.differentialPrivacy.unit == ''Learner'')'
               message: 'privacy.differentialPrivacy.sharedNoise requires secureAggregation with type Masks, and unit Example
                 or Person: a single update has too little noise, so nobody may read it'
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.sharedNoise))
-                || !(has(self.privacy) && has(self.privacy.secureAggregation)) || ([self.privacy.differentialPrivacy.sharedNoise.colluders].all(c,
-                c + 2 <= self.privacy.secureAggregation.minContributors && (5 * c <= 50 || 5 * c <= self.privacy.secureAggregation.minContributors)))'
+                || !(has(self.privacy) && has(self.privacy.secureAggregation) && self.privacy.secureAggregation.type in [''Masks'',
+                ''Ckks'']) || ([self.privacy.differentialPrivacy.sharedNoise.colluders].all(c, c + 2 <= self.privacy.secureAggregation.minContributors
+                && (5 * c <= 50 || 5 * c <= self.privacy.secureAggregation.minContributors)))'
               message: 'privacy.differentialPrivacy.sharedNoise requires at most minContributors - 2 colluders, and also at
                 most 10 or a fifth of minContributors, whichever is larger: at least two learners that do not collude must
                 share the noise, and in large rounds, the masks do not protect against more colluders'
@@ -3484,7 +3488,8 @@ spec:
                 without aggregation.clipNorm and keepUpdates: the noise is calibrated for a sum of equally weighted updates,
                 each clipped to privacy.differentialPrivacy.clipNorm'
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
-                == ''Learner'') || !(has(self.privacy) && has(self.privacy.secureAggregation))'
+                == ''Learner'') || !(has(self.privacy) && has(self.privacy.secureAggregation) && self.privacy.secureAggregation.type
+                in [''Masks'', ''Ckks''])'
               message: 'privacy.differentialPrivacy with unit Learner requires a federation without secureAggregation: the
                 controller clips each update'
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
@@ -3602,7 +3607,11 @@ spec:
               message: aggregation is fixed when the federation is created; to change it, create another federation
             - rule: has(self.transport) == has(oldSelf.transport) && (!has(self.transport) || self.transport == oldSelf.transport)
               message: transport is fixed when the federation is created; to change it, create another federation
-            - rule: has(self.privacy) == has(oldSelf.privacy) && (!has(self.privacy) || self.privacy == oldSelf.privacy)
+            - rule: has(self.privacy) == has(oldSelf.privacy) && (!has(self.privacy) || self.privacy == oldSelf.privacy) ||
+                (!has(self.privacy) || !has(self.privacy.secureAggregation) || self.privacy.secureAggregation.type == 'None')
+                && (!has(oldSelf.privacy) || !has(oldSelf.privacy.secureAggregation) || oldSelf.privacy.secureAggregation.type
+                == 'None') && (has(self.privacy) && has(self.privacy.differentialPrivacy)) == (has(oldSelf.privacy) && has(oldSelf.privacy.differentialPrivacy))
+                && (!(has(self.privacy) && has(self.privacy.differentialPrivacy)) || self.privacy.differentialPrivacy == oldSelf.privacy.differentialPrivacy)
               message: privacy is fixed when the federation is created; to change it, create another federation
             - rule: has(self.parent) == has(oldSelf.parent) && (!has(self.parent) || has(self.parent.federation) == has(oldSelf.parent.federation)
                 && (!has(self.parent.federation) || self.parent.federation == oldSelf.parent.federation) && has(self.parent.group)

@@ -30,7 +30,7 @@ def results(federation: Federation, terms: Terms, parameters: Mapping[str, str])
     spec = federation.spec
     assert spec.derived_table is not None
     # Behind an aggregator, learners have masks although the federation's controller has none.
-    masked = spec.privacy is not None and spec.privacy.secure_aggregation is not None
+    masked = spec.has_secure_aggregation
     masks = pb.SecureAggregation() if masked else None
     site = _load_contribution(federation, replace(terms, secure_aggregation=masks), parameters)
     yield f"  {'table':<12} {plural(site.count_rows(), 'row')}"

@@ -50,7 +50,7 @@ class FixedFieldsError(Exception):
 
 def fixed_values(federation: Federation) -> FixedValues:
     """Return the values of the fixed fields that affect training, by their paths below `spec`. Includes defaults."""
-    spec = federation.spec.model_dump(mode="json", by_alias=True)
+    spec = federation.spec.without_type_none().model_dump(mode="json", by_alias=True)
     spec["privacy"] = spec["privacy"] or PrivacySpec().model_dump(by_alias=True)
 
     # Only the names of files, because folders can move, and URLs can have signatures, which are secret and expire.

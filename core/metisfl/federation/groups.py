@@ -81,7 +81,7 @@ def _group_of(federation: Federation, group: LearnerGroup, parent: ParentSpec) -
     spec = federation.spec
     tls_mode = TlsMode.AUTO if spec.security.tls.enabled else TlsMode.DISABLED
     own_settings: dict[str, Any] = {"security.tls.mode": tls_mode.value}
-    if spec.privacy is not None:
+    if spec.without_type_none().privacy is not None:
         # The field is immutable, so existing groups must keep it even if it is empty.
         own_settings["privacy"] = {}
     return derive_group(

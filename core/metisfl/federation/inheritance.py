@@ -32,7 +32,7 @@ def inherited_settings(spec: FederationSpec, *, at_site: bool) -> Settings:
     """
     if spec.table is not None:
         spec = spec.model_copy(update={"table": spec.table.for_sites()})
-    document = spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude_defaults=True)
+    document = spec.without_type_none().model_dump(mode="json", by_alias=True, exclude_none=True, exclude_defaults=True)
 
     paths = SENT_TO_SITES if at_site else SENT_TO_SITES + _NOT_AT_SITES
     settings = {}

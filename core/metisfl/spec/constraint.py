@@ -62,6 +62,8 @@ class Fixed:
     """Whether only the field's presence is fixed, so that it can be added and changed, but not removed."""
     members: tuple[str, ...] = ()
     """If the field is an object, the members that are fixed together with its presence. Empty if all of it is fixed."""
+    unless: str = ""
+    """The CEL condition under which the API server allows a change."""
 
     def fixed_part(self, value: Any) -> Any:
         """The part of the field's value that must not change."""
@@ -90,7 +92,8 @@ class Fixed:
         if self.presence:
             return f"has({new}) || !has({old})"
         members = [_unchanged(f"{new}.{member}", f"{old}.{member}") for member in self.members]
-        return _unchanged(new, old, " && ".join(members))
+        unchanged = _unchanged(new, old, " && ".join(members))
+        return f"{unchanged} || {self.unless}" if self.unless else unchanged
 
 
 def _unchanged(new: str, old: str, equal: str = "") -> str:

@@ -92,8 +92,8 @@ CLUSTER_CONSTRAINTS = differential_privacy.CLUSTER_CONSTRAINTS
 
 def immutable_changes(before: Federation, after: Federation) -> list[str]:
     """One line for each field that must not change, but differs; empty if the change is allowed."""
-    old = as_document(before)
-    new = as_document(after)
+    old = {"spec": as_document(before.spec.without_type_none())}
+    new = {"spec": as_document(after.spec.without_type_none())}
     # Release 0.10.0 has stored its default range in a Federation, but not in the controller's copy of it.
     privacy.drop_earlier_range(old["spec"])
     privacy.drop_earlier_range(new["spec"])

@@ -10,7 +10,7 @@ from metisfl.spec.constraint import Constraint, Setting, require
 from metisfl.spec.groups import HAS_EVALUATORS
 from metisfl.spec.overlap import OVERLAP
 from metisfl.spec.privacy import (
-    CKKS,
+    MASKS,
     NOISE_AT_CONTROLLER,
     NOISE_AT_LEARNERS,
     SECURE_AGGREGATION,
@@ -108,7 +108,7 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     _SHARED.requires(
         "secureAggregation with type Masks, and unit Example or Person",
         "a single update has too little noise, so nobody may read it",
-        SECURE_AGGREGATION & ~CKKS & NOISE_AT_LEARNERS,
+        MASKS & NOISE_AT_LEARNERS,
     ),
     _SHARED.requires(
         f"at most minContributors - 2 colluders, and also at most {LARGEST_COMPLETE // 5} or a fifth of "

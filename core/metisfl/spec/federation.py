@@ -30,7 +30,13 @@ from metisfl.spec.kinds import Kind, kind_of
 from metisfl.spec.learner import LearnerSpec
 from metisfl.spec.noise import Noise, noise_of
 from metisfl.spec.output import OutputSpec
-from metisfl.spec.privacy import DifferentialPrivacySpec, MetricsMasking, PrivacySpec, SecureAggregationSpec
+from metisfl.spec.privacy import (
+    DifferentialPrivacySpec,
+    MetricsMasking,
+    PrivacySpec,
+    SecureAggregationSpec,
+    SecureAggregationType,
+)
 from metisfl.spec.protocol import ProtocolSpec, ProtocolType
 from metisfl.spec.security import SecuritySpec
 from metisfl.spec.selection import SelectionSpec
@@ -196,9 +202,25 @@ class FederationSpec(SpecModel):
         It is None in a federation with aggregators, whose learners mask their updates for their group's controller. The
         groups' means are not masked.
         """
-        if self.privacy is None or any(group.aggregator for group in self.learner_groups):
+        if self.privacy is None or not self.has_secure_aggregation:
             return None
-        return self.privacy.secure_aggregation
+        return None if any(group.aggregator for group in self.learner_groups) else self.privacy.secure_aggregation
+
+    @property
+    def has_secure_aggregation(self) -> bool:
+        """Whether learners mask or encrypt their updates, for this controller or for that of their group."""
+        chosen = self.privacy.secure_aggregation if self.privacy else None
+        return chosen is not None and chosen.type is not SecureAggregationType.NONE
+
+    def without_type_none(self) -> Self:
+        """Return the spec without a `privacy.secureAggregation` of type None, to compare it or to send it to a peer.
+
+        That type only keeps a new study from getting masks. Afterwards, it means the same as no setting.
+        """
+        if self.privacy is None or self.privacy.secure_aggregation is None or self.has_secure_aggregation:
+            return self
+        noise = self.privacy.differential_privacy
+        return self.model_copy(update={"privacy": PrivacySpec(differential_privacy=noise) if noise else None})
 
     @property
     def masks_metrics(self) -> bool:
@@ -304,9 +326,7 @@ class Federation(BaseModel):
             raise BrokenConstraintsError(f"spec: {problem}" for problem in problems)
 
     def _check_analyses(self, table: TableSpec) -> None:
-        privacy = self.spec.privacy
-        masked = privacy is not None and privacy.secure_aggregation is not None
-        problems = list(studies.problems(self.spec.analyses or (), table, masked=masked))
+        problems = list(studies.problems(self.spec.analyses or (), table, masked=self.spec.has_secure_aggregation))
         if problems:
             raise BrokenConstraintsError(f"spec.analyses: {problem}" for problem in problems)
 

@@ -16,6 +16,7 @@ from metisfl.spec.aggregators import PARENT_SHAPE
 from metisfl.spec.constraint import Fixed
 from metisfl.spec.groups import AGGREGATOR_SHAPE
 from metisfl.spec.pods import PodOptions
+from metisfl.spec.privacy import ONLY_TYPE_NONE_DIFFERS
 
 
 class Fix(Enum):
@@ -179,7 +180,8 @@ def _fixed(row: Row) -> Fixed:
     keys = row.path.replace("learnerGroups.", "learnerGroups[].").split(".")
     *parents, field = keys[:1] if row.fixed is SECTION else keys
     members = _SHAPES[field] if row.fixed is Fix.SHAPE else ()
-    return Fixed(("spec", *parents), field, presence=row.fixed is Fix.PRESENCE, members=members)
+    unless = ONLY_TYPE_NONE_DIFFERS if field == "privacy" else ""
+    return Fixed(("spec", *parents), field, presence=row.fixed is Fix.PRESENCE, members=members, unless=unless)
 
 
 FIXED = tuple(dict.fromkeys(_fixed(row) for row in ROWS if row.fixed is not NOTHING))

@@ -28,6 +28,7 @@ EARLIER_RANGE = "8"
 class SecureAggregationType(StrEnum):
     MASKS = "Masks"
     CKKS = "Ckks"
+    NONE = "None"
 
 
 class MetricsMasking(StrEnum):
@@ -42,7 +43,8 @@ class SecureAggregationSpec(SpecModel):
     """Masks: learners add pairwise masks that cancel out in the sum (arXiv 1611.04482). A round tolerates lost learners
     if more than half of its participants, and at least minContributors, remain. With more than 50 participants, it
     tolerates the loss of a fifth. Ckks: learners use homomorphic encryption with a model key that they share, so the
-    controller cannot read the model either. Encrypted models are eight times as large as in float32."""
+    controller cannot read the model either. Encrypted models are eight times as large as in float32. None: the
+    controller reads each update, which an external site must allow."""
 
     min_contributors: Annotated[int, Field(ge=3, le=MAX_LEARNERS)] = 3
     """Minimum number of updates in a sum. With fewer, the round is repeated. If up to k learners could collude, use at
@@ -182,16 +184,26 @@ _SELECTION_SUFFICES = twins(
 )
 _MASKABLE = rules_that(lambda rule: rule.sum_is_enough)
 
-SECURE_AGGREGATION = has("privacy.secureAggregation")
+SECURE_AGGREGATION = one_of("privacy.secureAggregation.type", (SecureAggregationType.MASKS, SecureAggregationType.CKKS))
+MASKS = equals("privacy.secureAggregation.type", SecureAggregationType.MASKS)
 CKKS = equals("privacy.secureAggregation.type", SecureAggregationType.CKKS)
 MASKED_METRICS = equals("privacy.secureAggregation.metrics", MetricsMasking.MASKED)
 DIFFERENTIAL_PRIVACY = has("privacy.differentialPrivacy")
 NOISE_AT_CONTROLLER = equals("privacy.differentialPrivacy.unit", PrivacyUnit.LEARNER)
 NOISE_AT_LEARNERS = DIFFERENTIAL_PRIVACY & ~NOISE_AT_CONTROLLER
 
+_PLAIN = "(!has({0}.privacy) || !has({0}.privacy.secureAggregation) || {0}.privacy.secureAggregation.type == 'None')"
+_NOISY = "(has({0}.privacy) && has({0}.privacy.differentialPrivacy))"
+ONLY_TYPE_NONE_DIFFERS = (
+    f"{_PLAIN.format('self')} && {_PLAIN.format('oldSelf')} && "
+    f"{_NOISY.format('self')} == {_NOISY.format('oldSelf')} && "
+    f"(!{_NOISY.format('self')} || self.privacy.differentialPrivacy == oldSelf.privacy.differentialPrivacy)"
+)
+"""CEL on `spec` for an edit that adds or removes type None. The operator refuses it if it has chosen masks."""
+
 _SECURE = Setting("privacy.secureAggregation", SECURE_AGGREGATION)
 # `metisfl.spec.encryption` has the constraints for CKKS.
-_MASKS = Setting("privacy.secureAggregation.type Masks", SECURE_AGGREGATION & ~CKKS)
+_MASKS = Setting("privacy.secureAggregation.type Masks", MASKS)
 _MASKED_METRICS = Setting("privacy.secureAggregation.metrics Masked", MASKED_METRICS)
 
 CONSTRAINTS: tuple[Constraint, ...] = (
@@ -232,7 +244,7 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         "exact",
         twins(lambda spec: groups.total_size(spec) <= MAX_LEARNERS, f"{groups.SUM_OF_SIZES} <= {MAX_LEARNERS}"),
     ),
-    _MASKED_METRICS.requires("privacy.secureAggregation.type Masks", "metrics are not encrypted", ~CKKS),
+    _MASKED_METRICS.requires("privacy.secureAggregation.type Masks", "metrics are not encrypted", MASKS),
     _MASKED_METRICS.requires(
         "selection.type All",
         "the differences between totals over changing learners would show a single learner's metrics",

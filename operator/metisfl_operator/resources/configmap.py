@@ -24,7 +24,7 @@ def controller_config(federation: Federation, owner: Owner) -> dict[str, str]:
         "metadata": {"name": owner.name, "namespace": owner.namespace, "uid": owner.identity},
         # Without default values, so that a controller of an older release does not have to know fields that nobody has
         # set.
-        "spec": spec.model_dump(
+        "spec": spec.without_type_none().model_dump(
             mode="json", by_alias=True, exclude_none=True, exclude_defaults=True, exclude=OPERATOR_FIELDS
         ),
     }

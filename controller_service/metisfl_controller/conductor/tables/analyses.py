@@ -69,7 +69,7 @@ class Analyses(SumsHost[Asked]):
         self._table = table
         self._accept = spec.accept or ()
         self._census = CensusOf(spec.analyses, table)
-        self._masked = spec.privacy is not None and spec.privacy.secure_aggregation is not None
+        self._masked = spec.has_secure_aggregation
         self._declaration = table_of(spec) + analyses_json(spec.analyses)
         self._sharing = self._connections.registry.sources.sharing_data()
         self._stored = self._committed.store.analyses
