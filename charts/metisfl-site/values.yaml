@@ -29,6 +29,7 @@ aggregator:
 # Python class of your learner, as `module:Class`. By default, the entrypoint that the federation sets.
 entrypoint: ""
 # Parameters for the learners of this site, such as `{data: /data/train.parquet}`. They override the federation's.
+# Only the site may set `data`.
 parameters: {}
 # Name of a ConfigMap whose keys are Python files, for code that the image does not contain.
 sourceConfigMap: ""
@@ -52,6 +53,10 @@ proxy:
 
 # How long a learner tries to reach the controller, in seconds, before it exits and is restarted.
 patienceSeconds: 86400
+
+# Also take part if the coordinator can read this site's updates, or its sums for analyses. They can reveal single
+# examples. By default, they need masks, encryption or the learner's differential privacy.
+allowPlainUpdates: false
 
 # When a learner fails, also send the message of the exception to the federation. The message may contain data. By
 # default, only the type of the exception is sent.

@@ -221,6 +221,11 @@ class LearnerVariable(Variable):
         "not only its type. The operator and `metisfl run` set this; external sites decide for themselves",
         "`false`",
     )
+    ALLOW_PLAIN_UPDATES = (
+        "METISFL_ALLOW_PLAIN_UPDATES",
+        "`true`: an external site may send updates and the sums of analyses that the controller can read",
+        "`false`",
+    )
     ACCEPT = (
         "METISFL_ACCEPT",
         "the faults that do not stop this learner, besides those of `spec.accept`, separated by commas",

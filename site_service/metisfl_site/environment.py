@@ -23,6 +23,7 @@ _KEPT = (
     LearnerVariable.LOG_FORMAT,
     LearnerVariable.PARK_AFTER_STOP,
     LearnerVariable.SHARE_ERRORS,
+    LearnerVariable.ALLOW_PLAIN_UPDATES,
     LearnerVariable.ACCEPT,
     LearnerVariable.SHARE_METRICS,
     LearnerVariable.SHARE_SUMS,

@@ -73,6 +73,9 @@ spec:
             {{- if .Values.modelKeySecret }}
             - --key=/etc/metisfl/model-key/key
             {{- end }}
+            {{- if .Values.allowPlainUpdates }}
+            - --allow-plain-updates
+            {{- end }}
             {{- if .Values.fixedSeeds }}
             - --fixed-seeds
             {{- end }}

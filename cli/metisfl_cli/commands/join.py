@@ -50,6 +50,7 @@ class _Options:
     others: int | None
     listen: str | None
     policy: Path | None
+    allow_plain_updates: bool
     fixed_seeds: bool
     share_errors: bool
     accept: tuple[str, ...]
@@ -145,6 +146,12 @@ def _print_installation_and_exit(context: click.Context, _: click.Parameter, mod
     type=click.Path(path_type=Path),
     help="Your site's policy: which classes, parameters, batch sizes and metrics the federation may ask for, and how "
     "updates must be protected.",
+)
+@click.option(
+    "--allow-plain-updates",
+    is_flag=True,
+    help="Also take part if the coordinator can read your updates, or your sums for analyses. They can reveal single "
+    "examples. By default, they need masks, encryption or your learner's differential privacy.",
 )
 @click.option(
     "--fixed-seeds",
@@ -405,6 +412,8 @@ def _option_variables(options: _Options) -> dict[str, str]:
         variables |= Command(options.command, Path.cwd()).variables()
     if options.divide_rows:
         variables[LearnerVariable.DIVIDE_ROWS] = "true"
+    if options.allow_plain_updates:
+        variables[LearnerVariable.ALLOW_PLAIN_UPDATES] = "true"
     if options.fixed_seeds:
         variables[LearnerVariable.FIXED_SEEDS] = "true"
     if options.share_errors:

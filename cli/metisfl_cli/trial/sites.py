@@ -187,7 +187,7 @@ def _compare_limits(terms: StudyTerms, dataset: DatasetDescription, found: Verdi
 
 def _compare_table(terms: StudyTerms, dataset: DatasetDescription, table: Table, found: Verdict) -> None:
     """Add to `found` the refusals and doubts that follow from the size and the columns of the site's table."""
-    min_examples = dataset.policy.min_examples
+    min_examples = dataset.policy.min_examples or 0
     if table.rows.below <= min_examples:
         found.refusals.append(
             f"policy minExamples: it needs {min_examples} rows, and has fewer than {table.rows.below}"

@@ -114,18 +114,18 @@ class TablePolicy(SpecModel):
 
     max_columns: _Count | None = None
     """The most columns that a table may have, counting each of its `names`, derived columns and parts of dates. The
-    sums of many columns can show a person whose values are known."""
+    sums of many columns can show a person whose values are known. The floor is 500."""
 
     max_values: _Count | None = None
     """The most values that one category may have, also a derived one or a part of a date. With many values, such as
-    postcodes, most counts and weights describe one row."""
+    postcodes, most counts and weights describe one row. The floor is 200."""
 
     person: Text | None = None
     """The column that identifies persons. A federation with a table must have it as its `table.person`."""
 
-    min_count: _Count = 0
+    min_count: _Count | None = None
     """The lowest `table.minCount` that a federation may set. Results hide counts below that value, and so do the
-    metrics `calibration` and `c_index`."""
+    metrics `calibration` and `c_index`. The floor is 11."""
 
     other_values: bool | None = None
     """Whether a category may have the field `other`. A federation can then ask about a few values of any column, such
@@ -150,8 +150,8 @@ class TablePolicy(SpecModel):
 
 
 class PolicySpec(SpecModel):
-    """A limit that is not set restricts nothing, and a permission that is not set allows nothing.
-    docs/privacy/site-policy.md lists the permissions."""
+    """A permission that is not set allows nothing. A limit that is not set has its floor (`metisfl.sites.floors`), or
+    else restricts nothing. docs/privacy/site-policy.md lists both."""
 
     dataset: ObjectName | None = None
     """Name of the site's data. Learners with the same name share one record of what has been spent."""
@@ -162,7 +162,12 @@ class PolicySpec(SpecModel):
     parameters: Annotated[dict[ParameterKey, _Values], Field(max_length=1000)] | None = None
     """Parameters that the federation may set for the learner's class or for a custom analysis, each with its allowed
     values. `"*"` allows any value, and `{}` allows no parameters. Those that the site sets itself need not be
-    listed."""
+    listed. The federation may set `data` only to a value that is listed here, for which `"*"` does not count."""
+
+    plain_updates: bool | None = None
+    """Whether updates, and the sums of analyses, may leave without masks, encryption or this site's own noise, so that
+    the coordinator reads them. Without this field, they may only with `join --allow-plain-updates`, or in a study that
+    the steward has approved in person. `false` rules these out too."""
 
     metrics: Annotated[list[MetricName], Field(max_length=1000)] | None = None
     """Metrics that may be sent, so `[]` withholds all. The controller can read them, even if updates are masked. An
@@ -191,9 +196,10 @@ class PolicySpec(SpecModel):
     """Names of the values that the learner's code may send with an update, where `*` stands for any characters. They
     have neither masks nor noise, and can hold anything. Without this field, none may leave."""
 
-    min_examples: _Count = 0
+    min_examples: _Count | None = None
     """Minimum number of distinct examples behind an update, a metric or statistics. A learner with fewer held-out
-    examples withholds its metrics, and continues."""
+    examples withholds its metrics, and continues. The floor is 11, for what leaves without masks or this site's own
+    noise. Consent to plain updates lifts that floor for training examples."""
 
     min_batch_size: _Count = 0
     """Minimum number of examples in one training step."""

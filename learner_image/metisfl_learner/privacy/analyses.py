@@ -73,7 +73,7 @@ def check_analyses(terms: Terms, policy: PolicySpec | None, *, is_external: bool
             )
 
     if policy is not None and policy.table is not None:
-        least = policy.table.min_count
+        least = policy.table.min_count or 0
         if table.min_count < least:
             raise PolicyError("table.minCount", f"the federation has {table.min_count}, and must have {least} or more")
 
@@ -162,7 +162,7 @@ class AnalysesGate:
         """
         if self.policy is not None:
             sizes = Sizes.of(answer)
-            min_examples = self.policy.min_examples
+            min_examples = self.policy.min_examples or 0
             if sizes.rows < min_examples or 0 < sizes.used < min_examples:
                 raise PolicyError("minExamples", f"an analysis needs at least {min_examples} rows that it can use")
 

@@ -18,7 +18,7 @@ code, but not against code that is written to get around it. Approval and confin
 from __future__ import annotations
 
 import traceback
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -33,12 +33,14 @@ from metisfl.metrics.pooled import AUC, CALIBRATION, POOLED_METRICS, sums_of
 from metisfl.metrics.private import METRICS, NOISY_COUNTS
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.schemes import Scheme
+from metisfl.sites.floors import SiteLimits
 from metisfl.user_code.code_digest import Code
 from metisfl.wire.layout import Buffer
 from metisfl_learner.context.row_tally import DataSize
 from metisfl_learner.context.usage import Usage
 from metisfl_learner.exits import ExitCode, FatalError, ReportedError, shareable_text
 from metisfl_learner.learner import LearnerContext
+from metisfl_learner.privacy import floors
 from metisfl_learner.privacy.budgets import Budgets, Charge, ChargedSteps
 from metisfl_learner.privacy.ledger import EVALUATING, TRAINING, Ledger, fields_of, instruction_fields
 from metisfl_learner.privacy.metric_totals import MetricTotals
@@ -85,12 +87,15 @@ class Gate:
         share_metrics: bool = True,
         share_sums: bool = True,
         is_external: bool = False,
+        allows_plain_updates: bool = False,
+        own_parameters: Mapping[str, str] | None = None,
         state_dir: Path | None = None,
     ) -> None:
         """Create a gate for a site.
 
-        `rules` are those of the site's policy file. Without `budgets`, differential privacy is refused. For
-        `is_external`, see `check_analyses`. `row_record` keeps the rows of analyses, and defaults to that of `record`.
+        `rules` are those of the site's policy file. Without `budgets`, differential privacy is refused. A site
+        that `is_external` has floors, see `SiteLimits`. `own_parameters` replace those of the federation.
+        `row_record` keeps the rows of analyses, and defaults to that of `record`.
         `state_dir` keeps the record of the masked totals of metrics, and an external site's own metrics.
         """
         self.ledger = ledger or Ledger()
@@ -101,6 +106,8 @@ class Gate:
         self.own_metrics = OwnMetrics(state_dir if is_external else None)
         self._row_record = row_record or self.record.record
         self._rules = rules
+        self.limits = SiteLimits(self._policy, is_external, allows_plain_updates)
+        self._own_parameters = own_parameters or {}
         self._approval = approval
         self._budgets = budgets
         self._share_metrics = share_metrics
@@ -122,6 +129,7 @@ class Gate:
         """Check an aggregator's terms, before its group starts. `table` is the group's own copy of `spec.table`, as
         JSON."""
         self._accept_analyses(terms)
+        self._accept_floors(terms)
         if self._rules is not None:
             self._rules.check_terms(terms)
             self._rules.check_table(table, collects=not terms.statistics)
@@ -131,6 +139,7 @@ class Gate:
         if self._approval is not None:
             self._approval.check_terms(terms)
         self._accept_analyses(terms)
+        self._accept_floors(terms)
 
         if self._rules is not None:
             self._rules.check_terms(terms)
@@ -171,6 +180,10 @@ class Gate:
         if terms.masks_metrics:
             self.totals.accept(terms)
         self._terms = terms
+
+    def _accept_floors(self, terms: Terms) -> None:
+        for check in floors.checks(self.limits, terms, self._own_parameters):
+            check()
 
     def _accept_analyses(self, terms: Terms) -> None:
         """Check the federation's expressions (`where` and `derived`), its date and its analyses, if it has any."""
@@ -619,10 +632,9 @@ class Gate:
 
     @property
     def _min_count(self) -> int:
-        """The `table.minCount` of the federation or of the policy, whichever is larger."""
+        """The `table.minCount` of the federation or of the site, whichever is larger."""
         table = self._terms.table if self._terms else ""
-        policy = self._rules.spec.table if self._rules else None
-        policy_min_count = policy.min_count if policy else 1
+        policy_min_count = self.limits.min_count or 1
         if not table:
             return policy_min_count
         # Imported only here, because learners without a table start faster without pydantic.

@@ -117,6 +117,11 @@ class PolicyRules:
         member_fields = {name: getattr(policy, name) for name in names}
         return cls(type(policy)(**member_fields), group=policy)
 
+    @property
+    def min_examples(self) -> int:
+        """The policy's own minExamples. The gate applies the floor, which depends on how an answer is protected."""
+        return self.spec.min_examples or 0
+
     def check_entrypoint(self, entrypoint: str) -> None:
         if self.spec.entrypoints is not None and entrypoint not in self.spec.entrypoints:
             raise PolicyError("entrypoints", f"{entrypoint} is not allowed")
@@ -194,7 +199,7 @@ class PolicyRules:
             raise PolicyError("table.minTexts", problem)
         _check_table_size(recipe, table_policy)
         if collects:
-            self._check_min_count(table, table_policy.min_count)
+            self._check_min_count(table, table_policy.min_count or 0)
 
     def _check_min_count(self, table: TableSpec, least: int) -> None:
         """Check that the table's statistics hide counts below `least`, or have noise that the policy limits."""
@@ -209,14 +214,14 @@ class PolicyRules:
 
     def check_examples(self, examples: int) -> None:
         """Check the number of examples behind an update."""
-        if examples < self.spec.min_examples:
-            raise PolicyError("minExamples", f"an update needs at least {self.spec.min_examples} training examples")
+        if examples < self.min_examples:
+            raise PolicyError("minExamples", f"an update needs at least {self.min_examples} training examples")
 
     @property
     def limits_rows(self) -> bool:
         """Whether the rows of a training must be counted."""
         whole_policy = self.group or self.spec
-        return whole_policy.min_examples > 1 or self.spec.min_batch_size > 1
+        return (whole_policy.min_examples or 0) > 1 or self.spec.min_batch_size > 1
 
     def relies_on_noise(self, budget: pb.DifferentialPrivacy | None, shared: SharedStep | None = None) -> bool:
         """Return whether a private training's noise is strong enough to treat it as using all of the site's rows.
@@ -241,7 +246,7 @@ class PolicyRules:
             f"{STRONG_DELTA:g}; shared noise may also need secureAggregation in the policy"
         )
         for name, count, least in (
-            ("minExamples", examples, self.spec.min_examples),
+            ("minExamples", examples, self.min_examples),
             ("minBatchSize", size, self.spec.min_batch_size),
         ):
             if count < least:
@@ -250,10 +255,10 @@ class PolicyRules:
     def check_steps(self, examples: int, smallest: int | None = None) -> None:
         """Check the rows of a training. `examples` is the number of different rows in all steps. `smallest` is the
         number in its smallest step, or None for an aggregator, whose learners check that."""
-        if examples < self.spec.min_examples:
+        if examples < self.min_examples:
             raise PolicyError(
                 "minExamples",
-                f"the steps of a training must use at least {self.spec.min_examples} different examples; raise "
+                f"the steps of a training must use at least {self.min_examples} different examples; raise "
                 "training.steps or training.batchSize",
             )
         if smallest is not None and smallest < self.spec.min_batch_size:
@@ -309,8 +314,8 @@ class PolicyRules:
         aggregator does not know it."""
         if not self.spec.send_statistics:
             raise PolicyError("sendStatistics", "set table.statistics to Disabled, or join when they are known")
-        if rows is not None and rows < self.spec.min_examples:
-            raise PolicyError("minExamples", f"statistics need at least {self.spec.min_examples} training examples")
+        if rows is not None and rows < self.min_examples:
+            raise PolicyError("minExamples", f"statistics need at least {self.min_examples} training examples")
 
     def drop_metrics(self, message: pb.Evaluation | pb.TrainingReport, warn: Warn, *, masked: bool = False) -> None:
         """Remove the metrics that must not be sent or, if they are `masked`, must not be added to a total."""
@@ -319,7 +324,7 @@ class PolicyRules:
         if isinstance(message, pb.Evaluation):
             self._drop(message.local_baseline, message.examples, allows, warn)
             self._drop(message.sums, message.examples, allows, warn)
-        has_enough_examples = message.examples >= self.spec.min_examples
+        has_enough_examples = message.examples >= self.min_examples
         message.undefined_metrics[:] = [
             name for name in message.undefined_metrics if has_enough_examples and allows(name)
         ]
@@ -331,7 +336,7 @@ class PolicyRules:
         for index, metric in reversed(list(enumerate(metrics))):
             if not allows(metric.name):
                 del metrics[index]
-            elif _fewest_examples(metric, examples) < self.spec.min_examples:
+            elif _fewest_examples(metric, examples) < self.min_examples:
                 warn("MetricsWithheld", "metrics of fewer examples than the site policy's minExamples are not sent")
                 del metrics[index]
 
@@ -355,7 +360,7 @@ class PolicyRules:
 
     def allows_histogram(self, examples: int) -> bool:
         """Return whether the histogram of private metrics may be sent."""
-        return self.allows_metric(NOISY_COUNTS) and examples >= self.spec.min_examples
+        return self.allows_metric(NOISY_COUNTS) and examples >= self.min_examples
 
     def _check_table_options(self, parameters: Mapping[str, str]) -> None:
         """Check that the federation sets no options for reading the table that could evade the policy's rules."""

@@ -55,6 +55,9 @@ class Settings:
     share_errors: bool = False
     """Send the messages of exceptions to the controller, which may contain data, and not only their types."""
 
+    allows_plain_updates: bool = False
+    """See `SiteLimits.allows_plain_updates`."""
+
     accept: frozenset[str] = frozenset()
     """The faults that this site accepts."""
 
@@ -154,6 +157,7 @@ class Settings:
             command=_command(environment),
             park_after_stop=reader.flag(Variable.PARK_AFTER_STOP),
             share_errors=reader.flag(Variable.SHARE_ERRORS),
+            allows_plain_updates=reader.flag(Variable.ALLOW_PLAIN_UPDATES),
             accept=reader.parsed(Variable.ACCEPT, frozenset(), _faults, "names of faults, separated by commas"),
             share_metrics=reader.flag(Variable.SHARE_METRICS, default=True),
             share_sums=reader.flag(Variable.SHARE_SUMS, default=True),

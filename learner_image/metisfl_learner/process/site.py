@@ -50,6 +50,8 @@ def site_gate(settings: Settings) -> Gate:
         share_metrics=settings.share_metrics,
         share_sums=settings.share_sums,
         is_external=settings.outcome_file is not None and not settings.group_member,
+        allows_plain_updates=settings.allows_plain_updates,
+        own_parameters=settings.parameters,
         state_dir=settings.state_dir,
     )
 

@@ -9,12 +9,14 @@ from functools import partial
 from metisfl.exits import POLICY_REFUSAL
 from metisfl.federation.terms import differential_privacy_of, training_of
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.sites.floors import SiteLimits
 from metisfl.sites.policy import PolicySpec, TablePolicy
 from metisfl.sites.record import LIMITS, NOUNS, Link, Record, limits_of
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec.studies import analyses_json
 from metisfl.wire.transport import Transport
 from metisfl_learner.learner import PartitionPlace
+from metisfl_learner.privacy import floors
 from metisfl_learner.privacy.analyses import check_analyses
 from metisfl_learner.privacy.rules import PolicyError, PolicyRules, check_never_private
 from metisfl_learner.terms import Terms
@@ -42,6 +44,8 @@ def conflicts(
     checks += [partial(PolicyRules(policy).check_received_values, [pb.Value(name=name)]) for name in rule_values or ()]
     if gradient_steps and study.trains:
         checks.append(PolicyRules(policy).check_gradient_step)
+    limits = SiteLimits(policy, has_floors=True, allows_plain_updates=True)
+    checks += floors.checks(limits, replace(learner_terms(study), parameters=study.parameters), own_parameters)
     for check in checks:
         try:
             check()
