@@ -239,7 +239,7 @@ def test_each_field_of_the_policy_has_a_promise():
     # tests/unit/learner/tables check these with and without it.
     consents = {"gradientSteps", "showOwnSums", "table.otherValues", "table.reportUnits", "table.splitByTime"}
     # The gate sees no words. tests/unit/learner/tables/test_texts.py checks which ones reach the counts and the model.
-    consents |= {"table.texts", "table.minTexts"}
+    consents |= {"table.texts", "table.minTexts", "table.fineTuning"}
     assert set(policy_fields()) - consents == set(oracle.PROMISES)
 
 

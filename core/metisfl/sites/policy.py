@@ -128,8 +128,9 @@ class TablePolicy(SpecModel):
     metrics `calibration` and `c_index`. The floor is 11."""
 
     other_values: bool | None = None
-    """Whether a category may have the field `other`. A federation can then ask about a few values of any column, such
-    as one name, without declaring the rest. Without this field, it may not."""
+    """Whether a category with the field `other` is read as declared. A federation can then ask about one value of any
+    column, such as a name. Without this field, each value of fewer than `minCount` persons also counts as `other`, and
+    no target, expression or analysis may read such a column."""
 
     split_by_time: bool | None = None
     """Whether a federation may have `table.time`, and with it the part Elapsed. Its date chooses rows, and two dates
@@ -141,7 +142,12 @@ class TablePolicy(SpecModel):
 
     min_texts: _Count | None = None
     """The lowest `table.text.minTexts` that a federation with texts may set. A value above 1 rules out pretrained
-    encoders. Set `person` too, if a person can have several texts."""
+    encoders and differential privacy. Without this field, hashed words need 3, or differential privacy. Set `person`
+    too, if a person can have several texts."""
+
+    fine_tuning: bool | None = None
+    """Whether a federation may train more than a linear head on texts with the encoding Raw. A fine-tuned encoder can
+    remember single texts. Without this field, it may not."""
 
     report_units: bool | None = None
     """Whether the learner may tell the controller in which columns the site's values lie far from those of the other

@@ -98,6 +98,7 @@ RULES: Mapping[str, _IsWeaker] = {
     "policy.parameters": _allows_more_values,
     **{f"policy.{name}": _is_set for name in ("expressions", "maskedVotes", "gradientSteps")},
     **{f"policy.table.{name}": _is_set for name in ("otherValues", "reportUnits", "splitByTime", "texts")},
+    "policy.table.fineTuning": _is_set,
     "policy.regressionDetails": lambda old, new: not old or new == "Always",
     "policy.rowSets": _was("Distinct"),
     "policy.table.person": _was_set,
