@@ -49,6 +49,7 @@ def round_seconds(options: list[str], parameters: int, rounds: int) -> list[floa
         },
         "training": {"steps": 1},
         "termination": {"maxRounds": rounds + _WARM_UP},
+        "privacy": {"secureAggregation": {"type": "None"}},
         "learnerGroups": [{"name": "site", "external": True, "maxLearners": 1}],
     }
     head = {"apiVersion": "metisfl.dev/v1alpha1", "metadata": {"name": "confinement"}}

@@ -127,7 +127,8 @@ def coordinator() -> Iterator[CoordinatorFolder]:
 def request(folder: CoordinatorFolder, name: str, spec: dict[str, Any]) -> StudyFolder:
     groups = [{"name": site, "external": True, "maxLearners": 1} for site in _SITES]
     head = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": name}}
-    Path("federation.yaml").write_text(yaml.safe_dump({**head, "spec": {**spec, "learnerGroups": groups}}))
+    spec = {**spec, "learnerGroups": groups, "privacy": {"secureAggregation": {"type": "None"}}}
+    Path("federation.yaml").write_text(yaml.safe_dump({**head, "spec": spec}))
     metisfl("coordinator", "start", ".", f"--dir={folder.root}")
     return folder.study(name)
 

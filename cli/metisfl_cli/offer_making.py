@@ -13,10 +13,11 @@ from typing import TYPE_CHECKING, Self
 from metisfl import workspace
 from metisfl.extensions.foresight import first_values
 from metisfl.extensions.loading import ExtensionError
+from metisfl.federation.default_masks import as_running
 from metisfl.project.file_rules import Reason
 from metisfl.project.records import looks_like_records
 from metisfl.sites.study_terms import Script, StudyTerms
-from metisfl.spec import Federation, load_federation, parse_federation
+from metisfl.spec import Federation, load_federation
 from metisfl.spec.gradient_steps import planned_steps
 from metisfl.tls.pem import read_certificates
 from metisfl_driver.bundle import Bundle, read_bundle
@@ -105,7 +106,7 @@ class OfferedFederation:
         resource = read_federation(cluster, name)
         if has_ended(resource):
             raise OfferError(f"the federation {name} has ended; submit a new one, or continue it")
-        federation = parse_federation(resource)
+        federation = as_running(resource)
 
         config_map = {}
         if (reference := federation.spec.learner.source_ref) is not None:

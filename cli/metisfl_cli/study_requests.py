@@ -132,7 +132,7 @@ class Submission:
     def _check_can_run(self, study: StudyFolder, overrides: Sequence[str]) -> None:
         """Raise OfferError if `metisfl run` would refuse the project, so that a running study is not stopped for it."""
         assert self.definition.file is not None
-        federation = Definition.read(self.definition.file, overrides).federation
+        federation = Definition.read(self.definition.file, overrides).with_masks(study.run).federation
         has_run = RunIdentity.of(study.run.root) is not None
         try:
             key_file_of(federation.spec, study.run, self.key_file, continues=has_run)

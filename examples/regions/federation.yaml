@@ -18,6 +18,8 @@ spec:
     synchronous:
       quorumPercent: 60
       roundDeadlineSeconds: 60
+  privacy:
+    secureAggregation: {type: None}  # masks need three external learners
   termination:
     maxRounds: 40
     targetMetric:

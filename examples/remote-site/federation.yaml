@@ -10,6 +10,8 @@ spec:
     epochs: 4
     batchSize: 16
     learningRate: "0.2"
+  privacy:
+    secureAggregation: {type: None}  # masks need three external learners
   termination:
     maxRounds: 10
   ttlSecondsAfterFinished: 86400

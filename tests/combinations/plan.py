@@ -12,6 +12,7 @@ from functools import cached_property, reduce
 from typing import Any
 
 from tests.combinations.factors import ASYNCHRONOUS, FACTORS, Row
+from tests.support.no_masks import declining_masks
 
 SPECIAL = "b-0"
 EVALUATOR = "e-0"
@@ -155,7 +156,7 @@ class Plan:
         for path, value in fields.items():
             *parents, name = path.split(".")
             reduce(lambda parent, key: parent.setdefault(key, {}), parents, spec)[name] = value
-        return spec
+        return declining_masks(spec)
 
     def _groups(self) -> list[dict[str, Any]]:
         evaluators = [{"name": "e", "role": "Evaluator"}] if self.has("evaluator") else []

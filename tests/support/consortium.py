@@ -16,6 +16,7 @@ from click.testing import CliRunner
 from metisfl_cli.main import main
 from metisfl_site.offers.folder import SiteFolder
 from tests.support.loopback import free_port
+from tests.support.no_masks import declining_masks
 from tests.support.waiting import HANG_SECONDS, eventually
 
 LEARNER = '''
@@ -142,7 +143,7 @@ class Consortium:
             "learnerGroups": groups,
         }
         head = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": study}}
-        return {**head, "spec": defaults | spec}
+        return {**head, "spec": declining_masks(defaults | spec)}
 
     def run(self, study, *options, prefix=(), **spec):
         (self.project / f"{study}.yaml").write_text(yaml.safe_dump(self.federation(study, **spec)))

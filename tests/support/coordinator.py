@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from tests.support import commands
+from tests.support.no_masks import declining_masks
 from tests.support.waiting import HANG_SECONDS, eventually
 
 LEARNER = """\
@@ -54,7 +55,7 @@ class Study:
         (self.root / "learner.py").write_text(code)
         spec["learner"] = {"entrypoint": "learner:Mean", **spec.get("learner", {})}
         groups = [{"name": site, "external": True, "maxLearners": 1} for site in sites]
-        spec = {"termination": {"maxRounds": 2}, "learnerGroups": groups, **spec}
+        spec = declining_masks({"termination": {"maxRounds": 2}, "learnerGroups": groups, **spec})
         document = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "s"}, "spec": spec}
         (self.root / "federation.yaml").write_text(json.dumps(document))
         (self.root / "log").write_text("")

@@ -2663,7 +2663,10 @@ spec:
                 properties:
                   secureAggregation:
                     description: Hide each learner's update from the controller, which learns at most their sum. Requires
-                      protocol Synchronous or SemiSynchronous, and a rule that needs only the sum of the updates.
+                      protocol Synchronous or SemiSynchronous, and a rule that needs only the sum of the updates. A study
+                      in which external sites train or answer analyses has masks by default, unless it is a swarm or has differential
+                      privacy at learners. If it cannot have them, as with fewer than 3 external learners, it is refused until
+                      this is set.
                     properties:
                       type:
                         enum:
@@ -4019,6 +4022,19 @@ spec:
                     description: What epsilon covers, and what it does not.
                 required:
                 - epsilon
+                type: object
+              defaultMasks:
+                description: The masks that the operator has given to a study with external sites, because its spec chose
+                  no protection.
+                properties:
+                  minContributors:
+                    description: 'Minimum number of updates in a sum: 3, plus the learners in the cluster when the federation
+                      was created.'
+                    maximum: 1000000000
+                    minimum: 0
+                    type: integer
+                required:
+                - minContributors
                 type: object
               startTime:
                 format: date-time

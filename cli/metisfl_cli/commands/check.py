@@ -73,6 +73,8 @@ def check(
         if learner or parameters:
             raise click.UsageError("--sites compares the file as it is; omit --learner and -p")
         context.exit(_compare_with_sites(Path(target), sites, overrides))
+    from metisfl.federation.default_masks import for_new_study
+    from metisfl.spec import SpecError
     from metisfl_cli.learners import chosen_learner, federation_of, read_federation
     from metisfl_cli.trial.groups import first_learners, group_name
 
@@ -80,6 +82,10 @@ def check(
         raise click.UsageError(f"{target} is a Python file; name its class too, as in {Path(target).stem}:MyLearner")
     is_class = ":" in target and not Path(target).exists()
     federation = federation_of(target, overrides) if is_class else read_federation(context, Path(target), overrides)
+    try:
+        federation = for_new_study(federation)
+    except SpecError as error:
+        raise click.UsageError(f"{target}: {error}") from error
     learners = [chosen_learner(federation, learner)] if learner else first_learners(federation)
 
     if environment := federation.spec.learner.environment:
@@ -142,7 +148,7 @@ def _compare_with_sites(file: Path, sites: Path, overrides: tuple[str, ...]) -> 
     from metisfl_site.offers.text.summary import escaped
 
     try:
-        definition = Definition.read(file, overrides)
+        definition = Definition.read(file, overrides).with_masks()
         if definition.federation.spec.table is not None:
             require("tables", *TABLES)
         verdicts = trial_sites.verdicts(definition, sites)

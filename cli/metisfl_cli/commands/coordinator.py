@@ -174,9 +174,10 @@ def start(
         # The service runs a study in the folder of its file, so relative paths must be read from there.
         with chdir(file.parent):
             definition = Definition.read(file, overrides)
+            study = folder.study(definition.federation.metadata.name)
+            definition = definition.with_masks(study.run)
             submission = Submission.of(definition, folder, overrides, include, key_file)
             _check_against_sites(definition, folder, include, force=force)
-            study = folder.study(definition.federation.metadata.name)
             request = submission.request(study, days)
     except (DefinitionError, SpecError) as error:
         raise click.UsageError(str(error)) from error

@@ -142,7 +142,7 @@ def run(
 
     console = Console(stderr=as_json)
     try:
-        definition = Definition.read(file, overrides)
+        definition = Definition.read(file, overrides).with_masks(RunFolder(output) if resume and output else None)
         for problem in definition.objections:
             click.echo(f"{file}: warning, this does not work as intended in a cluster: {problem}", err=True)
 

@@ -37,6 +37,7 @@ def validate(context: click.Context, files: tuple[Path, ...]) -> None:
 def _validate(path: Path) -> int:
     """Check one Federation file, print the result, and return the exit status for it."""
     from metisfl.display.formatting import shape
+    from metisfl.federation.default_masks import for_new_study
     from metisfl.spec import FederationFile, SpecError
     from metisfl.spec.loading import federation_file
     from metisfl.spec.pod_schema import PodSchema
@@ -44,7 +45,7 @@ def _validate(path: Path) -> int:
     try:
         path = federation_file(path)
         file = FederationFile.read(path)
-        federation = file.checked()
+        federation = for_new_study(file.checked())
     except SpecError as error:
         for problem in error.problems:
             click.echo(f"{path}: {problem}")

@@ -234,6 +234,13 @@ class PrivacyStatus(StatusModel):
     """What epsilon covers, and what it does not."""
 
 
+class DefaultMasksStatus(StatusModel):
+    """The masks that the operator has given to a study with external sites, because its spec chose no protection."""
+
+    min_contributors: _Count
+    """Minimum number of updates in a sum: 3, plus the learners in the cluster when the federation was created."""
+
+
 class SourceStatus(_ListItem):
     """The data of one learner or evaluator, or of several that divide it."""
 
@@ -302,6 +309,7 @@ class FederationStatus(StatusModel):
     rows: RowsStatus | None = None
     global_model: GlobalModelStatus | None = None
     privacy: PrivacyStatus | None = None
+    default_masks: DefaultMasksStatus | None = None
     start_time: datetime | None = None
     """When the first round began."""
 

@@ -8,7 +8,8 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 
 from metisfl.api.changes import SILENCE_SECONDS, Action, ChangesDocument
-from metisfl.spec import SpecError, parse_federation
+from metisfl.federation.default_masks import as_running
+from metisfl.spec import SpecError
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json
 from metisfl_driver.cluster.controller import event_lines
 from metisfl_driver.cluster.federations import federation, suspend
@@ -80,7 +81,7 @@ class LiveView:
         if holds(resource, "ControllerAvailable"):
             return ChangesDocument(absent="", actions=self._actions)
         try:
-            settings = settings_document(parse_federation(resource))
+            settings = settings_document(as_running(resource))
         except SpecError:
             settings = None
         return ChangesDocument(absent=main_condition(resource), actions=self._actions, settings=settings)

@@ -11,7 +11,7 @@ from typing import Protocol
 from metisfl.api import FederationDocument, RoundDocument
 from metisfl.api.rounds import RoundLog
 from metisfl.display.warnings import NewWarnings
-from metisfl.spec import parse_federation
+from metisfl.federation.default_masks import as_running
 from metisfl_driver.cluster import controller, federations
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json
 from metisfl_driver.cluster.formatting import (
@@ -79,7 +79,7 @@ class Watch:
         Raises ClusterError, SpecError, and TimeoutError after `seconds`.
         """
         federation = self.source.federation()
-        self.display.open(parse_federation(federation), "")
+        self.display.open(as_running(federation), "")
         began = self.monotonic()
         last_answer_at = began
         while True:

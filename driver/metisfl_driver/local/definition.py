@@ -9,6 +9,7 @@ from datetime import datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from metisfl.federation.default_masks import default_contributors, for_existing_study, for_new_study
 from metisfl.host.disks import disk_errors
 from metisfl.host.gpus import visible_gpus
 from metisfl.host.platforms import usable_processors
@@ -20,6 +21,7 @@ from metisfl.user_code.entrypoints import suggest_entrypoint
 from metisfl.variables import LearnerVariable
 from metisfl_driver.display.interface import Display
 from metisfl_driver.local.browser import open_page
+from metisfl_driver.local.folder import stored_fields
 from metisfl_driver.local.folder.address import SiteAddress, earlier_page_port
 from metisfl_driver.local.folder.origin import Origin
 from metisfl_driver.local.folder.preparation import prepare_run
@@ -105,6 +107,21 @@ class Definition:
         federation = with_data_paths(federation, project)
         return cls(federation=federation, source=source, beside=project, objections=(), is_stored=True)
 
+    def with_masks(self, resumed: RunFolder | None = None) -> Definition:
+        """Return the definition with the masks that a new study gets by default, or that the run `resumed` has got.
+
+        Raises DefinitionError.
+        """
+        stored = stored_fields.federation_in(*resumed.federation_files) if resumed else None
+        try:
+            # A file that has lost its type None asks for masks, which the check of fixed fields may refuse.
+            if stored is None or stored.spec.without_type_none() != stored.spec:
+                return replace(self, federation=for_new_study(self.federation))
+            return replace(self, federation=for_existing_study(self.federation, default_contributors(stored)))
+        except SpecError as error:
+            prefix = f"{self.file}: " if self.file else ""
+            raise DefinitionError("\n".join(prefix + problem for problem in error.problems)) from error
+
     def as_mock(self, output: Path) -> Definition:
         """Return the definition for a run on invented rows in the absolute folder `output`. Raises DefinitionError."""
         from metisfl_driver.local.inputs import mock  # It imports NumPy, which would delay the start of other runs.
@@ -138,7 +155,7 @@ class Definition:
         page is opened in the user's browser. `key_file` replaces the run's own model key. `address` says where sites
         reach the controller. With `trust`, the `archive` may contain pickles.
 
-        Raises RunFolderError, DiskError, and OSError.
+        Raises DefinitionError, RunFolderError, DiskError, and OSError.
         """
 
         def show_address(page: str) -> None:
@@ -159,7 +176,8 @@ class Definition:
 
         key_file = key_file_of(self.federation.spec, folder, key_file, continues=resume or archive is not None)
         address = (address or SiteAddress()).checked(self.federation.spec, folder, resume=resume)
-        federation = with_seed(self.federation, folder if resume else None, archive)
+        resumed = folder if resume else None
+        federation = with_seed(self.with_masks(resumed).federation, resumed, archive)
         page_port = earlier_page_port(folder) if resume else 0
         uid = prepare_run(folder, federation, resume, archive, trust=trust)
         if key_file is not None:

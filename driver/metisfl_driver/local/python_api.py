@@ -65,6 +65,7 @@ def run(
     source = federation if isinstance(federation, Mapping) else Path(federation)
     try:
         definition = definition_of(source, learner, overrides or {})
+        definition = definition.with_masks(RunFolder(Path(output)) if resume and output else None)
         folder = RunFolder(Path(output or definition.new_output()).absolute(), given=definition.file)
         earlier = earlier_outcome(definition, folder) if resume and not folder.simulation.exists() else None
         outcome = earlier or definition.run(

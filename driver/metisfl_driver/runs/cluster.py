@@ -17,6 +17,7 @@ from metisfl.api.statistics import StatisticsDocument
 from metisfl.archive import ArchiveError, Manifest
 from metisfl.display.work import work_lines
 from metisfl.encryption.keys import ModelKey
+from metisfl.federation.default_masks import as_running
 from metisfl.spec import SpecError, parse_federation
 from metisfl.spec.reading.documents import yaml_text
 from metisfl.user_code.kept_code import CodeHistory
@@ -132,7 +133,7 @@ class ClusterRun(Run):
         resource = with_controller(self.cluster, self.name)
         metadata = {key: resource["metadata"][key] for key in ("name", "namespace")}  # Kubernetes has added the rest.
         try:
-            federation = parse_federation({**resource, "metadata": metadata})
+            federation = as_running({**resource, "metadata": metadata})
         except SpecError as error:
             raise self._invalid(error) from error
         text = yaml_text(federation.model_dump(mode="json", by_alias=True, exclude_unset=True))

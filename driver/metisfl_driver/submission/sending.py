@@ -8,8 +8,9 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
+from metisfl.federation.default_masks import contributors_in_status, for_existing_study, for_new_study
 from metisfl.federation.names import LABEL_QUEUE, create_key_secret_command, mounted_key_secret
-from metisfl.spec import Federation
+from metisfl.spec import Federation, SpecError
 from metisfl_driver.cluster import federations
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
 from metisfl_driver.cluster.install import default_image
@@ -107,6 +108,7 @@ def send(cluster: Cluster, submission: Submission, progress: Progress = lambda *
     """
     _check_key_secret(cluster, submission.project.federation)
     with federations.replacing(cluster, submission.federation["metadata"]["name"]) as earlier:
+        _check_masks(submission.project.federation, earlier)
         # A dry run comes first, so that a Federation that is refused leaves no ConfigMap behind.
         edited = federations.apply(cluster, submission.federation, dry_run=True)
         if earlier is not None:
@@ -127,6 +129,18 @@ def send(cluster: Cluster, submission: Submission, progress: Progress = lambda *
         claim_path = f"{collection(cluster, 'persistentvolumeclaims')}/{model_volume.claim}"
         cluster.merge(claim_path, {"metadata": {"ownerReferences": [owner]}})
     return applied, [] if earlier is None else described(earlier, submission.federation, applied)
+
+
+def _check_masks(federation: Federation, earlier: Json | None) -> None:
+    """Raise ClusterError if the operator would refuse the federation because of its default masks."""
+    try:
+        # The operator has not accepted a Federation that has no observed generation.
+        if earlier is None or "observedGeneration" not in earlier.get("status", {}):
+            for_new_study(federation)
+        else:
+            for_existing_study(federation, contributors_in_status(earlier))
+    except SpecError as error:
+        raise ClusterError(f"nothing was submitted: {error}") from error
 
 
 def _copy_model(cluster: Cluster, volume: ModelVolume, progress: Progress) -> None:

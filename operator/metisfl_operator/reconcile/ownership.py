@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from dataclasses import replace
 
+from metisfl.federation.default_masks import with_default_masks
 from metisfl.federation.names import RESTORED_ANNOTATION
 from metisfl.spec import KIND, Federation
 from metisfl.spec.constraints import immutable_changes
@@ -15,7 +16,7 @@ from metisfl_operator.reconcile.observe import owned_by
 from metisfl_operator.reconcile.problem import Problem
 from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.resources.claim import HOLDER_ANNOTATION, has_holder, holder
-from metisfl_operator.resources.configmap import accepted_federation
+from metisfl_operator.resources.configmap import accepted_contributors, accepted_federation
 from metisfl_operator.resources.metadata import Manifest, Owner
 
 log = logging.getLogger(__name__)
@@ -45,7 +46,7 @@ def take_over(kube: Kube, owner: Owner, federation: Federation) -> Problem | Non
     earlier = accepted_federation(configuration) if configuration and _is_left_behind(configuration, owner) else None
     if earlier is None or earlier.metadata.name != owner.name or earlier.metadata.uid is None:
         return _incomplete_restore(kube, owner, federation)
-    if changes := immutable_changes(earlier, federation):
+    if changes := immutable_changes(earlier, with_default_masks(federation, accepted_contributors(earlier))):
         words = (
             f"is left from a federation of this name with another spec ({'; '.join(changes)}); to take over its "
             "volumes and certificates, create this federation again with that spec, or else choose another name"

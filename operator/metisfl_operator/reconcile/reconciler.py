@@ -26,6 +26,7 @@ from metisfl_operator.reconcile.certificates import (
     wanted_secrets,
 )
 from metisfl_operator.reconcile.conditions import blocked, find
+from metisfl_operator.reconcile.default_masks import decide_masks
 from metisfl_operator.reconcile.desired import desired, plan_for
 from metisfl_operator.reconcile.editions import choose_edition
 from metisfl_operator.reconcile.events import NORMAL, Notice, notices, record
@@ -152,6 +153,7 @@ class Reconciler:
             words = f"this operator does not know {', '.join(unknown)}, which the spec has set; upgrade the operator"
             self._report_blocked(owner, manifest, Reason.NEWER_RELEASE_NEEDED, [words])
             return ACTIVE_SECONDS
+        situation = self._with_masks(situation)
         self._check_fixed_fields(situation)
         situation = choose_pod_settings(self.kube, situation, self.settings)
         if step := needed_upgrade(situation, self.settings):
@@ -268,6 +270,14 @@ class Reconciler:
             self._report_blocked(owner, manifest, Reason.INVALID_SPEC, error.problems)
             raise InvalidFederationError(str(error)) from error
         return federation
+
+    def _with_masks(self, situation: Situation) -> Situation:
+        """Add the default masks. If the spec cannot have them, report that and raise InvalidFederationError."""
+        try:
+            return replace(situation, federation=decide_masks(situation))
+        except SpecError as error:
+            self._report_blocked(situation.owner, situation.manifest, Reason.INVALID_SPEC, error.problems)
+            raise InvalidFederationError(str(error)) from error
 
     def _check_fixed_fields(self, situation: Situation) -> None:
         """If an edit has changed a field that cannot change, report that and raise InvalidFederationError."""

@@ -9,6 +9,7 @@ from typing import Any
 from metisfl.api import FederationDocument, MetricValue
 from metisfl.display.formatting import metric_order
 from metisfl.display.rows import partial_coverage, rows_status
+from metisfl.federation.default_masks import default_contributors
 from metisfl.spec import API_GROUP, API_VERSION, KIND
 from metisfl.spec.status import (
     MAX_CAVEATS,
@@ -18,6 +19,7 @@ from metisfl.spec.status import (
     CaveatStatus,
     Condition,
     ConditionType,
+    DefaultMasksStatus,
     EvaluatorsStatus,
     FederationStatus,
     GlobalModelStatus,
@@ -54,10 +56,12 @@ def status_of(situation: Situation) -> FederationStatus:
     if document is not None:
         figures = _figures(document, _target_metric_name(situation))
     serving = situation.stage in (Lifecycle.RUNNING, Lifecycle.FINISHED)
+    min_contributors = default_contributors(situation.federation)
     return FederationStatus(
         conditions=[*conditions(situation), *_foreign_conditions(previous.conditions)],
         observed_generation=situation.federation.metadata.generation,
         max_rounds=_max_rounds(situation),
+        default_masks=DefaultMasksStatus(min_contributors=min_contributors) if min_contributors else None,
         learners=_learners(situation),
         evaluators=_evaluators(situation),
         endpoint=situation.endpoint if serving else None,

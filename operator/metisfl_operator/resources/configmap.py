@@ -52,6 +52,15 @@ def accepted_federation(found: Manifest | None) -> Federation | None:
         return None
 
 
+def accepted_contributors(accepted: Federation) -> int | None:
+    """Return the `minContributors` in a controller's ConfigMap; None if it has no masks.
+
+    `spec.privacy` is fixed, so these masks are the default ones if the Federation itself has none.
+    """
+    masks = accepted.spec.secure_aggregation
+    return masks.min_contributors if masks and accepted.spec.scheme.facts.masked else None
+
+
 def stored_sources(found: Manifest | None) -> SourcesFile | None:
     """The plan and the mounts in an existing ConfigMap; None if it has none that can be read."""
     try:

@@ -25,6 +25,7 @@ from helm_python import Chart, Config
 from metisfl.api import FederationDocument, RoundDocument
 from metisfl.api.access import TOKEN_FILE, token_headers
 from metisfl_driver.cluster.access import Cluster, connect
+from tests.support.no_masks import declining_masks
 from tests.support.sharing import Shared
 from tests.support.waiting import eventually
 
@@ -294,6 +295,7 @@ class Tiny:
         """With one group, named a. `seconds`: how long a training takes."""
         learner = _tiny_learner(name, seconds)
         spec = {"learner": learner, "learnerGroups": [{"name": "a", **group}], "termination": {"maxRounds": 2}, **spec}
+        spec = declining_masks(spec)
         self.lab.apply(
             {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": name}, "spec": spec}
         )

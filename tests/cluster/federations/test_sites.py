@@ -15,6 +15,8 @@ from typing import Any
 import pytest
 from helm_python import Chart, Config
 
+from tests.support.no_masks import NO_MASKS
+
 ROOT = Path(__file__).resolve().parents[3]
 REFUSED = 5
 
@@ -88,6 +90,7 @@ def test_sites_join_from_outside_with_their_bundle_alone(
         {"name": "outside", "external": True, "maxLearners": 1},
         {"name": "chart", "external": True, "maxLearners": 1},
     ]
+    document["spec"] |= NO_MASKS
     document["spec"]["controller"]["expose"] = {"type": "NodePort", "host": addresses.split()[0]}
     document["spec"]["security"] = {"tls": {"mode": "Auto"}}
     name = run(document)

@@ -7,6 +7,7 @@ from typing import Any
 import yaml
 
 from tests.support.local_runs import REAL_FEDERATION
+from tests.support.no_masks import declining_masks
 
 
 def federation(*groups: dict[str, Any], rounds: int, privacy: dict[str, Any] | None = None, **parameters: str) -> str:
@@ -15,4 +16,4 @@ def federation(*groups: dict[str, Any], rounds: int, privacy: dict[str, Any] | N
     spec["learnerGroups"], spec["termination"] = list(groups), {"maxRounds": rounds}
     spec["learner"]["parameters"] = parameters
     spec["controller"], spec["privacy"] = {"keepVersions": 100}, privacy or {}
-    return str(yaml.safe_dump(document))
+    return str(yaml.safe_dump(document | {"spec": declining_masks(spec)}))

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from tests.support.no_masks import NO_MASKS
 from tests.support.proxy import proxying
 from tests.support.waiting import HANG_SECONDS, until
 
@@ -26,7 +27,7 @@ async def test_a_site_joins_a_local_run_with_its_bundle(mode: str, tmp_path: Pat
     document = yaml.safe_load(EXAMPLE.read_text())
     document["spec"]["learner"]["parameters"] = {}
     document["spec"]["learnerGroups"] = [{"name": "here"}, {"name": "site", "external": True, "maxLearners": 1}]
-    document["spec"]["termination"] = {"maxRounds": 2}
+    document["spec"] |= {"termination": {"maxRounds": 2}, **NO_MASKS}
     document["spec"]["security"] = {"tls": {"mode": mode}}
     document["spec"]["output"] = {"url": f"file://{tmp_path}/models"}
     file, output = tmp_path / "federation.yaml", tmp_path / "out"

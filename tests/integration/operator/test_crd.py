@@ -896,6 +896,27 @@ def test_differential_privacy_needs_storage_only_in_pods(judging_server: Any) ->
     assert not cluster_problems(parse_federation(private()))
 
 
+def test_of_privacy_only_type_none_can_be_added_or_removed(judging_server: Any) -> None:
+    none, noise = {"secureAggregation": {"type": "None"}}, {"differentialPrivacy": {"epsilon": "3"}}
+    masks = {"secureAggregation": {"type": "Masks"}}
+    groups = [{"name": "sites", "external": True, "maxLearners": 3}]
+    cases = [({}, none, True), (none, {}, True), (noise, noise | none, True)]
+    cases += [(masks, none, False), (none, masks, False), (noise, none, False), (none, noise | none, False)]
+    path = f"{COLLECTION}/sample"
+    for before, after, is_allowed in cases:
+        document = changed("spec.learnerGroups", groups)
+        document["spec"] |= {"privacy": before} if before else {}
+        created = judging_server.request("POST", COLLECTION, document)
+        try:
+            created["spec"]["privacy"] = after or None
+            assert ("privacy is fixed" not in refusal(judging_server, created, "PUT", path)) is is_allowed, (
+                before,
+                after,
+            )
+        finally:
+            judging_server.request("DELETE", path)
+
+
 def test_partitions_cannot_change(judging_server: Any) -> None:
     created = judging_server.request("POST", COLLECTION, changed("spec.learner.partitions", 8))
     path = f"{COLLECTION}/sample"

@@ -7,6 +7,7 @@ import pytest
 
 from metisfl.api import FederationState, LearnerDocument, RoundProgress
 from tests.integration.operator.world import PODS
+from tests.support.no_masks import NO_MASKS
 
 
 @pytest.mark.parametrize(("cause", "kind"), [("Evicted", "Warning"), ("Preempted", "Normal")])
@@ -97,7 +98,7 @@ def test_a_scheduler_that_does_not_run_is_named(world):
 
 @pytest.mark.parametrize(("has_joined", "reason"), [(True, "SitesAway"), (False, "WaitingForSites")])
 def test_only_a_site_that_has_never_joined_needs_a_bundle(world, has_joined, reason):
-    world.federate(learnerGroups=[{"name": "clinic", "external": True, "maxLearners": 1}])
+    world.federate(learnerGroups=[{"name": "clinic", "external": True, "maxLearners": 1}], **NO_MASKS)
     world.reconcile()
     world.space.pods("demo-controller-0")
     world.space.pod_runs("demo-controller-0")

@@ -18,6 +18,7 @@ from click.testing import CliRunner
 
 from metisfl_cli.main import main as command_line
 from tests.support import commands
+from tests.support.no_masks import declining_masks
 from tests.support.waiting import HANG_SECONDS, eventually
 
 SITE = "north"
@@ -86,8 +87,16 @@ class Machine:
                     print(log.read().decode())
 
     @contextmanager
-    def coordinating(self, file: str, output: str, site: str, *options: str) -> Iterator[commands.Command]:
-        """`metisfl run` on a free port. The block begins when the bundle of `site` names that port."""
+    def coordinating(
+        self, file: str, output: str, site: str, *options: str, default_masks: bool = False
+    ) -> Iterator[commands.Command]:
+        """`metisfl run` on a free port. The block begins when the bundle of `site` names that port.
+
+        Unless `default_masks`, a new run of today's code declines them, so that it runs as with release 0.10.0.
+        """
+        if self._is_today and not default_masks and "--resume" not in options:
+            document = yaml.safe_load((self.folder / file).read_text())
+            (self.folder / file).write_text(yaml.safe_dump(document | {"spec": declining_masks(document["spec"])}))
         bundle = self.folder / output / "bundles" / f"{site}.yaml"
         bundle.unlink(missing_ok=True)
         with self.running("run", file, "--output", output, "--no-progress", *_RUN_OPTIONS, *options) as run:

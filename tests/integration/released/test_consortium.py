@@ -64,6 +64,12 @@ class MixedConsortium(ServedConsortium):
         environment = os.environ | self.environment(user) | {"PYTHONPATH": self.search_path}
         return output_of([*METISFL, *map(str, arguments)], self.project, environment)
 
+    def federation(self, study, **spec):
+        document = super().federation(study, **spec)
+        if "coordinator" in self.earlier and "privacy" not in spec:
+            del document["spec"]["privacy"]  # Release 0.10.0 does not know type None.
+        return document
+
     def hold_round(self, number):
         self.hold.with_suffix(".new").write_text(str(number))
         self.hold.with_suffix(".new").replace(self.hold)

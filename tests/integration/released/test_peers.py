@@ -118,6 +118,22 @@ def test_both_releases_add_up_masked_statistics_and_updates(machines, tmp_path: 
     np.testing.assert_allclose(inputs, (ages - np.mean(ages)) / np.std(ages), atol=1e-5)
 
 
+def test_earlier_sites_take_part_in_a_study_that_is_masked_by_default(oldest: Release, tmp_path: Path) -> None:
+    coordinator, site = Machine(tmp_path), Machine(tmp_path, oldest.environment)
+    copy_code(tmp_path)
+    groups = [{"name": "site", "external": True, "maxLearners": 3}]
+    write_federation(tmp_path, STEPS | {"learnerGroups": groups})
+    with ExitStack() as stack:
+        processes = [
+            stack.enter_context(coordinator.coordinating("federation.yaml", "out", "site", default_masks=True))
+        ]
+        processes += [stack.enter_context(site.running(*JOIN_SITE, f"--state-dir=site-{n}")) for n in range(3)]
+        all_succeed(processes)
+    check_steps(tmp_path / "out", [1, 2, 3])
+    steps = [entry["step"] for entry in site.entries("site-0") if entry["kind"] == "masking"]
+    assert steps.count("opened") == ROUNDS
+
+
 def test_a_study_stops_if_a_peer_cannot_widen_the_range_of_the_masks(machines, tmp_path: Path) -> None:
     coordinator, site = machines
     copy_code(tmp_path)

@@ -10,7 +10,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 from metisfl.federation.fixed_fields import FixedValues, fixed_values, read_fixed_values
-from metisfl.spec import SpecError, load_federation
+from metisfl.spec import Federation, SpecError, load_federation
 
 
 def in_history(history: Path, uid: str) -> FixedValues:
@@ -27,7 +27,13 @@ def in_history(history: Path, uid: str) -> FixedValues:
 
 def in_files(*files: Path) -> FixedValues:
     """Return the fixed fields of the first valid Federation file, for runs whose controller has recorded none."""
+    federation = federation_in(*files)
+    return fixed_values(federation) if federation else {}
+
+
+def federation_in(*files: Path) -> Federation | None:
+    """Return the Federation in the first of the files that is valid, if there is one."""
     for file in files:
         with suppress(OSError, SpecError):
-            return fixed_values(load_federation(file))
-    return {}
+            return load_federation(file)
+    return None

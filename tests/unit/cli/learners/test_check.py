@@ -165,7 +165,7 @@ def test_a_class_gets_all_data_and_parameters_of_its_own(folder: Path, monkeypat
 
 def test_every_local_group_is_tried(folder: Path) -> None:
     groups = "{name: a}, {name: b, parameters: {data: typo}}, {name: c, role: Evaluator}, "
-    groups += "{name: d, external: true, maxLearners: 1}"
+    groups += "{name: d, external: true, maxLearners: 3}"
     file = changed(folder, "{name: site, replicas: 2}", groups)
     result = check(file)
     assert result.exit_code == 1, result.output
