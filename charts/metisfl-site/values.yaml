@@ -58,6 +58,10 @@ patienceSeconds: 86400
 # examples. By default, they need masks, encryption or the learner's differential privacy.
 allowPlainUpdates: false
 
+# Send histograms of this site's scores, and the counts behind precision and recall, without masks. They can show single
+# examples. By default, they leave only in a masked total for the study's result.
+allowMetricDetails: false
+
 # When a learner fails, also send the message of the exception to the federation. The message may contain data. By
 # default, only the type of the exception is sent.
 shareErrors: false

@@ -221,6 +221,11 @@ class LearnerVariable(Variable):
         "not only its type. The operator and `metisfl run` set this; external sites decide for themselves",
         "`false`",
     )
+    ALLOW_METRIC_DETAILS = (
+        "METISFL_ALLOW_METRIC_DETAILS",
+        "`true`: an external site may send the counts behind pooled metrics without masks",
+        "`false`",
+    )
     ALLOW_PLAIN_UPDATES = (
         "METISFL_ALLOW_PLAIN_UPDATES",
         "`true`: an external site may send updates and the sums of analyses that the controller can read",

@@ -152,7 +152,11 @@ class LearnerContext:
 
     protects_updates: bool = field(default=False, kw_only=True)
     """Whether masks, encryption or noise protect this learner's updates from the controller. They do not protect the
-    sums of pooled metrics, unless `masks_metrics` is set."""
+    sums of pooled metrics, unless `masks_metrics` is set or the learner is at an external site."""
+
+    has_sites: bool = field(default=False, kw_only=True)
+    """Whether the federation has external sites. These send the counts behind pooled metrics only in a masked total,
+    unless they permit more."""
 
     masks_metrics: bool = field(default=False, kw_only=True)
     """Whether the controller learns only totals of this learner's metrics and those of other learners."""

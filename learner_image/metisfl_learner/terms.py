@@ -53,6 +53,8 @@ class Terms:
     """`spec.accept`. Not compared, as a learner that it concerns has stopped, and starts anew."""
     has_contributed: bool = field(default=False, compare=False, kw_only=True)
     """Whether an update of this learner is already in the model. Not compared, as it only decides on a warning."""
+    has_sites: bool = field(default=False, compare=False, kw_only=True)
+    """Whether the federation has external groups. Not compared, so that adding one restarts no learner."""
     learners_add_noise: bool = field(default=False, compare=False, kw_only=True)
     """Whether the federation's learners train with differential privacy. Unlike `differential_privacy`, it is also set
     for evaluators. Not compared, as it only decides which counts are sent."""
@@ -88,6 +90,7 @@ class Terms:
             layout_flags=LayoutFlags.of(response),
             accept=frozenset(response.accept),
             has_contributed=response.has_contributed,
+            has_sites=response.has_sites,
             learners_add_noise=response.HasField("differential_privacy"),
             seed=response.seed if response.HasField("seed") else None,
             evaluator=response.evaluator,

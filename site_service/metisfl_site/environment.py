@@ -24,6 +24,7 @@ _KEPT = (
     LearnerVariable.PARK_AFTER_STOP,
     LearnerVariable.SHARE_ERRORS,
     LearnerVariable.ALLOW_PLAIN_UPDATES,
+    LearnerVariable.ALLOW_METRIC_DETAILS,
     LearnerVariable.ACCEPT,
     LearnerVariable.SHARE_METRICS,
     LearnerVariable.SHARE_SUMS,

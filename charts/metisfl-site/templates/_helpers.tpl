@@ -124,7 +124,7 @@ A key that is there twice could hide the pods from their selector.
 {{- define "site.checkStanding" -}}
 {{- $given := .Values -}}
 {{- if ($given.site).name -}}
-{{- range $name, $isSet := dict "bundle" (or $given.bundle.content $given.bundle.existingSecret) "policy" $given.policy "parameters" $given.parameters "entrypoint" $given.entrypoint "sourceConfigMap" $given.sourceConfigMap "modelKeySecret" $given.modelKeySecret "aggregator" $given.aggregator.enabled "allowPlainUpdates" $given.allowPlainUpdates "fixedSeeds" $given.fixedSeeds "shareErrors" $given.shareErrors "shareMetrics" (not $given.shareMetrics) "shareSums" (not $given.shareSums) "replicas" (gt (int $given.replicas) 1) -}}
+{{- range $name, $isSet := dict "bundle" (or $given.bundle.content $given.bundle.existingSecret) "policy" $given.policy "parameters" $given.parameters "entrypoint" $given.entrypoint "sourceConfigMap" $given.sourceConfigMap "modelKeySecret" $given.modelKeySecret "aggregator" $given.aggregator.enabled "allowPlainUpdates" $given.allowPlainUpdates "allowMetricDetails" $given.allowMetricDetails "fixedSeeds" $given.fixedSeeds "shareErrors" $given.shareErrors "shareMetrics" (not $given.shareMetrics) "shareSums" (not $given.shareSums) "replicas" (gt (int $given.replicas) 1) -}}
 {{- if $isSet -}}
 {{- fail (printf "%s cannot be combined with site.name; a site that takes offers has its settings in site.spec" $name) -}}
 {{- end -}}

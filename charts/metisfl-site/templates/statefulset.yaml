@@ -85,6 +85,9 @@ spec:
             {{- if not .Values.shareMetrics }}
             - --no-report
             {{- end }}
+            {{- if .Values.allowMetricDetails }}
+            - --allow-metric-details
+            {{- end }}
             {{- if not .Values.shareSums }}
             - --no-sums
             {{- end }}

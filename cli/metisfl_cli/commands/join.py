@@ -51,6 +51,7 @@ class _Options:
     listen: str | None
     policy: Path | None
     allow_plain_updates: bool
+    allow_metric_details: bool
     fixed_seeds: bool
     share_errors: bool
     accept: tuple[str, ...]
@@ -178,6 +179,12 @@ def _print_installation_and_exit(context: click.Context, _: click.Parameter, mod
     is_flag=True,
     help="Hide your site's metrics. The controller receives them and uses them for the federation's means, but "
     "neither stores nor shows them for your site.",
+)
+@click.option(
+    "--allow-metric-details",
+    is_flag=True,
+    help="Send histograms of your scores, and the counts behind precision and recall, without masks. They can show "
+    "single examples. By default, they leave only in a masked total for the study's result.",
 )
 @click.option(
     "--no-sums",
@@ -414,6 +421,8 @@ def _option_variables(options: _Options) -> dict[str, str]:
         variables[LearnerVariable.DIVIDE_ROWS] = "true"
     if options.allow_plain_updates:
         variables[LearnerVariable.ALLOW_PLAIN_UPDATES] = "true"
+    if options.allow_metric_details:
+        variables[LearnerVariable.ALLOW_METRIC_DETAILS] = "true"
     if options.fixed_seeds:
         variables[LearnerVariable.FIXED_SEEDS] = "true"
     if options.share_errors:

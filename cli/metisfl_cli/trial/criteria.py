@@ -5,10 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
+from metisfl.metrics.pooled import CELL_METRICS
 from metisfl.sites.policy import PolicySpec
 from metisfl.spec import FederationSpec
 from metisfl.spec.termination import MetricSource
 from metisfl_learner.privacy.rules import PolicyRules
+
+_KEEPS_CELLS = (
+    "it keeps the counts behind {metric} to itself, so {paths} cannot work: choose loss, accuracy or auc, set "
+    "privacy.secureAggregation.metrics to Masked, or ask the site to allow metricDetails"
+)
 
 
 class Withheld(NamedTuple):
@@ -39,6 +45,10 @@ def withheld_metrics(spec: FederationSpec, policies: Mapping[str, PolicySpec]) -
             for site in withholding:
                 remedy = _remedy(spec, source, rules[site], metric)
                 yield Withheld(site, f"its policy withholds {metric}, so {paths} {effect}: {remedy}", defeats)
+            if metric in CELL_METRICS and not masking:
+                for site in rules:
+                    if site not in withholding and not policies[site].metric_details:
+                        yield Withheld(site, _KEEPS_CELLS.format(metric=metric, paths=paths), defeats_criterion=True)
 
 
 def _remedy(spec: FederationSpec, source: MetricSource, rules: PolicyRules, metric: str) -> str:

@@ -209,6 +209,7 @@ def assemble_conductor(
         delivery=delivery,
         background=background,
     )
+    masked_metrics = MaskedMetrics(machine, connections, tables, background)
     ending = Ending(
         specs=specs,
         machine=machine,
@@ -216,6 +217,7 @@ def assemble_conductor(
         versions=versions,
         connections=connections,
         tables=tables,
+        masked_metrics=masked_metrics,
         monitor=monitor,
         long_work=long_work,
         active_time=active_time,
@@ -245,7 +247,7 @@ def assemble_conductor(
         privacy=privacy,
         tables=tables,
         requests=requests,
-        masked_metrics=MaskedMetrics(machine, connections, tables, background),
+        masked_metrics=masked_metrics,
         monitor=monitor,
         long_work=long_work,
         metrics=metrics,

@@ -15,6 +15,7 @@ from metisfl.spec.termination import MetricSource
 from metisfl_controller.clock import Clock
 from metisfl_controller.conductor.handover import Handover
 from metisfl_controller.conductor.learners.connections import Connections
+from metisfl_controller.conductor.masked_metrics import MaskedMetrics
 from metisfl_controller.conductor.monitoring.active_time import ActiveTime
 from metisfl_controller.conductor.monitoring.final_version.review import FinalReview
 from metisfl_controller.conductor.monitoring.long_work import LongWork
@@ -40,6 +41,7 @@ class Ending:
     versions: Versions
     connections: Connections
     tables: TableWork
+    masked_metrics: MaskedMetrics
     monitor: Monitor
     long_work: LongWork
     active_time: ActiveTime
@@ -84,6 +86,8 @@ class Ending:
                 await self.committed.warn_if_best_is_missing()
             if spec.parent is None:  # A group's versions are judged by its parent.
                 outcome = await self._reviewed(outcome)
+                if outcome.state == FederationState.COMPLETE and (result := self._result_of(outcome)) is not None:
+                    await self.masked_metrics.complete_details(result, spec)
         await self.monitor.before_end(self.machine.plan, outcome.published_version)
         await self.active_time.before_end(command.reason)
 
@@ -99,14 +103,18 @@ class Ending:
         if self.tables.sums is not None:
             self.tables.sums.end()
 
+    def _result_of(self, outcome: Outcome) -> int | None:
+        committed = self.committed
+        best = committed.best.version if committed.best else None
+        return choose_result(
+            last=outcome.published_version, best=best, has_personal_tensors=committed.has_personal_tensors
+        )
+
     async def _reviewed(self, outcome: Outcome) -> Outcome:
         """Return the outcome, which is turned into a failure if the run's result is untrained or has diverged."""
         committed = self.committed
         is_complete = outcome.state == FederationState.COMPLETE
-        best = committed.best.version if committed.best else None
-        result = choose_result(
-            last=outcome.published_version, best=best, has_personal_tensors=committed.has_personal_tensors
-        )
+        result = self._result_of(outcome)
         for reason in FINAL_REASONS:  # They describe an earlier end.
             committed.warnings.withdraw(reason, "")
         if is_complete and await committed.in_store(lambda: committed.store.history.is_untrained(result)):

@@ -242,9 +242,7 @@ class LearnerCalls:
             self.metrics.undefined.inc(len(evaluation.undefined_metrics))
         learner.evaluated_task = evaluation.task_id
 
-        if not conductor.machine.plan.masks_metrics:
-            evaluation.ClearField("held")
-        report = evaluation_report(evaluation)
+        report = evaluation_report(evaluation, is_masked=conductor.machine.plan.masks_metrics and not learner.evaluator)
         if learner.evaluator:
             learner.message = ""
             conductor.events.put(m.EvaluatorReported(learner.id, evaluation.model_version, report))

@@ -2,6 +2,8 @@
 
 The learners have evaluated the version by then, so the state machine has done the waiting for their work. The sum
 itself is like those of analyses. `rounds.evaluation.masked` decides what is in it, and `ballots` when the sites vote.
+
+If metrics are not masked, the only total is that of the result's details (`state.metric_details`), after the run.
 """
 
 from __future__ import annotations
@@ -20,6 +22,8 @@ from metisfl.metrics.pooled import CALIBRATION, POOLED_METRICS
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.result import is_untrained
 from metisfl.secure_aggregation.roster import alias_of
+from metisfl.spec import FederationSpec
+from metisfl.spec.termination import MetricSource
 from metisfl.text import listed, shortened
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS
 from metisfl.wire.masked_metrics import KEEPS_TO_EARLIER_SITES, TOTALLED_BEFORE, Measured, MetricsQuestion
@@ -61,6 +65,7 @@ _NEEDS_EARLIER_SITES = (
     "versions have no metrics unless all sites of the study that has trained the initial model take part, because "
     "the difference from its totals would show a site's own; invite those sites, or start from another model"
 )
+_OTHER_SITES = "an earlier study has a total of this model or its initial one over other sites"
 _VOTES = "the sites that are present vote on the best version instead"
 _NO_VOTES = (
     "such versions cannot become the best one, or end the run by a metric, unless the policies of {} sites allow "
@@ -121,7 +126,7 @@ class MaskedMetrics:
     def observe(self, event: m.Event) -> None:
         """Note which learners are connected. It gets every event of the machine."""
         match event:
-            case m.LearnerReady(learner) if self._machine.plan.masks_metrics:
+            case m.LearnerReady(learner) if self._machine.plan.min_contributors:
                 self._streams.add(learner)
             case m.LearnerDisconnected(learner) | m.LearnerLost(learner) if learner in self._streams.open:
                 self._streams.remove(self._streams.open[learner])
@@ -137,6 +142,36 @@ class MaskedMetrics:
         if self._summing is not None:
             self._summing.cancel()
         self._summing = self._background.start_cancellable(self._sum(command))
+
+    async def complete_details(self, version: int, spec: FederationSpec) -> None:
+        """Store the masked total of the counts that sites have kept back from the result `version`, or why there is
+        none. This waits for no absent site."""
+        committed = self._connections.committed
+        details = await committed.in_store(partial(committed.store.history.details, version, MetricSource.LEARNERS))
+        if details is None or details.is_complete:
+            return
+        sites = details.sites
+        failures = _Failures()
+        metrics = None
+        question = MetricsQuestion(version, sorted(map(alias_of, sites)), details.sizes)
+        if not spec.scheme.facts.masked:
+            problem = "this study has no masks"
+        elif len(sites) < self._least:
+            problem = f"that needs {self._least} such sites, but the result was evaluated at {len(sites)}"
+        elif absent := sorted(sites.keys() - self._streams.open.keys()):
+            problem = f"the run ended without {listed(absent, 3)}"
+        elif not details.sizes:
+            problem = "not all sites allow and report them alike"
+        else:
+            metrics = await self._add_up(version, sites.keys(), question, failures)
+            problem = _OTHER_SITES if failures.earlier_studies else f"that has failed ({failures.problem})"
+
+        if metrics is None:
+            completed = replace(details, problem=problem)
+        else:
+            min_count = max(self._tables.min_count, details.min_count)
+            completed = details.with_total(self._report(question, metrics, sites, min_count))
+        await committed.in_store(lambda: committed.store.record_details(version, completed))
 
     async def _sum(self, command: m.SumMetrics) -> None:
         reports = command.reports

@@ -28,10 +28,10 @@ from metisfl.api import (
 )
 from metisfl.api.analyses import AnalysesDocument
 from metisfl.api.changes import Action
-from metisfl.api.documents import LearnerState, NamedModel
+from metisfl.api.documents import Caveat, LearnerState, NamedModel
 from metisfl.api.reasons import RunReason
 from metisfl.api.statistics import StatisticsDocument
-from metisfl.display.caveats import derived_caveats, fault_caveats, text_caveats
+from metisfl.display.caveats import derived_caveats, fault_caveats, mean_caveats, text_caveats
 from metisfl.display.formatting import metric_order
 from metisfl.result import is_untrained
 from metisfl.spec import Federation
@@ -292,8 +292,18 @@ def _federation_document(
     caveats = derived_caveats(document, has_all_learners=has_all_learners)
     if document.committed_rounds:
         caveats += text_caveats(spec.table)
+    caveats += _mean_caveats(conductor)
     caveats += fault_caveats(spec.accept, document.warnings)
     return document.model_copy(update={"caveats": caveats})
+
+
+def _mean_caveats(conductor: Conductor) -> list[Caveat]:
+    """Return the caveat of a result whose metrics lack a total of the counts that sites have kept back."""
+    caveats = []
+    for source, details in conductor.committed.result_details.items():
+        lacking = set(details.names).difference(details.totals, details.metrics)
+        caveats += mean_caveats(lacking, details.problem, source)
+    return caveats
 
 
 def _compared_names(conductor: Conductor) -> list[ComparedNames]:
@@ -322,9 +332,9 @@ def _result(conductor: Conductor) -> ResultDocument | None:
         version=result.version,
         sha256=result.published.sha256,
         untrained=is_untrained(result.version, initial_model_is_given=conductor.machine.plan.initial_model_is_given),
-        metrics=_values(committed.version_metrics, result.version),
+        metrics=_values({result.version: committed.result_metrics(result.version)}, result.version),
         evaluator_metrics=_values(committed.evaluator_metrics, result.version),
-        **pooled_figures(conductor, committed.totals_of(result.version)),
+        **pooled_figures(conductor, committed.result_totals(result.version)),
         named_models=list(committed.store.named_models.of(result.version)) or None,
     )
 

@@ -39,6 +39,7 @@ from metisfl_controller.state.encryption import StoredEncryption
 from metisfl_controller.state.frozen_replacement import finish_replacement, replace_frozen
 from metisfl_controller.state.learner_code import CodeRecord
 from metisfl_controller.state.members import Members
+from metisfl_controller.state.metric_details import MetricDetails
 from metisfl_controller.state.models import read_metadata
 from metisfl_controller.state.records import DiskFailedError, Outcome, RoundRecord, Snapshot, StateError, StoredVersion
 from metisfl_controller.state.rule_states import StoredState
@@ -78,6 +79,8 @@ class CommittedState:
         self.best_version: StoredVersion | None = None
         """The file of `best`."""
         self._best_totals: dict[MetricSource, dict[str, Total]] = {}
+        self.result_details: dict[MetricSource, MetricDetails] = {}
+        """The result's metrics whose counts sites have kept back. Set together with the outcome."""
         self.has_personal_tensors = False
         """Whether a learner has reported personal tensors, which the global model lacks."""
         self.code = CodeRecord()
@@ -156,6 +159,8 @@ class CommittedState:
             self.warnings.add(WarningReason.SETTINGS_CHANGED, "; ".join(self.store.changed_fields))
             await self.save_warnings()
         await self.find_best()
+        if self.outcome is not None:
+            await self._load_result_details()
         self._warn_of_changed_code(await self.in_store(self.store.history.sources))
 
         await self._load_metrics()
@@ -421,11 +426,26 @@ class CommittedState:
         best = self._best_weights if self.best else None
         return choose_result(last=self.weights, best=best, has_personal_tensors=self.has_personal_tensors)
 
-    def totals_of(self, version: int) -> dict[MetricSource, tuple[int, dict[str, Total]]]:
-        """Return the totals of the best version or of a newest evaluated one, in the form of `totals`."""
+    async def _load_result_details(self) -> None:
+        if (result := self.result) is not None:
+            for source in MetricSource:
+                if details := await self.in_store(partial(self.store.history.details, result.version, source)):
+                    self.result_details[source] = details
+
+    def result_metrics(self, version: int) -> dict[str, Mean]:
+        """Return the learners' metrics of the result `version`, with those from its masked total."""
+        details = self.result_details.get(MetricSource.LEARNERS)
+        return self.version_metrics.get(version, {}) | (details.metrics if details else {})
+
+    def result_totals(self, version: int) -> dict[MetricSource, tuple[int, dict[str, Total]]]:
+        """Return the totals of the result `version`, in the form of `totals`."""
         if self.best is not None and self.best.version == version:
-            return {source: (version, totals) for source, totals in self._best_totals.items()}
-        return {source: newest for source, newest in self.totals.items() if newest[0] == version}
+            found = dict(self._best_totals)
+        else:
+            found = {source: totals for source, (newest, totals) in self.totals.items() if newest == version}
+        for source, details in self.result_details.items():
+            found[source] = found.get(source, {}) | details.totals
+        return {source: (version, totals) for source, totals in found.items()}
 
     def _read_totals(self, version: int) -> dict[MetricSource, dict[str, Total]]:
         return {source: self.store.history.totals(version, source) for source in MetricSource}
@@ -549,6 +569,7 @@ class CommittedState:
         await self.save_code()
         if (number := outcome.published_version) is not None:
             self.published_version = await self.in_store(lambda: self.store.history.version(number))
+        await self._load_result_details()
         await self.save_warnings()
         await self.in_store(lambda: self.store.record_outcome(outcome))
         self.outcome = outcome

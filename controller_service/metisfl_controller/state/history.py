@@ -22,6 +22,7 @@ from metisfl_controller.state.data_sizes import ReportedSize, read_data_sizes
 from metisfl_controller.state.earlier_results import EarlierResults
 from metisfl_controller.state.learner_code import LearnerCode, read_learner_code
 from metisfl_controller.state.members import Member, read_members, with_absences
+from metisfl_controller.state.metric_details import MetricDetails, read_details
 from metisfl_controller.state.panels import StoredComparison, read_evaluators, read_panels
 from metisfl_controller.state.records import LearnerEvaluation, MetricRow, RoundRecord, StoredVersion, TaskWeight
 from metisfl_controller.state.sources import CodeRevision, read_sources
@@ -92,6 +93,9 @@ class HistoryReader:
             "SELECT name, sums, examples FROM metric_totals WHERE version = ? AND source = ?", (version, source)
         )
         return {name: Total(sums_of(name, json.loads(sums)), examples) for name, sums, examples in rows}
+
+    def details(self, version: int, source: MetricSource) -> MetricDetails | None:
+        return read_details(self._database, version, source)
 
     def best(self, by: BestSpec, *, stored: bool, last: int | None = None) -> BestVersion | None:
         """Return the comparable version with the best conclusive value of a metric, and the earliest of equal ones.

@@ -45,6 +45,7 @@ _VERSION_COLUMNS = {
     "votes": "version",
     "earlier_results": "version",
     "metric_totals": "version",
+    "metric_details": "version",
     "learner_evaluations": "version",
     "evaluated_models": "version",
     "named_models": "version",

@@ -210,6 +210,14 @@ CREATE TABLE IF NOT EXISTS metric_totals (
   PRIMARY KEY (version, source, name)
 );
 
+-- The metrics whose counts sites have kept back, as JSON: see `state/metric_details.py`.
+CREATE TABLE IF NOT EXISTS metric_details (
+  version INTEGER NOT NULL REFERENCES versions (version),
+  source  TEXT NOT NULL,
+  details TEXT NOT NULL,
+  PRIMARY KEY (version, source)
+);
+
 -- Each learner's metrics of a version on its held-out examples, and those of the model that was trained on its data only.
 -- Learners can opt out.
 CREATE TABLE IF NOT EXISTS learner_evaluations (

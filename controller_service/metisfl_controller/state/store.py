@@ -43,6 +43,7 @@ from metisfl_controller.state.inspection import RESTORE
 from metisfl_controller.state.learner_code import LearnerCode, write_learner_code
 from metisfl_controller.state.members import Member, keep_first_groups, write_members
 from metisfl_controller.state.method import Method, write_method
+from metisfl_controller.state.metric_details import MetricDetails, write_details
 from metisfl_controller.state.models import Allocate, read_model, write_model
 from metisfl_controller.state.opening import Start, open_state
 from metisfl_controller.state.panels import read_panels, write_panel
@@ -405,10 +406,14 @@ class Store:
                 write_panel(self._database, version, source, panel)
             insert_metrics(self._database, version, means, totals(reports.values()), source, conclusive)
             insert_reports(self._database, version, reports)
+            write_details(self._database, version, source, MetricDetails.of(reports))
             self.history.comparisons[source].forget_from(version)
             has_earlier_metrics = best is not None and best.voters is None and best.version < version
             if best and has_earlier_metrics and best.version not in self.history.comparable(source):
                 earlier_results.add(best.version)
+
+    def record_details(self, version: int, details: MetricDetails) -> None:
+        write_details(self._database, version, MetricSource.LEARNERS, details)
 
     def record_vote(self, vote: Vote) -> None:
         write_vote(self._database, vote)

@@ -64,8 +64,10 @@ def result_points(history: HistoryReader, result: int | None, ended_at: float) -
         return []
     points = [Point("result_version", step, result, ended_at)]
     for source, prefix in _PREFIXES.items():
-        rows = history.metric_rows(source, range(result, result + 1))
-        points += [Point(f"result/{prefix}{row.name}", step, row.value, ended_at) for row in rows]
+        values = {row.name: row.value for row in history.metric_rows(source, range(result, result + 1))}
+        if details := history.details(result, source):
+            values |= {name: mean.value for name, mean in details.metrics.items()}
+        points += [Point(f"result/{prefix}{name}", step, value, ended_at) for name, value in values.items()]
     return points
 
 

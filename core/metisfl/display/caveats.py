@@ -6,13 +6,15 @@ on, also those of a kind that they do not know. So a new caveat only needs a kin
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Sequence, Set
 from enum import StrEnum
 
 from metisfl.api.documents import BestVersion, Caveat, FederationDocument, WarningDocument
 from metisfl.display.rows import examples_today
 from metisfl.faults import NAMES, Fault
+from metisfl.metrics.pooled import CELL_METRICS
 from metisfl.spec.table import TableSpec
+from metisfl.spec.termination import MetricSource
 from metisfl.text import listed
 
 
@@ -24,6 +26,8 @@ class CaveatKind(StrEnum):
     NAMED_MODELS = "NamedModels"
     PERSONAL_TENSORS = "PersonalTensors"
     RARE_WORDS = "RareWords"
+    MEAN_OF_SITES = "MeanOfSites"
+    MEAN_OF_EVALUATORS = "MeanOfEvaluators"
     ACCEPTED_FAULTS = "AcceptedFaults"
 
 
@@ -121,6 +125,24 @@ def text_caveats(table: TableSpec | None) -> list[Caveat]:
     else:
         text = "the model can show whether a rare word, such as a name, was in a training text"
     return [Caveat(kind=CaveatKind.RARE_WORDS, text=f"{text}; masks do not prevent that")]
+
+
+def mean_caveats(names: Set[str], problem: str, source: MetricSource) -> list[Caveat]:
+    """Return the caveat for the metrics `names`, which lack a total of the sites' counts. `problem` says why."""
+    if not names:
+        return []
+    is_of_evaluators = source is MetricSource.EVALUATORS
+    effects = []
+    if means := sorted(names - CELL_METRICS):
+        whose = "evaluators'" if is_of_evaluators else "sites'"
+        effects.append(f"{listed(means)}: the mean of the {whose} own values, not pooled over all examples")
+    if cells := sorted(names & CELL_METRICS):
+        effects.append(f"{listed(cells)}: left out{' for evaluators' if is_of_evaluators else ''}")
+    if is_of_evaluators:
+        problem = "evaluators have no masks"
+    cause = "Sites send the counts behind these only in a masked total, unless they allow metricDetails"
+    text = f"{'; '.join(effects)}. {cause}, and {problem or 'that is taken only when a run completes'}"
+    return [Caveat(kind=CaveatKind.MEAN_OF_EVALUATORS if is_of_evaluators else CaveatKind.MEAN_OF_SITES, text=text)]
 
 
 def fault_caveats(accept: Iterable[Fault] | None, warnings: Iterable[WarningDocument]) -> list[Caveat]:

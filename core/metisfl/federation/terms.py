@@ -34,6 +34,7 @@ def common_terms(spec: FederationSpec) -> pb.JoinResponse:
         plain_mean=plain_mean,
         capabilities=announced(),
         accept=spec.accept,
+        has_sites=any(group.external for group in spec.learner_groups),
         seed=spec.training.seed,
         table=table_of(spec),
         analyses=analyses_json(spec.analyses),

@@ -29,6 +29,9 @@ MAX_SUMS = 16_384
 """Maximum number of values for one metric: 128 classes in a confusion matrix, 8 for the AUC, and 5,461 for precision,
 recall or F1."""
 
+CELL_METRICS = frozenset({"precision", "recall", "f1", CONFUSION_MATRIX})
+"""The metrics from whose values cells of a confusion matrix follow, given the accuracy and the number of examples."""
+
 
 @dataclass(frozen=True)
 class PooledMetric:
@@ -152,6 +155,11 @@ POOLED_METRICS: Mapping[str, PooledMetric] = {
     # Rows: counts with noise, and its variance. Only a site's gate makes these, see `metisfl.metrics.private`.
     NOISY_COUNTS: PooledMetric(2, None, signed_rows=(0,)),
 }
+
+
+DETAILED_METRICS = frozenset(POOLED_METRICS) - {"rmse", "perplexity", C_INDEX, NOISY_COUNTS}
+"""The metrics whose sums say more than a value and its weight, and have no noise. A site sends them only in a masked
+total, unless it permits more."""
 
 
 def sums_of(name: str, values: Any) -> Sums:

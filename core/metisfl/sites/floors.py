@@ -34,6 +34,16 @@ class SiteLimits:
     allows_plain_updates: bool = False
     """Whether the steward has consented outside of the policy: with an option, or by approving an offer."""
 
+    allows_metric_details: bool = False
+    """Whether the steward has consented to `metric_details` with an option."""
+
+    @property
+    def metric_details(self) -> bool:
+        """Whether the counts behind pooled metrics may leave without masks."""
+        if self.policy is not None and self.policy.metric_details is not None:
+            return self.policy.metric_details
+        return self.allows_metric_details or not self.has_floors
+
     @property
     def plain_updates(self) -> bool:
         """Whether updates and the sums of analyses may leave without masks, encryption or the learner's own noise."""

@@ -179,10 +179,15 @@ class PolicySpec(SpecModel):
     """Metrics that may be sent, so `[]` withholds all. The controller can read them, even if updates are masked. An
     analysis with `performance` or `validation` needs `auc` and `calibration`."""
 
+    metric_details: bool | None = None
+    """Whether histograms of scores, counts of classes, and precision, recall and F1 may leave without masks, as far as
+    `metrics` allows them. They can show single examples. Without this field, they leave only in a masked total for the
+    study's result, or with `join --allow-metric-details`. `false` rules that option out."""
+
     masked_metrics: Annotated[list[MetricName], Field(max_length=1000)] | None = None
     """Further metrics that may leave only in a masked total over several sites, in a federation with
-    `privacy.secureAggregation.metrics: Masked`. Such a total includes `calibration` and `c_index` only if they are
-    listed here, because the site does not hide its small counts in it."""
+    `privacy.secureAggregation.metrics: Masked`. Any masked total, also that of a result, includes `calibration` and
+    `c_index` only if they are listed here, because the site does not hide its small counts in it."""
 
     masked_votes: bool | None = None
     """Whether the site votes on the best version while masked metrics have no total, because a site is absent. A vote

@@ -43,7 +43,8 @@ from metisfl_learner.learner import LearnerContext
 from metisfl_learner.privacy import floors
 from metisfl_learner.privacy.budgets import Budgets, Charge, ChargedSteps
 from metisfl_learner.privacy.ledger import EVALUATING, TRAINING, Ledger, fields_of, instruction_fields
-from metisfl_learner.privacy.metric_totals import MetricTotals
+from metisfl_learner.privacy.metric_details import take_cells, take_details
+from metisfl_learner.privacy.metric_totals import MetricTotals, sizes_of
 from metisfl_learner.privacy.noisy_answers import NoisyAnswers
 from metisfl_learner.privacy.own_metrics import OwnMetrics
 from metisfl_learner.privacy.protection import Protection
@@ -88,6 +89,7 @@ class Gate:
         share_sums: bool = True,
         is_external: bool = False,
         allows_plain_updates: bool = False,
+        allows_metric_details: bool = False,
         own_parameters: Mapping[str, str] | None = None,
         state_dir: Path | None = None,
     ) -> None:
@@ -106,7 +108,7 @@ class Gate:
         self.own_metrics = OwnMetrics(state_dir if is_external else None)
         self._row_record = row_record or self.record.record
         self._rules = rules
-        self.limits = SiteLimits(self._policy, is_external, allows_plain_updates)
+        self.limits = SiteLimits(self._policy, is_external, allows_plain_updates, allows_metric_details)
         self._own_parameters = own_parameters or {}
         self._approval = approval
         self._budgets = budgets
@@ -177,9 +179,9 @@ class Gate:
             )
 
         self.safeguards.accept(terms, log)
-        if terms.masks_metrics:
-            self.totals.accept(terms)
         self._terms = terms
+        if self.adds_to_totals:
+            self.totals.accept(terms)
 
     def _accept_floors(self, terms: Terms) -> None:
         for check in floors.checks(self.limits, terms, self._own_parameters):
@@ -243,6 +245,13 @@ class Gate:
     def masks_metrics(self) -> bool:
         """Whether the accepted terms let metrics leave only in masked totals."""
         return self._terms is not None and self._terms.masks_metrics
+
+    @property
+    def adds_to_totals(self) -> bool:
+        """Whether the learner takes part in masked totals: of all its metrics, or of the details of the result's."""
+        terms = self._terms
+        has_masks = terms is not None and terms.secure_aggregation is not None and not terms.evaluator
+        return self.masks_metrics or (has_masks and not self.limits.metric_details)
 
     @property
     def protects_training_rows(self) -> bool:
@@ -551,6 +560,8 @@ class Gate:
             raise LearnerError("the group has a larger privacy budget than the federation; run `metisfl join` again")
         if self.masks_metrics:
             del report.metrics[:], report.undefined_metrics[:]
+        if not self.limits.metric_details:
+            take_cells(report.metrics, report.undefined_metrics)
         if self._rules is not None:
             self._rules.check_examples(report.examples)
             self._rules.check_sent_values(report.values)
@@ -593,6 +604,8 @@ class Gate:
             del evaluation.undefined_metrics[:], evaluation.local_baseline[:]
         if not self._share_sums:
             del evaluation.sums[:]
+        if not (self.limits.metric_details or self.masks_metrics):
+            self._keep_details(evaluation, persons, model_digest)
 
         self._hide_small_counts(evaluation, warn, persons)
         if protected and any(sums.name == AUC for sums in evaluation.sums):
@@ -606,6 +619,27 @@ class Gate:
         if not self._share_sums:
             del evaluation.sums[:]
         evaluation.CopyFrom(self.totals.hold(evaluation, self._min_count, model_digest))
+
+    def _keep_details(
+        self, evaluation: pb.Evaluation, persons: NDArray[np.int64] | None, model_digest: Callable[[], str]
+    ) -> None:
+        """Keep back what is finer than the values of metrics, and name what may be added to the result's total.
+
+        Only metrics that may also be sent are kept. With the other sites' values, a total would show any further one.
+        """
+        details = take_details(evaluation)
+        if not (details.metrics or details.sums):
+            return
+        # The bins of an aggregator's learners may be merged already, and a total would then understate the error.
+        is_merged = any(metric.name == calibration.AT_MOST for metric in evaluation.metrics)
+        if is_merged or (self._rules is not None and not self._rules.allows_metric(CALIBRATION, masked=True)):
+            for sums in [sums for sums in details.sums if sums.name == CALIBRATION]:
+                details.sums.remove(sums)
+
+        evaluation.held.min_count = self._min_count if persons is None else least_rows(persons, self._min_count)
+        evaluation.held.sizes.update(sizes_of(details))
+        if self.adds_to_totals:
+            self.totals.keep_details(details, model_digest())
 
     def _hide_small_counts(self, evaluation: pb.Evaluation, warn: Warn, persons: NDArray[np.int64] | None) -> None:
         """Hide small counts in the sums of those pooled metrics that respect `table.minCount`."""

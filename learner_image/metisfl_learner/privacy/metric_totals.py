@@ -14,6 +14,8 @@ import json
 import math
 import threading
 from collections.abc import Sequence
+from contextlib import suppress
+from copy import copy
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -33,6 +35,7 @@ from metisfl.wire.votes import VoteQuestion
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.privacy.masking import Masks
+from metisfl_learner.privacy.metric_details import StoredDetails
 from metisfl_learner.privacy.own_scores import OwnScores
 from metisfl_learner.privacy.protection import Protection
 from metisfl_learner.privacy.record import fatal_if_unusable
@@ -74,8 +77,23 @@ class _Sum:
         return {"metrics": sites_digest, f"version {self.question.version}": str(self.examples)}
 
 
+def sizes_of(evaluation: pb.Evaluation) -> dict[str, int]:
+    """Return the sizes of an evaluation's metrics in a total, by name."""
+    return {name: measured.size for name, measured in sorted(_measured(evaluation).items())}
+
+
+def _measured(evaluation: pb.Evaluation) -> dict[str, Measured]:
+    examples = evaluation.examples
+    metrics = dict.fromkeys(evaluation.undefined_metrics, Measured(math.nan, examples))
+    for metric in evaluation.metrics:
+        metrics[metric.name] = Measured(metric.value, min(metric.examples or examples, examples))
+    for sums in evaluation.sums:
+        metrics[sums.name] = Measured(sums_of(sums.name, sums.values), min(sums.examples or examples, examples))
+    return metrics
+
+
 class MetricTotals:
-    """Keeps the metrics of the latest evaluation, and answers the steps of their total.
+    """Keeps the metrics of the latest evaluation or the details of all, and answers the steps of their total.
 
     Without a `state_dir`, earlier totals are remembered only until the process ends. Without the record of a `dataset`,
     those of other federations are not known.
@@ -89,12 +107,13 @@ class MetricTotals:
         self._dataset = dataset
         self._may_vote = may_vote
         self._scores = OwnScores(None)
+        self._details = StoredDetails(None)
         self._file = None if state_dir is None else state_dir / FILE
         self._records: dict[str, _Record] = {}
         self._record = _Record()
         self._terms: Terms | None = None
-        self._offered: tuple[pb.Evaluation, dict[str, Measured], str] | None = None
-        """The latest evaluation as it was sent, its metrics, and the digest of its model."""
+        self._offered: tuple[pb.Evaluation, str] | None = None
+        """With masked metrics: the latest evaluation, and the digest of its model."""
         self._sum: _Sum | None = None
         self._replying = threading.Lock()
         """A reply to a broken stream may still be running in its thread when the next step arrives."""
@@ -111,6 +130,7 @@ class MetricTotals:
             raise FatalError(ExitCode.SETTINGS, f"{problem}. Restore it from a backup, or delete it") from error
         uids = (terms.federation_uid, *terms.earlier_uids)
         self._scores = OwnScores(self._state_dir, uids)
+        self._details = StoredDetails(self._state_dir, uids)
         known_uids = (uid for uid in uids if uid in self._records)
         self._record = self._records.setdefault(next(known_uids, terms.federation_uid), _Record())
         self._terms = terms
@@ -119,14 +139,7 @@ class MetricTotals:
     def hold(self, evaluation: pb.Evaluation, min_count: int, model_digest: str) -> pb.Evaluation:
         """Keep an evaluation's metrics, and return the message that names them without any value. This writes to disk,
         and raises FatalError."""
-        examples = evaluation.examples
-        metrics = dict.fromkeys(evaluation.undefined_metrics, Measured(math.nan, examples))
-        for metric in evaluation.metrics:
-            metrics[metric.name] = Measured(metric.value, min(metric.examples or examples, examples))
-        for sums in evaluation.sums:
-            metrics[sums.name] = Measured(sums_of(sums.name, sums.values), min(sums.examples or examples, examples))
-
-        sizes = {name: metrics[name].size for name in sorted(metrics)}
+        sizes = sizes_of(evaluation)
         version = evaluation.model_version
         with fatal_if_unusable():
             self._remember_model(model_digest, version)
@@ -135,9 +148,19 @@ class MetricTotals:
             self._scores.add(evaluation)
             held.scored_versions.extend(self._scores.comparable(version))
 
-        message = pb.Evaluation(task_id=evaluation.task_id, model_version=version, examples=examples, held=held)
-        self._offered = message, metrics, model_digest
+        message = pb.Evaluation(
+            task_id=evaluation.task_id, model_version=version, examples=evaluation.examples, held=held
+        )
+        offered = copy(evaluation)
+        offered.held.CopyFrom(held)
+        self._offered = offered, model_digest
         return message
+
+    def keep_details(self, details: pb.Evaluation, model_digest: str) -> None:
+        """Store a version's details, in case it becomes the result. This writes to disk."""
+        with suppress(RecordError):  # The site then refuses the total.
+            self._remember_model(model_digest, details.model_version)
+        self._details.add(details, model_digest)
 
     def _remember_model(self, digest: str, version: int) -> list[str]:
         """Return the only sites with which a model's metrics may be added up, or nothing if it has none yet.
@@ -187,9 +210,11 @@ class MetricTotals:
         question = VoteQuestion.from_json(task.question) or MetricsQuestion.from_json(task.question)
         if self._sum is not None and self._sum.task_id == task.task_id:
             raise ValueError("each query needs new keys")
-        if self._offered is None or self._terms is None:
+        offered = self._offered or self._details.of(question.version)
+        if offered is None or self._terms is None:
             raise ValueError("this learner has restarted since it evaluated the version")
-        evaluation, metrics, model_digest = self._offered
+        evaluation, model_digest = offered
+        metrics = _measured(evaluation)
         if evaluation.model_version != question.version or alias_of(self._terms.learner_id) not in question.sites:
             raise ValueError("the query is about another version, or about other learners")
         if isinstance(question, VoteQuestion):

@@ -58,6 +58,9 @@ class Settings:
     allows_plain_updates: bool = False
     """See `SiteLimits.allows_plain_updates`."""
 
+    allows_metric_details: bool = False
+    """See `SiteLimits.allows_metric_details`."""
+
     accept: frozenset[str] = frozenset()
     """The faults that this site accepts."""
 
@@ -158,6 +161,7 @@ class Settings:
             park_after_stop=reader.flag(Variable.PARK_AFTER_STOP),
             share_errors=reader.flag(Variable.SHARE_ERRORS),
             allows_plain_updates=reader.flag(Variable.ALLOW_PLAIN_UPDATES),
+            allows_metric_details=reader.flag(Variable.ALLOW_METRIC_DETAILS),
             accept=reader.parsed(Variable.ACCEPT, frozenset(), _faults, "names of faults, separated by commas"),
             share_metrics=reader.flag(Variable.SHARE_METRICS, default=True),
             share_sums=reader.flag(Variable.SHARE_SUMS, default=True),

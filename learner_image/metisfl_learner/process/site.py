@@ -51,6 +51,7 @@ def site_gate(settings: Settings) -> Gate:
         share_sums=settings.share_sums,
         is_external=settings.outcome_file is not None and not settings.group_member,
         allows_plain_updates=settings.allows_plain_updates,
+        allows_metric_details=settings.allows_metric_details,
         own_parameters=settings.parameters,
         state_dir=settings.state_dir,
     )

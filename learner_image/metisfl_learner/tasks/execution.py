@@ -184,6 +184,7 @@ def context_of(
         learners_add_noise=terms.learners_add_noise or terms.differential_privacy is not None,
         shared_noise=terms.colluders > 0,
         protects_updates=terms.differential_privacy is not None or not terms.transport.scheme.facts.readable_updates,
+        has_sites=terms.has_sites,
         masks_metrics=terms.masks_metrics,
         private_metrics=terms.private_metrics,
         warnings=PendingWarnings(private_study=is_private, accept=terms.accept | accept),

@@ -128,7 +128,8 @@ class TaskSteps:
         self.gate.own_metrics.add(context.federation_uid, evaluation)
         self._warn_of_undefined("evaluate()", evaluation.undefined_metrics)
 
-        protected = not transport.scheme.facts.readable_updates or context.private_training
+        # With sites, the histograms that arrive are the coordinator's own, or a steward has permitted them.
+        protected = context.private_training or not (transport.scheme.facts.readable_updates or context.has_sites)
         tables = context.tables
         self.gate.release_evaluation(
             evaluation,

@@ -95,6 +95,7 @@ RULES: Mapping[str, _IsWeaker] = {
     **{f"policy.max{name}": _higher for name in ("Trainings", "Evaluations", "Statistics", "Sums")},
     **{f"policy.table.max{name}": _higher for name in ("Columns", "Values")},
     "policy.plainUpdates": lambda old, new: old is False or new is True,
+    "policy.metricDetails": _is_set,
     "policy.parameters": _allows_more_values,
     **{f"policy.{name}": _is_set for name in ("expressions", "maskedVotes", "gradientSteps")},
     **{f"policy.table.{name}": _is_set for name in ("otherValues", "reportUnits", "splitByTime", "texts")},

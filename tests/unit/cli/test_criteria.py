@@ -33,3 +33,16 @@ def test_a_withheld_metric_is_named_with_its_effect_and_its_remedy(metrics, poli
     assert [(each.site, each.defeats_criterion) for each in found] == [(site, defeats) for site in sites]
     assert "evaluation.best" in found[0].message
     assert found[0].message.endswith(remedy)
+
+
+def test_a_criterion_on_cells_needs_the_permission_of_every_site():
+    document = federation(
+        3,
+        9,
+        learnerGroups=[{"name": name, "external": True, "maxLearners": 1} for name in "abc"],
+        evaluation={"best": {"metric": "f1", "goal": "Maximise"}},
+        security={},
+    )
+    allowing = PolicySpec(metric_details=True)
+    [found] = withheld_metrics(parse_federation(document).spec, {"a": allowing, "b": ALL, "c": allowing})
+    assert (found.site, found.defeats_criterion) == ("b", True)

@@ -8,10 +8,11 @@ from unittest.mock import Mock
 import pytest
 
 from metisfl.api import BestVersion, Caveat, FederationState, ResultDocument, TrainedOn
-from metisfl.display.caveats import CaveatKind, derived_caveats, fault_caveats, text_caveats
+from metisfl.display.caveats import CaveatKind, derived_caveats, fault_caveats, mean_caveats, text_caveats
 from metisfl.sites.comparison import Comparison
 from metisfl.spec.status import MAX_NAMED_MODELS, FederationStatus
 from metisfl.spec.table import TableSpec
+from metisfl.spec.termination import MetricSource
 from metisfl.wire import limits
 from metisfl_controller.conductor.handover import Handover
 from metisfl_driver.cluster import formatting
@@ -52,7 +53,10 @@ CASES = {
     CaveatKind.PERSONAL_TENSORS: (result(4) | {"has_personal_tensors": True}, "those of their complete models"),
     CaveatKind.RARE_WORDS: (result(4), "whether a rare word, such as a name, was in a training text"),
     CaveatKind.ACCEPTED_FAULTS: (result(4), "went on despite UnitsDiffer"),
+    CaveatKind.MEAN_OF_SITES: (result(4), "own values, not pooled over all examples"),
+    CaveatKind.MEAN_OF_EVALUATORS: (result(4), "evaluators have no masks"),
 }
+MEANS = {CaveatKind.MEAN_OF_SITES: MetricSource.LEARNERS, CaveatKind.MEAN_OF_EVALUATORS: MetricSource.EVALUATORS}
 ACCEPTED = {CaveatKind.ACCEPTED_FAULTS: ["UnitsDiffer"]}
 TABLES = {CaveatKind.RARE_WORDS: TableSpec.model_validate({"columns": [{"name": "note", "type": "Text"}], "text": {}})}
 
@@ -102,8 +106,10 @@ def test_every_display_says_a_caveat_once(displays, kind, is_stated):
     fields, words = CASES[kind]
     caveats = derived_caveats(run_with(fields).document) + text_caveats(TABLES.get(kind))
     caveats += fault_caveats(ACCEPTED.get(kind), ())
+    if kind in MEANS:
+        caveats += mean_caveats({"auc", "recall"}, "this study has no masks", MEANS[kind])
     assert [caveat.kind for caveat in caveats] == [kind]
-    is_stated = is_stated or kind in TABLES or kind in ACCEPTED  # No release without caveats knows these.
+    is_stated = is_stated or kind in {*TABLES, *ACCEPTED, *MEANS}  # No release without caveats knows these.
 
     shown = displays(run_with(fields | {"caveats": caveats if is_stated else None}))
     assert {name: text.count(words) for name, text in shown.items()} == dict.fromkeys(shown, 1)
@@ -114,7 +120,7 @@ def test_every_display_passes_on_a_caveat_of_a_later_release(displays):
     assert [name for name, text in shown.items() if "something new" not in text] == []
 
 
-@pytest.mark.parametrize("kind", [kind for kind in CaveatKind if kind is not CaveatKind.FEWER_EXAMPLES])
+@pytest.mark.parametrize("kind", [kind for kind in CaveatKind if kind not in (CaveatKind.FEWER_EXAMPLES, *MEANS)])
 def test_a_site_says_the_caveats_that_reveal_nothing_of_other_sites(kind):
     fields, words = CASES[kind]
     document = run_with(fields).document

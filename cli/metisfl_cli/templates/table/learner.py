@@ -120,8 +120,9 @@ def choose_metrics(table, context):
     if not table.classes:
         return ["rmse", "r2"]
     metrics = ["recall", "precision", "confusion_matrix"] if len(table.classes) <= 128 else []
-    # For auc, a site sends histograms of its scores, which only masked metrics protect.
-    if len(table.classes) <= 8 and (not context.protects_updates or context.masks_metrics):
+    # auc needs histograms of the scores, which only external sites and masked metrics protect.
+    protects_scores = getattr(context, "has_sites", False) or context.masks_metrics
+    if len(table.classes) <= 8 and (protects_scores or not context.protects_updates):
         metrics.append("auc")
     return metrics
 

@@ -7,8 +7,8 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, OfferedMetrics
 
 
-def evaluation_report(evaluation: pb.Evaluation) -> EvaluationReport:
-    """Return the report for the state machine."""
+def evaluation_report(evaluation: pb.Evaluation, *, is_masked: bool = False) -> EvaluationReport:
+    """Return the report for the state machine. `is_masked` says that all of the learner's metrics are masked."""
     examples_of_metrics = {metric.name: metric.examples for metric in evaluation.metrics if metric.examples}
     examples_of_sums = {sums.name: sums.examples for sums in evaluation.sums if sums.examples}
     offered = None
@@ -28,6 +28,7 @@ def evaluation_report(evaluation: pb.Evaluation) -> EvaluationReport:
         metric_examples=examples_of_metrics | examples_of_sums,
         sums={sums.name: sums_of(sums.name, sums.values) for sums in evaluation.sums},
         undefined=tuple(evaluation.undefined_metrics),
-        offered=offered,
+        offered=offered if is_masked else None,
+        details=None if is_masked else offered,
         model=evaluation.model,
     )

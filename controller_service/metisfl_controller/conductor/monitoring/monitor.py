@@ -19,7 +19,7 @@ from metisfl_controller.conductor.monitoring.final_version.account import Accoun
 from metisfl_controller.conductor.monitoring.setting_warnings import UnreadParameters
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.plan import Plan
-from metisfl_controller.rounds.values.evaluation import EvaluationReport, noisy_counts, totals
+from metisfl_controller.rounds.values.evaluation import EvaluationReport, kept_metrics, noisy_counts, totals
 from metisfl_controller.rounds.values.names import group_of
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 from metisfl_controller.state.committed import CommittedState
@@ -239,6 +239,7 @@ class Monitor:
         """Warn of learners that lack some of the metrics. Sites that withhold metrics, or do not share them, do not say
         which ones are undefined."""
         names = {name for report in known.reports.values() for name in report.metrics} - {AT_MOST}
+        names -= kept_metrics(known.reports.values())  # A site with one class has no AUC, but is in its total.
         for learner, report in known.reports.items():
             has_all_metrics = names <= report.metrics.keys()
             # An aggregator whose group has no held-out examples reports one example and no metrics.
@@ -253,7 +254,7 @@ class Monitor:
         """Warn of pooled metrics for which a learner sent no sums, or whose sums cannot be added up."""
         reason = WarningReason.POOLED_METRICS_INCOMPLETE
         reports = {learner: report for learner, report in known.reports.items() if report.examples > 0}
-        pooled_names = {name for report in reports.values() for name in report.sums}
+        pooled_names = {name for report in reports.values() for name in report.sums} - kept_metrics(reports.values())
         for learner, report in reports.items():
             if missing_names := sorted(pooled_names - report.sums.keys()):
                 message = f"its examples are not in {', '.join(missing_names)}: it sent no sums for them"

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 
 from metisfl.api.reasons import RunReason
 from metisfl.faults import Fault, stop_message
+from metisfl.metrics.pooled import CELL_METRICS
 from metisfl.spec.termination import MetricSource
 from metisfl.text import listed
 from metisfl_controller.rounds.plan import Plan
@@ -132,9 +133,15 @@ class Termination:
         reported = self._metric_names[observed.source]
         for path, metric in self._plan.required_metrics.get(observed.source, {}).items():
             if metric not in reported and metric not in observed.undefined:
+                remedy = "check whether the sites' policies withhold it"
+                if metric in CELL_METRICS:
+                    remedy = (
+                        "note that an external site reports it for each version only if it allows metricDetails, or "
+                        "with privacy.secureAggregation.metrics Masked"
+                    )
                 return (
                     f"{path} depends on {metric}, which {observed.source.lower()} do not report; choose one of "
-                    f"{', '.join(sorted(reported))}, or check whether the sites' policies withhold it"
+                    f"{', '.join(sorted(reported))}, or {remedy}"
                 )
         return ""
 

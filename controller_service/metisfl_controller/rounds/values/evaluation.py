@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Set
 from dataclasses import dataclass, field, replace
 
 from metisfl.metrics.calibration import AT_MOST, TOLERANCE
-from metisfl.metrics.pooled import CALIBRATION, POOLED_METRICS, Sums, total_of, values_of
+from metisfl.metrics.pooled import CALIBRATION, CELL_METRICS, POOLED_METRICS, Sums, total_of, values_of
 from metisfl.metrics.private import NOISY_COUNTS, NoisyCounts
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.rounds.values.training_report import TrainingReport
@@ -47,6 +47,9 @@ class EvaluationReport:
     offered: OfferedMetrics | None = None
     """With masked metrics, this takes the place of all values."""
 
+    details: OfferedMetrics | None = None
+    """Set if the learner has kept back the counts behind some metrics. It adds them only to a total for the result."""
+
     sites: Mapping[str, int] = field(default_factory=dict)
     """If this is the masked total of several learners: the number of held-out examples of each."""
 
@@ -82,10 +85,43 @@ class Total:
     examples: int
 
 
-def totals(reports: Iterable[EvaluationReport]) -> dict[str, Total]:
-    """Add up each pooled metric over the learners that have sent its sums. Sums that cannot be added give no total."""
-    parts_by_name: dict[str, list[Total]] = {}
+def kept_metrics(reports: Iterable[EvaluationReport]) -> set[str]:
+    """Return the metrics whose counts some learner has kept back."""
+    names: set[str] = set()
     for report in reports:
+        if report.details is not None:
+            names.update(report.details.sizes, report.metrics.keys() & POOLED_METRICS.keys())
+    return names
+
+
+def without_details(report: EvaluationReport, kept: Set[str]) -> EvaluationReport:
+    """Return a report as if its learner had also `kept` back these metrics, so that none covers only some learners."""
+    if not kept:
+        return report
+    own = {name: value for name, value in report.own_metrics.items() if name in kept}
+    metrics = {name: value for name, value in {**report.metrics, **own}.items() if name not in kept & CELL_METRICS}
+    return replace(report, metrics=metrics, sums={name: sums for name, sums in report.sums.items() if name not in kept})
+
+
+def as_one_report(reports: Collection[EvaluationReport], names: Set[str]) -> EvaluationReport:
+    """Combine the metrics `names` of several reports into one."""
+    sums = {name: total for name, total in totals(reports).items() if name in names}
+    means = {name: mean for name, mean in combined_metrics(reports).items() if name in names and name not in sums}
+    parts: dict[str, Mean | Total] = {**means, **sums}
+    return EvaluationReport(
+        examples=sum(report.examples for report in reports),
+        metrics={name: mean.value for name, mean in means.items()},
+        metric_examples={name: part.examples for name, part in parts.items()},
+        sums={name: total.sums for name, total in sums.items()},
+    )
+
+
+def totals(reports: Collection[EvaluationReport]) -> dict[str, Total]:
+    """Add up each pooled metric over the learners that have sent its sums. Sums that cannot be added give no total, and
+    nor do those that a learner has kept back."""
+    kept = kept_metrics(reports)
+    parts_by_name: dict[str, list[Total]] = {}
+    for report in (without_details(report, kept) for report in reports):
         if report.examples <= 0:
             continue
         for name, sums in report.sums.items():
@@ -102,8 +138,11 @@ def totals(reports: Iterable[EvaluationReport]) -> dict[str, Total]:
 def combined_metrics(reports: Collection[EvaluationReport]) -> dict[str, Mean]:
     """Combine the learners' reports into the metrics of a version.
 
-    A metric for which any learner has sent sums is computed from their total. The others are weighted means.
+    A metric for which any learner has sent sums is computed from their total, unless another has kept its sums back.
+    The others are weighted means.
     """
+    kept = kept_metrics(reports)
+    reports = [without_details(report, kept) for report in reports]
     pooled_names = {name for report in reports for name in report.sums}
     totals_by_name = totals(reports)
     pooled_values = values_of({name: total.sums for name, total in totals_by_name.items()})
@@ -218,4 +257,5 @@ def undefined_metrics(reports: Collection[EvaluationReport]) -> set[str]:
     names = {name for report in reports for name in report.undefined}
     if any(report.sums for report in reports):
         names.update(POOLED_METRICS)
-    return names
+    kept = kept_metrics(reports)
+    return (names | kept) - (kept & CELL_METRICS)

@@ -589,6 +589,7 @@ class JoinResponse(_message.Message):
     FROZEN_SCALES_FIELD_NUMBER: _builtins.int
     GROUP_SETTINGS_FIELD_NUMBER: _builtins.int
     DIFFERENTIAL_PRIVACY_FIELD_NUMBER: _builtins.int
+    HAS_SITES_FIELD_NUMBER: _builtins.int
     TABLE_FIELD_NUMBER: _builtins.int
     STATISTICS_FIELD_NUMBER: _builtins.int
     ANALYSES_FIELD_NUMBER: _builtins.int
@@ -639,6 +640,8 @@ class JoinResponse(_message.Message):
     """For aggregators: the fields of the spec that their groups inherit, as a JSON object from paths such as
     "aggregation.clipNorm" to values (metisfl.federation.inheritance).
     """
+    has_sites: _builtins.bool
+    """The federation has external groups."""
     table: _builtins.str
     """spec.table as JSON; empty if it is not set."""
     statistics: _builtins.str
@@ -729,6 +732,7 @@ class JoinResponse(_message.Message):
         frozen_scales: _builtins.bool = ...,
         group_settings: _builtins.str = ...,
         differential_privacy: Global___DifferentialPrivacy | None = ...,
+        has_sites: _builtins.bool = ...,
         table: _builtins.str = ...,
         statistics: _builtins.str = ...,
         analyses: _builtins.str = ...,
@@ -745,7 +749,7 @@ class JoinResponse(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable", "_seed", b"_seed", "_sends_model", b"_sends_model", "_wrapped_name", b"_wrapped_name", "all_trainable", b"all_trainable", "differential_privacy", b"differential_privacy", "encryption", b"encryption", "lease", b"lease", "partition", b"partition", "secure_aggregation", b"secure_aggregation", "seed", b"seed", "sends_model", b"sends_model", "wrapped_name", b"wrapped_name"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable", "_seed", b"_seed", "_sends_model", b"_sends_model", "_wrapped_name", b"_wrapped_name", "accept", b"accept", "all_trainable", b"all_trainable", "analyses", b"analyses", "capabilities", b"capabilities", "codec", b"codec", "compression", b"compression", "compression_level", b"compression_level", "control", b"control", "differential_privacy", b"differential_privacy", "earlier_uids", b"earlier_uids", "encryption", b"encryption", "evaluator", b"evaluator", "federation", b"federation", "federation_uid", b"federation_uid", "frozen_scales", b"frozen_scales", "group_settings", b"group_settings", "has_contributed", b"has_contributed", "learner_id", b"learner_id", "lease", b"lease", "parameters", b"parameters", "partition", b"partition", "plain_mean", b"plain_mean", "possibly_shared", b"possibly_shared", "preparation", b"preparation", "secure_aggregation", b"secure_aggregation", "seed", b"seed", "sends_model", b"sends_model", "software_version", b"software_version", "source_partitions", b"source_partitions", "stable_split", b"stable_split", "statistics", b"statistics", "table", b"table", "topk_fraction", b"topk_fraction", "trained_on", b"trained_on", "updates", b"updates", "wrapped_name", b"wrapped_name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable", "_seed", b"_seed", "_sends_model", b"_sends_model", "_wrapped_name", b"_wrapped_name", "accept", b"accept", "all_trainable", b"all_trainable", "analyses", b"analyses", "capabilities", b"capabilities", "codec", b"codec", "compression", b"compression", "compression_level", b"compression_level", "control", b"control", "differential_privacy", b"differential_privacy", "earlier_uids", b"earlier_uids", "encryption", b"encryption", "evaluator", b"evaluator", "federation", b"federation", "federation_uid", b"federation_uid", "frozen_scales", b"frozen_scales", "group_settings", b"group_settings", "has_contributed", b"has_contributed", "has_sites", b"has_sites", "learner_id", b"learner_id", "lease", b"lease", "parameters", b"parameters", "partition", b"partition", "plain_mean", b"plain_mean", "possibly_shared", b"possibly_shared", "preparation", b"preparation", "secure_aggregation", b"secure_aggregation", "seed", b"seed", "sends_model", b"sends_model", "software_version", b"software_version", "source_partitions", b"source_partitions", "stable_split", b"stable_split", "statistics", b"statistics", "table", b"table", "topk_fraction", b"topk_fraction", "trained_on", b"trained_on", "updates", b"updates", "wrapped_name", b"wrapped_name"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__all_trainable: _TypeAlias = _typing.Literal["all_trainable"]  # noqa: Y015
     _WhichOneofArgType__all_trainable: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable"]  # noqa: Y015
@@ -1638,7 +1642,9 @@ class Evaluation(_message.Message):
 
     @_builtins.property
     def held(self) -> Global___HeldMetrics:
-        """With SecureAggregation.masks_metrics, in place of all values."""
+        """With SecureAggregation.masks_metrics, in place of all values. Otherwise, the counts that a site keeps back, and
+        adds to a masked total if this version becomes the result.
+        """
 
     def __init__(
         self,

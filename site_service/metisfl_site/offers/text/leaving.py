@@ -219,13 +219,17 @@ def _metrics(terms: StudyTerms, dataset: Dataset) -> _Lines:
     if privacy is not None and privacy.private_evaluations:
         yield from _private_metrics(privacy.private_evaluations, dataset)
         return
-    yield Plain(f"{_MEASURES}. They are exact and not masked, and can show counts of a few persons.")
+    sends_details = dataset.share_sums and dataset.policy.metric_details
+    risk = ", and can show counts of a few persons" if sends_details else ""
+    yield Plain(f"{_MEASURES}. They are exact and not masked{risk}.")
     names = "all that the code reports" if dataset.policy.metrics is None else ", ".join(dataset.policy.metrics)
     yield row("metrics", f"{names}; exact, from at most {terms.most_evaluations} evaluations")
     if terms.local_baseline:
         yield row("", "also those of a model that is trained on this site's data alone")
-    if dataset.share_sums:
+    if sends_details:
         yield row("", "with the sums behind pooled metrics, such as the number of examples in each class")
+    elif not dataset.policy.metric_details:
+        yield row("", "without precision, recall, F1, histograms of scores and counts of classes")
     yield row("", _NOT_MASKED)
     if dataset.policy.secure_aggregation is not None:
         yield row("warning", "the policy requires masks, which do not cover metrics; `metrics: []` withholds them")
@@ -243,9 +247,10 @@ def _private_metrics(versions: int, dataset: Dataset) -> _Lines:
 
 
 def _masked_metrics(terms: StudyTerms, dataset: Dataset) -> _Lines:
-    if not (terms.kind.facts.has_model and terms.masked_metrics):
-        return
     policy = dataset.policy
+    if not (terms.kind.facts.has_model and terms.masked_metrics):
+        yield from _details_of_result(terms, dataset)
+        return
     names = "all that the code reports"
     if policy.metrics is not None:
         names = ", ".join(dict.fromkeys([*policy.metrics, *(policy.masked_metrics or ())]))
@@ -259,6 +264,15 @@ def _masked_metrics(terms: StudyTerms, dataset: Dataset) -> _Lines:
     yield row("metrics", f"{names}; from at most {terms.most_evaluations} evaluations")
     yield row("", f"masked: the coordinator reads only exact totals over at least {terms.min_contributors} sites")
     yield row("", "all totals of this study cover the same sites, so there are none while one of them is away")
+
+
+def _details_of_result(terms: StudyTerms, dataset: Dataset) -> _Lines:
+    privacy = terms.differential_privacy
+    has_exact_metrics = dataset.policy.metrics != [] and not (privacy and privacy.private_evaluations)
+    if terms.trains and terms.scheme.facts.masked and has_exact_metrics and not dataset.policy.metric_details:
+        sites = f"at least {terms.min_contributors} sites"
+        yield Plain(f"For the result, counts of right and wrong predictions, masked in a total over {sites}.")
+        yield row("totals", f"the result's histograms of scores and counts of classes; masked, over {sites}")
 
 
 def _votes(terms: StudyTerms, dataset: Dataset) -> _Lines:

@@ -1,0 +1,70 @@
+"""Keeps at a site what is finer than a metric's value: histograms of scores, and counts of classes and of errors.
+
+The site sends the value of each such metric on its own examples instead. It stores the counts of every version, because
+only the end of the run shows which one is the result, for which `metric_totals` adds them to a masked total.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import zlib
+from collections.abc import Collection, MutableSequence
+from contextlib import suppress
+from pathlib import Path
+
+from metisfl.host.files import append_line
+from metisfl.metrics.pooled import CELL_METRICS, DETAILED_METRICS, sums_of, values_of
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.proto.v1 import model_pb2
+
+FILE = "metric-details.jsonl"
+
+
+def take_cells(metrics: MutableSequence[model_pb2.Metric], undefined: MutableSequence[str]) -> list[model_pb2.Metric]:
+    """Remove the values from which cells of a confusion matrix follow, and return them."""
+    undefined[:] = [name for name in undefined if name not in CELL_METRICS]
+    indices = [index for index, metric in enumerate(metrics) if metric.name in CELL_METRICS]
+    return [metrics.pop(index) for index in reversed(indices)]
+
+
+def take_details(evaluation: pb.Evaluation) -> pb.Evaluation:
+    """Remove the details from an evaluation, and return them as one of their own."""
+    details = pb.Evaluation(model_version=evaluation.model_version, examples=evaluation.examples)
+    details.metrics.extend(take_cells(evaluation.metrics, evaluation.undefined_metrics))
+    take_cells(evaluation.local_baseline, [])
+
+    indices = [index for index, sums in enumerate(evaluation.sums) if sums.name in DETAILED_METRICS]
+    details.sums.extend([evaluation.sums.pop(index) for index in reversed(indices)])
+    for sums in details.sums:
+        own = values_of({sums.name: sums_of(sums.name, sums.values)})
+        if sums.name in own and sums.name not in CELL_METRICS:
+            evaluation.metrics.add(name=sums.name, value=own[sums.name], examples=sums.examples)
+    return details
+
+
+class StoredDetails:
+    """The details of one federation's versions. Errors are ignored, because the result then only lacks a total."""
+
+    def __init__(self, state_dir: Path | None, uids: Collection[str] = ()) -> None:
+        """Use the details of the federations `uids`. New ones belong to the first."""
+        self._file = None if state_dir is None else state_dir / FILE
+        self._uids = uids
+
+    def add(self, details: pb.Evaluation, model_digest: str) -> None:
+        if self._file is None:
+            return
+        # Most bins of a histogram are empty.
+        packed = base64.b64encode(zlib.compress(details.SerializeToString())).decode()
+        with suppress(OSError):
+            append_line(self._file, json.dumps([next(iter(self._uids)), details.model_version, model_digest, packed]))
+
+    def of(self, version: int) -> tuple[pb.Evaluation, str] | None:
+        """Return the latest details of a version with the digest of its model, or None if there are none."""
+        with suppress(OSError):
+            for line in reversed(self._file.read_bytes().splitlines() if self._file else []):
+                with suppress(ValueError, TypeError, zlib.error):
+                    uid, number, model_digest, packed = json.loads(line)
+                    if uid in self._uids and number == version:
+                        return pb.Evaluation.FromString(zlib.decompress(base64.b64decode(packed))), model_digest
+        return None

@@ -1,0 +1,236 @@
+"""External sites keep the counts behind their metrics, with a real controller and real sessions in this process."""
+
+import asyncio
+import time
+
+import numpy as np
+import pytest
+from sklearn import metrics as oracle
+
+from metisfl.sites.policy import PolicySpec
+from metisfl_controller.conductor.ending import Ending
+from metisfl_controller.conductor.learner_calls import LearnerCalls
+from metisfl_learner import Evaluation, TrainingResult
+from metisfl_learner.pooling import PooledMetrics
+from metisfl_learner.privacy.gate import Gate
+from metisfl_learner.privacy.ledger import Ledger
+from metisfl_learner.privacy.rules import PolicyRules
+from metisfl_learner.privacy.safeguards import Safeguards
+from tests.support.controller_rest import plain_client
+from tests.support.in_process import controller, federation, learn
+from tests.support.masked_runs import BY_LOSS, Steepening, held_out, warnings_of
+from tests.support.masking_sessions import identities
+from tests.support.site_policies import entries
+
+MASKS = {"secureAggregation": {"type": "Masks"}}
+PLAIN = {"secureAggregation": {"type": "None"}}
+SITE, OWN = {"is_external": True, "allows_plain_updates": True}, {}
+ALLOWING = SITE | {"allows_metric_details": True}
+ROUNDS = 6
+
+
+def logits(version, *sites):
+    """The sites' scores are shifted apart, so that the pooled AUC is not the mean of theirs."""
+    return np.concatenate([held_out(site)[0] * version / 2 + (site - 1) * version**2 / 12 for site in sites])
+
+
+class Classifier(Steepening):
+    train_examples = 20
+
+    def train(self, weights, task):
+        return TrainingResult({"w": weights["w"] + 0.5}, 20, batches=1, metrics={"loss": 0.25, "recall": 0.5})
+
+    def evaluate(self, weights):
+        scores = logits(round(2 * float(weights["w"][0])), self.site)
+        pooled = PooledMetrics(["auc", "recall", "f1", "confusion_matrix", "rmse", "r2"])
+        pooled.add_logits(self.y, scores)
+        pooled.add_decisions(self.y, scores > 0)
+        pooled.add_values(self.y, scores)
+        loss = float(np.mean(np.logaddexp(0, scores) - self.y * scores))
+        return Evaluation(len(self.y), {"loss": loss}, sums=pooled.sums)
+
+
+def pooled(version, *sites):
+    y, scores = held_out(*sites)[1], logits(version, *sites)
+    return {
+        "loss": oracle.log_loss(y, 1 / (1 + np.exp(-scores))),
+        "auc": oracle.roc_auc_score(y, scores),
+        "recall": oracle.recall_score(y, scores > 0),
+        "f1": oracle.f1_score(y, scores > 0),
+        "rmse": oracle.root_mean_squared_error(y, scores),
+        "r2": oracle.r2_score(y, scores),
+    }
+
+
+def mean(name, version, *sites):
+    sizes = [len(held_out(site)[1]) for site in sites]
+    return np.average([pooled(version, site)[name] for site in sites], weights=sizes)
+
+
+async def status_of(addresses):
+    async with plain_client(trust_env=False) as client:
+        return (await client.get(f"http://{addresses['http']}/v1/federation")).json()
+
+
+def join(addresses, folder, site, options, learner=Classifier, **keywords):
+    state = folder / str(site)
+    return learn(
+        addresses["grpc"],
+        site,
+        learner,
+        folder,
+        gate=Gate(ledger=Ledger(state), state_dir=state, **options),
+        **keywords,
+    )
+
+
+def study(learners, rounds=ROUNDS, **spec):
+    return federation(learners, rounds, **{"privacy": MASKS, "evaluation": {"best": BY_LOSS}, **spec})
+
+
+async def run(folder, gates, learner=Classifier, **spec):
+    async with controller(folder, study(len(gates), **spec)) as addresses:
+        await asyncio.gather(*(join(addresses, folder, site, each, learner) for site, each in enumerate(gates)))
+        return await status_of(addresses)
+
+
+def values(measured):
+    return {metric["name"]: metric["value"] for metric in measured["metrics"]}
+
+
+def caveat(status):
+    return " ".join(each["text"] for each in status["caveats"] if each["kind"].startswith("MeanOf"))
+
+
+async def test_only_values_arrive_and_one_total_gives_the_results_pooled_metrics(tmp_path, monkeypatch):
+    received = []
+    take = LearnerCalls._evaluated
+    monkeypatch.setattr(LearnerCalls, "_evaluated", lambda *given: (received.append(given[2]), take(*given)))
+    evaluation = {"best": BY_LOSS, "localBaseline": True}
+    status = await run(tmp_path, [SITE] * 3, evaluation=evaluation)
+
+    best = int(np.argmin([pooled(version, 0, 1, 2)["loss"] for version in range(ROUNDS + 1)]))
+    result = status["result"]
+    assert 0 < result["version"] == best < ROUNDS
+    assert values(result) == pytest.approx(pooled(best, 0, 1, 2), abs=2e-3)
+    assert abs(values(result)["auc"] - mean("auc", best, 0, 1, 2)) > 0.01
+    matrix = oracle.confusion_matrix(held_out(0, 1, 2)[1], logits(best, 0, 1, 2) > 0)
+    assert [each["counts"] for each in result["confusionMatrices"]] == [matrix.tolist()]
+    assert len(result["rocCurves"]) == 1
+    assert not status["warnings"], warnings_of(status)
+    assert not caveat(status)
+    assert values(status)["auc"] == pytest.approx(mean("auc", ROUNDS, 0, 1, 2), abs=2e-3)
+
+    assert {sums.name for each in received for sums in each.sums} == {"rmse"}
+    names = {metric.name for each in received for metric in (*each.metrics, *each.local_baseline)}
+    assert names == {"loss", "auc", "r2", "rmse"}
+    assert {metric["name"] for entry in entries(tmp_path / "0", "update") for metric in entry["metrics"]} == {"loss"}
+    assert [entry["modelVersion"] for entry in entries(tmp_path / "0", "total")] == [best]
+
+    async with controller(tmp_path, study(3, evaluation=evaluation)) as addresses:
+        assert (await status_of(addresses))["result"] == result
+
+
+async def test_the_counts_of_other_learners_are_added_and_auc_chooses_by_the_mean(tmp_path):
+    best = {"metric": "auc", "goal": "Maximise"}
+    status = await run(tmp_path, [SITE, SITE, SITE, OWN, ALLOWING], rounds=2, evaluation={"best": best})
+
+    version = status["result"]["version"]
+    assert status["best"]["value"] == pytest.approx(mean("auc", version, *range(5)), abs=2e-3)
+    assert values(status["result"]) == pytest.approx(pooled(version, *range(5)), abs=2e-3)
+    assert values(status).keys() == {"loss", "auc", "r2", "rmse"}
+    assert {reason for reason, _ in warnings_of(status)} <= {"ScoresNotMasked"}
+
+
+@pytest.mark.parametrize(
+    ("gates", "privacy", "cause"),
+    [([SITE] * 3, PLAIN, "this study has no masks"), ([SITE, SITE, OWN], MASKS, "needs 3 such sites")],
+)
+async def test_without_a_total_the_result_has_the_mean_and_says_so(tmp_path, gates, privacy, cause):
+    status = await run(tmp_path, gates, rounds=1, privacy=privacy)
+
+    expected = pooled(1, 0, 1, 2)
+    expected = {name: expected[name] for name in ("loss", "rmse")} | {
+        name: mean(name, 1, 0, 1, 2) for name in ("auc", "r2")
+    }
+    assert values(status["result"]) == pytest.approx(expected, abs=2e-3)
+    assert [metric["name"] for metric in status["result"]["metrics"] if metric["pooled"]] == ["rmse"]
+    assert not status["result"]["rocCurves"]
+    assert caveat(status).startswith("auc, r2: the mean of the sites' own values")
+    assert cause in caveat(status)
+    assert {reason for reason, _ in warnings_of(status)} <= {"ScoresNotMasked"}
+    assert not entries(tmp_path / "0", "total")
+
+
+async def test_a_site_that_is_away_at_the_end_is_not_awaited_and_no_total_lacks_it(tmp_path, monkeypatch):
+    end = Ending.end
+
+    async def end_without_last_site(ending, command):
+        sessions[-1].cancel()
+        streams = ending.masked_metrics._streams
+        while "site-3" in streams.open:
+            await streams.changed()
+        await end(ending, command)
+
+    monkeypatch.setattr(Ending, "end", end_without_last_site)
+    async with controller(tmp_path, study(4, rounds=1)) as addresses:
+        sessions = [asyncio.create_task(join(addresses, tmp_path, site, SITE)) for site in range(4)]
+        await asyncio.wait(sessions)
+        status = await status_of(addresses)
+
+    assert status["state"] == "Complete"
+    assert "the run ended without site-3" in caveat(status)
+    assert not entries(tmp_path / "0", "total")
+
+
+async def test_a_continued_run_has_a_total_only_with_the_same_sites(tmp_path):
+    keys = identities(4)
+
+    async def continued(sites, rounds):
+        document = study(sites, rounds, evaluation={})
+        async with controller(tmp_path, document, METISFL_CONTINUE_BEFORE=str(time.time())) as addresses:
+            gates = (SITE | {"safeguards": Safeguards(key)} for key in keys[:sites])
+            await asyncio.gather(*(join(addresses, tmp_path, site, each) for site, each in enumerate(gates)))
+            return await status_of(addresses)
+
+    for rounds in (1, 2):
+        assert values((await continued(3, rounds))["result"]) == pytest.approx(pooled(rounds, 0, 1, 2), abs=2e-3)
+    status = await continued(4, 4)
+    assert values(status["result"])["auc"] == pytest.approx(mean("auc", 4, 0, 1, 2, 3), abs=2e-3)
+    assert "other sites" in caveat(status)
+
+
+async def test_a_total_has_no_metric_that_a_policy_withholds(tmp_path):
+    policy = PolicySpec(metrics=["loss", "auc"], masked_metrics=["confusion_matrix", "recall"])
+    status = await run(tmp_path, [SITE, SITE, SITE | {"rules": PolicyRules(policy)}], rounds=1)
+
+    assert [entry["names"] for entry in entries(tmp_path / "2", "total")] == [["auc"]]
+    assert values(status["result"])["auc"] == pytest.approx(pooled(1, 0, 1, 2)["auc"], abs=2e-3)
+    assert "confusion_matrix, f1, recall: left out" in caveat(status)
+
+
+@pytest.mark.parametrize(("gates", "state"), [([SITE, OWN], "Failed"), ([ALLOWING, OWN], "Complete")])
+async def test_a_criterion_on_cells_needs_the_permission_of_every_site(tmp_path, gates, state):
+    best = {"metric": "f1", "goal": "Maximise"}
+    document = study(2, 2, privacy=PLAIN, evaluation={"best": best})
+    async with controller(tmp_path, document) as addresses:
+        sessions = (join(addresses, tmp_path, site, each) for site, each in enumerate(gates))
+        await asyncio.gather(*sessions, return_exceptions=True)
+        status = await status_of(addresses)
+
+    assert status["state"] == state
+    if state == "Failed":
+        assert "metricDetails" in status["message"]
+    else:
+        assert values(status) == pytest.approx(pooled(2, 0, 1), abs=2e-3)
+
+
+async def test_an_external_evaluator_sends_its_own_values(tmp_path):
+    groups = [{"name": "site", "replicas": 1}, {"name": "judge", "role": "Evaluator"}]
+    async with controller(tmp_path, study(1, 1, privacy=PLAIN, learnerGroups=groups)) as addresses:
+        judge = join(addresses, tmp_path / "judge", 0, SITE, group="judge")
+        await asyncio.gather(join(addresses, tmp_path, 0, OWN), judge)
+        status = await status_of(addresses)
+
+    assert {metric["name"] for metric in status["result"]["evaluatorMetrics"]} == {"loss", "auc", "r2", "rmse"}
+    assert "evaluators have no masks" in caveat(status)
