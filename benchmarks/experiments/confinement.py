@@ -63,7 +63,7 @@ def round_seconds(options: list[str], parameters: int, rounds: int) -> list[floa
             address = f"127.0.0.1:{free.getsockname()[1]}"
         run = [*_METISFL, "run", "federation.yaml", "--output=run", "--no-progress", f"--listen={address}"]
         bundle = "run/bundles/site.yaml"
-        join = [*_METISFL, "join", bundle, "--policy=policy.yaml", *options]
+        join = [*_METISFL, "join", bundle, "--policy=policy.yaml", "--allow-plain-updates", *options]
         with subprocess.Popen(run, cwd=folder, env=environment, stdout=subprocess.DEVNULL) as coordinator:
             try:
                 deadline = time.monotonic() + LIMIT_SECONDS

@@ -116,7 +116,7 @@ def coordinator() -> Iterator[CoordinatorFolder]:
         metisfl("coordinator", "init", f"--dir={folder.root}", f"--endpoint={address}", f"--listen={address}")
         for site in _SITES:
             options = [f"--name={site}", f"--inbox={folder.inbox}", f"--coordinator={folder.signing_key}.pub"]
-            metisfl("site", "init", f"--dir={root / site}", *options)
+            metisfl("site", "init", "--no-confine", f"--dir={root / site}", *options)
             (root / site / f"{site}.pub").rename(folder.sites / f"{site}.pub")
         (root / "project").mkdir()
         with chdir(root / "project"):
@@ -158,7 +158,11 @@ def round_seconds(study: StudyFolder, endpoint: str, rounds: int, connections: h
             bundle = read_bundle(study.run.bundle(site))
             spec = bundle.spec.model_copy(update={"endpoint": endpoint})
             write_bundle(Path(f"{site}.yaml"), bundle.model_copy(update={"spec": spec}))
-            learners.append(stack.enter_context(process("join", f"{site}.yaml", f"--state-dir=state-{site}")))
+            learners.append(
+                stack.enter_context(
+                    process("join", f"{site}.yaml", f"--state-dir=state-{site}", "--allow-plain-updates")
+                )
+            )
         wait_until(lambda: committed() >= first + rounds)
     transport = HttpTransport(connections, lambda: json.loads(study.run.endpoints.read_text())["http"])
     records = read_rounds(ControllerClient(transport, lambda: read_token(study.run.token)).rounds)

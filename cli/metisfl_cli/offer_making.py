@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -16,6 +16,7 @@ from metisfl.extensions.loading import ExtensionError
 from metisfl.federation.default_masks import as_running
 from metisfl.project.file_rules import Reason
 from metisfl.project.records import looks_like_records
+from metisfl.sites.floors import SiteLimits
 from metisfl.sites.study_terms import Script, StudyTerms
 from metisfl.spec import Federation, load_federation
 from metisfl.spec.gradient_steps import planned_steps
@@ -50,6 +51,27 @@ def datasets_of(cards: Mapping[str, SiteCard], folder: Path) -> dict[str, set[st
         for name, description in read_descriptions(folder).items():
             datasets.setdefault(name, set()).update(description.spec.datasets)
     return datasets
+
+
+def refused_by_floors(offers: Sequence[Offer], folder: Path) -> Iterator[str]:
+    """Yield a line for each floor by which a site would refuse its offer.
+
+    A site without a description in `folder` is assumed to name its own data, and to have lowered no floor.
+    """
+    # The learner's rules import NumPy and gRPC, which a withdrawal does not need.
+    from metisfl_site.offers.conflicts import beyond_floors
+
+    descriptions = {}
+    with suppress(OfferError):  # An offer needs no description. `metisfl check --sites` says what is wrong with it.
+        descriptions = read_descriptions(folder)
+    for offer in offers:
+        description = descriptions.get(offer.site)
+        dataset = description.spec.datasets.get(offer.terms.dataset) if description else None
+        policy = dataset.policy if dataset else None
+        own_parameters = dict.fromkeys(dataset.own_parameters if dataset else ["data"], "")
+        limits = SiteLimits(policy, has_floors=True, allows_plain_updates=offer.terms.is_readable)
+        for reason in beyond_floors(limits, offer.terms, own_parameters, gradient_steps=offer.has_gradient_steps):
+            yield f"{offer.site} would refuse the study, because of {reason}"
 
 
 @dataclass(frozen=True)

@@ -285,6 +285,11 @@ class LearnerVariable(Variable):
         "METISFL_LEDGER_KEEPER",
         "Unix socket through which a confined study appends to its ledger. `metisfl site serve` sets this",
     )
+    BEHIND_AGGREGATOR = (
+        "METISFL_BEHIND_AGGREGATOR",
+        "`true`: the site's floors are applied by its aggregator on another machine; `metisfl join` sets this",
+        "`false`",
+    )
     GROUP_MEMBER = (
         "METISFL_GROUP_MEMBER",
         "`true`: the learner is behind its site's aggregator, and enforces only the policy's table, minBatchSize and "

@@ -23,6 +23,9 @@ from metisfl.spec.reading.yaml_types import Dumper
 
 KIND = "SiteBundle"
 
+OF_SITE_AGGREGATOR = "learners behind the site's own aggregator"
+"""The name of the bundle that `metisfl join --others` writes. No federation's bundle has it, because of the spaces."""
+
 _Pem = Annotated[str, StringConstraints(pattern=r"^-----BEGIN ", max_length=65_536)]
 Endpoint = Annotated[str, StringConstraints(pattern=r"^(\[[0-9A-Fa-f:.]+\]|[^\s:/\[\]]+):[0-9]{1,5}$", max_length=260)]
 
@@ -80,8 +83,8 @@ class Bundle(BaseModel):
     spec: BundleSpec
 
 
-def make_bundle(spec: BundleSpec) -> Bundle:
-    return Bundle(metadata=BundleMeta(name=f"{spec.federation}-{spec.group}"), spec=spec)
+def make_bundle(spec: BundleSpec, name: str | None = None) -> Bundle:
+    return Bundle(metadata=BundleMeta(name=name or f"{spec.federation}-{spec.group}"), spec=spec)
 
 
 def read_bundle(path: Path) -> Bundle:

@@ -26,8 +26,8 @@ _POLICY = """\
 
 ## SitePolicy
 
-These are the fields in the `spec` of a [site's policy](../privacy/site-policy.md). A limit that you leave out restricts
-nothing, and a permission that you leave out allows nothing.
+These are the fields in the `spec` of a [site's policy](../privacy/site-policy.md). A permission that you leave out
+allows nothing. A limit that you leave out has its [floor](../privacy/site-policy.md#floors), or else restricts nothing.
 """
 _SETTINGS = """\
 ## Site settings

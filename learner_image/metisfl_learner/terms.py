@@ -151,6 +151,15 @@ class Terms:
         return self.differential_privacy is not None and self.differential_privacy.private_evaluations > 0
 
     @property
+    def is_masked(self) -> bool:
+        """Whether this learner's updates and sums are masked. An evaluator takes no part in the masks."""
+        return self.secure_aggregation is not None and not self.evaluator
+
+    @property
+    def only_collects_statistics(self) -> bool:
+        return bool(self.table) and json.loads(self.table).get("statistics") == "Only"
+
+    @property
     def masks_metrics(self) -> bool:
         """Whether this learner's metrics leave only in masked totals."""
         return self.secure_aggregation is not None and self.secure_aggregation.masks_metrics and not self.evaluator

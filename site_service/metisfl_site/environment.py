@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import ipaddress
 import json
 import os
 import re
+import socket
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,7 +17,7 @@ from metisfl.host.search_path import python_path
 from metisfl.sites.outcome import OUTCOME_FILE
 from metisfl.tls.pem import CA_FILE, CERTIFICATE_FILE, KEY_FILE, SERVER_NAME_FILE
 from metisfl.variables import LearnerVariable, inherited
-from metisfl_driver.bundle import Bundle
+from metisfl_driver.bundle import OF_SITE_AGGREGATOR, Bundle
 
 # METISFL_* variables of the parent process that also apply to a learner at a site.
 _KEPT = (
@@ -86,7 +88,24 @@ def environment(bundle: Bundle, site: SiteEnvironment, around: Mapping[str, str]
         ordinal = _ordinal_of_pod(around.get(LearnerVariable.POD_NAME, ""))
     if ordinal is not None:
         variables[LearnerVariable.ORDINAL] = str(ordinal)
+    if is_of_own_aggregator(bundle):
+        variables[LearnerVariable.BEHIND_AGGREGATOR] = "true"
     return inherited(around, _KEPT) | variables
+
+
+def is_of_own_aggregator(bundle: Bundle) -> bool:
+    """Return whether the bundle leads to an aggregator of this site, which applies the site's floors.
+
+    A coordinator could give its own bundle the same name, so the address must also be one of a private network.
+    """
+    if bundle.metadata.name != OF_SITE_AGGREGATOR:
+        return False
+    host = bundle.spec.endpoint.rpartition(":")[0].strip("[]")
+    try:
+        addresses = [address[0] for *_, address in socket.getaddrinfo(host, None)]
+    except (OSError, UnicodeError):
+        return False
+    return all(ipaddress.ip_address(address).is_private for address in addresses)
 
 
 def _lock(folder: Path) -> None:

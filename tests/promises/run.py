@@ -91,7 +91,7 @@ async def _learner(start, folder, address):
 async def _join(start, folder, address):
     bundle = BundleSpec(federation="study", group="site", max_learners=1, endpoint=address, entrypoint=start.entrypoint)
     write_bundle(folder / "bundle.yaml", make_bundle(bundle))
-    options = ["--policy", "policy.yaml", "--state-dir", start.state_dir]
+    options = ["--policy", "policy.yaml", "--state-dir", start.state_dir, "--allow-plain-updates"]
     options += [f"-p{name}={value}" for name, value in (_OWN_PARAMETERS | start.parameters).items()]
     options += _as_aggregator(start) if start.members else _confined(start, folder)
     environment = {"METISFL_BUDGET_DIR": str(folder / "records")}

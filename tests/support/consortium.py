@@ -74,7 +74,7 @@ class Consortium:
         for number, name in enumerate(names):
             np.savetxt(root / f"{name}.txt", np.full(20, 8.0 * (number + 1)))
             options = ["--name", name, "--inbox", inbox or root / "inbox", "--coordinator", root / "signing.pub"]
-            self.site(name, "init", *options, "--dataset", f"values={root / name}.txt")
+            self.site(name, "init", "--no-confine", *options, "--dataset", f"values={root / name}.txt")
             self.edit(name, lambda spec: spec.update(pollSeconds=1))
             self.edit(name, lambda spec: spec["datasets"]["values"].update(policy=policy or {}))
             shutil.copy(root / name / f"{name}.pub", root / "cards")

@@ -63,13 +63,14 @@ class Study:
         self.until(lambda: f"group {sites[-1]} runs elsewhere" in self.log())
         return self.coordinator
 
-    def join(self, site: str, *options: str, code: str | None = LEARNER) -> commands.Command:
+    def join(self, site: str, *options: str, code: str | None = LEARNER, consents: bool = True) -> commands.Command:
         folder = self.root / site
         folder.mkdir(exist_ok=True)
         if code is not None:
             (folder / "learner.py").write_text(code)
         bundle = self.output / "bundles" / f"{site}.yaml"
-        return self._start(folder, "join", str(bundle), "--state-dir", "state", "--output", "results", *options)
+        own = ("--state-dir", "state", "--output", "results", *(["--allow-plain-updates"] if consents else []))
+        return self._start(folder, "join", str(bundle), *own, *options)
 
     def until(self, condition: Callable[[], object]) -> None:
         """Fails at once, with the coordinator's log, if the coordinator ends first."""

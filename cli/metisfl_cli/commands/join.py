@@ -269,11 +269,12 @@ def join(**arguments: Any) -> None:
       5  the controller refused the learner
       6  the controller cannot be reached
       7  the learner's code hangs
-      8  your policy does not allow what the federation asks for
+      8  your site does not allow what the federation asks for
 
     \b
     Examples:
-      metisfl join bundle.yaml
+      metisfl join bundle.yaml -p data=/data/train.parquet
+      metisfl join bundle.yaml -p data=/data/train.parquet --allow-plain-updates
       metisfl join bundle.yaml --entrypoint my_learner:MyLearner -p data=/data/train.parquet
       metisfl join bundle.yaml --policy site.yaml --output results
       metisfl join bundle.yaml -- torchrun --standalone --nproc-per-node 4 train.py
@@ -283,6 +284,7 @@ def join(**arguments: Any) -> None:
       metisfl join bundle.yaml --aggregate 1 --others 19 --listen 10.0.0.5:50051
     """
     from metisfl.sites.outcome import CODE_FILE
+    from metisfl.variables import LearnerVariable
     from metisfl_site.environment import SiteEnvironment
 
     options = _Options(**arguments)
@@ -315,6 +317,12 @@ def join(**arguments: Any) -> None:
         import_path=Path.cwd(),
     )
     variables = _site_variables(bundle, site) | record_variables | _option_variables(options)
+    if LearnerVariable.BEHIND_AGGREGATOR in variables:
+        click.echo(
+            f"{options.file} says that {bundle.spec.endpoint} is your site's own aggregator, so this learner leaves "
+            "consent and floors to it",
+            err=True,
+        )
     if options.aggregate is not None and not options.decline:
         exit_status = _run_aggregator(
             site, learners=options.aggregate, others=options.others or 0, listen=options.listen, variables=variables

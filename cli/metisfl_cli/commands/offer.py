@@ -145,7 +145,7 @@ def offer(
     from datetime import UTC, datetime, timedelta
 
     from metisfl.spec import SpecError
-    from metisfl_cli.offer_making import OfferedCode, datasets_of, make_offers
+    from metisfl_cli.offer_making import OfferedCode, datasets_of, make_offers, refused_by_floors
     from metisfl_driver.bundle import BundleError
     from metisfl_driver.submission import SubmissionError
     from metisfl_site.offers import OfferError
@@ -180,6 +180,7 @@ def offer(
 
         _list_code(source, offered_code)
         _send_all(offers, sealed, datasets_of(cards, sites), to, dry_run=dry_run)
+        print_escaped((f"warning: {line}" for line in refused_by_floors(offers, sites)), err=True)
     for group in sorted(source.bundles.keys() - cards.keys()):
         click.echo(f"warning: {group} gets no offer, because {sites} has no file of such a site", err=True)
 

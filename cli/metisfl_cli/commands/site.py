@@ -23,7 +23,7 @@ def site() -> None:
 
     \b
     Examples:
-      metisfl site init --name hospital-a --inbox https://example.org/inbox --coordinator consortium.pub --confine
+      metisfl site init --name hospital-a --inbox https://example.org/inbox --coordinator consortium.pub
       metisfl site serve
       metisfl site show study-2
       metisfl site approve study-2 4f1c09aa
@@ -67,13 +67,14 @@ _by_option = click.option("--by", metavar="NAME", default="", help="Who has deci
     "--policy",
     metavar="FILE",
     type=click.Path(path_type=Path, dir_okay=False),
-    help="A SitePolicy, which is copied for each of these data sets.",
+    help="A SitePolicy, which is copied for each of these data sets.  [default: a policy with comments, which allows "
+    "training]",
 )
 @click.option(
-    "--confine",
-    is_flag=True,
+    "--confine/--no-confine",
+    default=True,
     help="Let each study reach only its data set and its controller. You are asked whether to accept what this "
-    "machine cannot enforce. The gap Files needs --accept-gap.",
+    "machine cannot enforce. The gap Files needs --accept-gap.  [default: --confine]",
 )
 @click.option(
     "--accept-gap",
@@ -81,7 +82,7 @@ _by_option = click.option("--by", metavar="NAME", default="", help="Who has deci
     metavar="NAME",
     multiple=True,
     type=click.Choice([gap.value for gap in Gap]),
-    help="With --confine: accept this gap without being asked.",
+    help="Accept this gap of the confinement without being asked.",
 )
 @_in_folder
 def init(
@@ -101,40 +102,40 @@ def init(
     from pydantic import ValidationError
 
     from metisfl.host.files import TextError, read_text, write_private
-    from metisfl.sites.policy import PolicySpec, read_policy
+    from metisfl.sites.policy import read_policy
     from metisfl.spec import SpecError
     from metisfl.spec.problems import problems_of
-    from metisfl.spec.reading.documents import yaml_text
     from metisfl_site.offers import OfferError, confining
+    from metisfl_site.offers.first_policy import settings_text
     from metisfl_site.offers.format import keys
     from metisfl_site.offers.settings import Site
 
     if accepted_gaps and not confine:
-        raise click.UsageError("--accept-gap requires --confine")
+        raise click.UsageError("--accept-gap cannot be combined with --no-confine")
     if folder.settings_file.exists():
         raise OfferError(f"{folder.settings_file} exists; edit it, or choose another folder with --dir")
     try:
-        site_policy = read_policy(policy) if policy else PolicySpec()
+        site_policy = read_policy(policy) if policy else None
         coordinator_key = read_text(coordinator)
     except SpecError as error:
         raise OfferError(f"{policy}: {error}") from error
     except TextError as error:
         raise OfferError(f"{coordinator}: {error}") from error
 
-    policy_document = site_policy.model_dump(mode="json", by_alias=True, exclude_unset=True)
+    own_policy = (
+        {"policy": site_policy.model_dump(mode="json", by_alias=True, exclude_unset=True)} if site_policy else {}
+    )
     dataset_paths = dict(map(_parse_dataset_option, datasets))
     spec = {
         "inbox": inbox if "://" in inbox else str(Path(inbox).absolute()),
         "coordinator": coordinator_key,
         "approval": "EachStudy",
         "maxRunning": 2,
-        "datasets": {
-            key: {"parameters": {"data": path}, "policy": policy_document} for key, path in dataset_paths.items()
-        },
+        "confinement": "Disabled",
+        "datasets": {key: {"parameters": {"data": path}, **own_policy} for key, path in dataset_paths.items()},
     }
-    gaps = _gaps_to_accept(accepted_gaps) if confine else []
     if confine:
-        spec |= {"confinement": "Required", "acceptedGaps": gaps}
+        spec |= {"confinement": "Required", "acceptedGaps": _gaps_to_accept(accepted_gaps)}
     document = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Site", "metadata": {"name": name}, "spec": spec}
     try:
         settings = Site.model_validate(document)
@@ -143,8 +144,7 @@ def init(
 
     folder.root.mkdir(mode=0o700, parents=True, exist_ok=True)
     file, fingerprint = folder.publish(settings)
-    text = yaml_text(settings.model_dump(mode="json", by_alias=True, exclude_unset=True))
-    write_private(folder.settings_file, text.encode())
+    write_private(folder.settings_file, settings_text(settings).encode())
 
     click.echo(f"{folder.settings_file}: the site's data sets and their policies")
     click.echo(f"{file}: send it to the coordinator; its fingerprint is {fingerprint}")
@@ -163,17 +163,21 @@ def _gaps_to_accept(named: tuple[str, ...]) -> list[Gap]:
     """
     from metisfl_site.offers import OfferError, confining
 
-    machine_gaps = confining.gaps() - {Gap.SCRIPT_NETWORK}
+    try:
+        machine_gaps = confining.gaps() - {Gap.SCRIPT_NETWORK}
+    except OfferError as error:
+        raise OfferError(f"{error}. To run studies without confinement, add --no-confine") from error
     gaps = in_order(machine_gaps | set(map(Gap, named)))
     if Gap.FILES in gaps and Gap.FILES not in named:
         raise OfferError(
             f"this machine cannot confine studies, because of the gap {Gap.FILES.explanation}. To run studies "
-            f"nevertheless, add --accept-gap {Gap.FILES}"
+            f"nevertheless, add --accept-gap {Gap.FILES}, or --no-confine"
         )
     if unnamed := [gap for gap in gaps if gap not in named]:
         click.echo("this machine cannot confine studies fully:")
         print_escaped(f"  {gap.explanation}" for gap in unnamed)
         options = " ".join(f"--accept-gap {gap}" for gap in unnamed)
+        click.echo("with --no-confine, studies would have all rights of the site's service")
         click.confirm(f"Accept these gaps, as {options} would?", abort=True)
     return gaps
 

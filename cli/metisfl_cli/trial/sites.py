@@ -12,18 +12,21 @@ from packaging.version import InvalidVersion, Version
 from metisfl import __version__
 from metisfl.extensions.loading import ExtensionError
 from metisfl.schemes import Scheme
+from metisfl.sites.floors import SiteLimits
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec.gradient_steps import CLASS_REMEDY, planned_steps, steps_refusal
+from metisfl.spec.kinds import Kind
 from metisfl.spec.table import ColumnSpec, ColumnType, TableSpec, comparable
 from metisfl.text import listed
 from metisfl_cli.offer_making import OfferedCode, OfferedFederation, check_can_be_offered
 from metisfl_cli.trial.criteria import Withheld, withheld_metrics
 from metisfl_cli.trial.learner_class import may_take_gradient_steps
 from metisfl_driver.local.definition import Definition
+from metisfl_learner.privacy import floors
 from metisfl_learner.tables.errors import TableError
 from metisfl_learner.tables.options import PREFIX, FileOptions
 from metisfl_site.offers import OfferError, limits, review
-from metisfl_site.offers.conflicts import conflicts
+from metisfl_site.offers.conflicts import beyond_floors, conflicts, learner_terms
 from metisfl_site.offers.description import Column, DatasetDescription, Description, Table, read_descriptions
 from metisfl_site.offers.format.code import files_of
 from metisfl_site.offers.format.statement import statement_of
@@ -152,8 +155,14 @@ def _policy_conflicts(
 ) -> Iterator[str]:
     own_parameters = dict.fromkeys(dataset.own_parameters, "")
     yield from conflicts(dataset.policy, terms, own_parameters, rule_values, gradient_steps=gradient_steps)
+    yield from beyond_floors(_site_limits(terms, dataset), terms, own_parameters, gradient_steps=gradient_steps)
     if terms.scheme.facts.encrypted and not dataset.has_model_key:
         yield "modelKey: models are encrypted, and the site has no model key"
+
+
+def _site_limits(terms: StudyTerms, dataset: DatasetDescription) -> SiteLimits:
+    """Return what the site allows once its steward has approved the study."""
+    return SiteLimits(dataset.policy, has_floors=True, allows_plain_updates=terms.is_readable)
 
 
 def _compare_limits(terms: StudyTerms, dataset: DatasetDescription, found: Verdict) -> None:
@@ -179,6 +188,8 @@ def _compare_limits(terms: StudyTerms, dataset: DatasetDescription, found: Verdi
         elif limit is not None:
             found.doubts.append(f"policy {name}: it allows {limit} over all studies, which may not last for this one")
 
+    if policy.plain_updates is None and floors.needs_consent(SiteLimits(policy), learner_terms(terms)):
+        found.doubts.append("policy plainUpdates: the study has no masks, so its steward must approve it in person")
     if terms.chooses_rows and policy.refuses_similar_rows:
         found.doubts.append("policy rowSets: it refuses an analysis whose rows differ by a few from those of another")
     if terms.scheme is Scheme.SWARM and terms.trains and not policy.merge:
@@ -187,7 +198,8 @@ def _compare_limits(terms: StudyTerms, dataset: DatasetDescription, found: Verdi
 
 def _compare_table(terms: StudyTerms, dataset: DatasetDescription, table: Table, found: Verdict) -> None:
     """Add to `found` the refusals and doubts that follow from the size and the columns of the site's table."""
-    min_examples = dataset.policy.min_examples or 0
+    floor = 0 if terms.kind is Kind.VALIDATION else floors.min_rows(_site_limits(terms, dataset), learner_terms(terms))
+    min_examples = dataset.policy.min_examples or floor
     if table.rows.below <= min_examples:
         found.refusals.append(
             f"policy minExamples: it needs {min_examples} rows, and has fewer than {table.rows.below}"
@@ -196,6 +208,10 @@ def _compare_table(terms: StudyTerms, dataset: DatasetDescription, table: Table,
         found.doubts.append(f"policy minExamples: it may have fewer than {min_examples} rows that are not held out")
     if terms.table is None:
         return
+    held_out = table.rows.at_least if terms.evaluator else table.rows.at_least // 5  # By default, a fifth.
+    least = _site_limits(terms, dataset).min_examples
+    if terms.kind.facts.has_model and not terms.masked_metrics and held_out < least:
+        found.doubts.append(f"policy minExamples: it withholds its metrics if it holds out fewer than {least} rows")
 
     parameters = {name: value for name, value in terms.parameters.items() if name not in dataset.own_parameters}
     try:

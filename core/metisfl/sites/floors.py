@@ -5,10 +5,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Container, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from metisfl.proto.v1.controller_pb2 import DifferentialPrivacy
     from metisfl.sites.policy import PolicySpec, TablePolicy
 
 MIN_COUNT = 11
@@ -18,8 +20,24 @@ MIN_EXAMPLES = 11
 """The fewest examples behind anything that leaves without masks or the learner's own noise."""
 
 MAX_COLUMNS = 500
-MAX_VALUES = 200
+MAX_VALUES = 250
 """The most columns of a table, and values of a category. A declaration can only have more with `names` and `other`."""
+
+STRONG_EPSILON = 10.0
+STRONG_DELTA = 1e-3
+"""The largest budget whose noise is trusted to protect an update, and the rows of a small sample.
+
+The controller chooses the budget, so without a limit it could evade these rules by asking for almost no noise.
+"""
+
+
+def is_strong(budget: DifferentialPrivacy) -> bool:
+    return budget.epsilon <= STRONG_EPSILON and budget.delta <= STRONG_DELTA
+
+
+def named_data(parameters: Mapping[str, str], own_parameters: Container[str]) -> str | None:
+    """Return the `data` in a federation's parameters, unless the site's own replaces it."""
+    return None if "data" in own_parameters else parameters.get("data")
 
 
 @dataclass(frozen=True)
@@ -51,6 +69,18 @@ class SiteLimits:
             return self.policy.plain_updates
         return self.allows_plain_updates or not self.has_floors
 
+    def trusts_noise(self, budget: DifferentialPrivacy | None) -> bool:
+        """Return whether the learner's noise protects what it sends. A policy's own budget says how much does."""
+        has_own_budget = self.policy is not None and self.policy.differential_privacy is not None
+        return budget is not None and (has_own_budget or is_strong(budget))
+
+    @property
+    def min_examples_floor(self) -> int:
+        """The floor of minExamples, or 0 if it does not apply. Unlike a policy's own value, it only concerns what
+        leaves without masks or noise."""
+        is_omitted = self.policy is None or self.policy.min_examples is None
+        return MIN_EXAMPLES if self.has_floors and is_omitted else 0
+
     @property
     def min_count(self) -> int:
         return self._or_floor(self._table.min_count if self._table else None, MIN_COUNT) or 0
@@ -58,14 +88,6 @@ class SiteLimits:
     @property
     def min_examples(self) -> int:
         return self._or_floor(self.policy.min_examples if self.policy else None, MIN_EXAMPLES) or 0
-
-    @property
-    def max_columns(self) -> int | None:
-        return self._or_floor(self._table.max_columns if self._table else None, MAX_COLUMNS)
-
-    @property
-    def max_values(self) -> int | None:
-        return self._or_floor(self._table.max_values if self._table else None, MAX_VALUES)
 
     @property
     def _table(self) -> TablePolicy | None:

@@ -118,7 +118,7 @@ class TablePolicy(SpecModel):
 
     max_values: _Count | None = None
     """The most values that one category may have, also a derived one or a part of a date. With many values, such as
-    postcodes, most counts and weights describe one row. The floor is 200."""
+    postcodes, most counts and weights describe one row. The floor is 250."""
 
     person: Text | None = None
     """The column that identifies persons. A federation with a table must have it as its `table.person`."""
@@ -171,9 +171,9 @@ class PolicySpec(SpecModel):
     listed. The federation may set `data` only to a value that is listed here, for which `"*"` does not count."""
 
     plain_updates: bool | None = None
-    """Whether updates, and the sums of analyses, may leave without masks, encryption or this site's own noise, so that
-    the coordinator reads them. Without this field, they may only with `join --allow-plain-updates`, or in a study that
-    the steward has approved in person. `false` rules these out too."""
+    """Whether updates, and the sums of analyses and statistics, may leave without masks, encryption or this site's own
+    noise, so that the coordinator reads them. Without this field, they may only with `join --allow-plain-updates`, or
+    in a study that the steward has approved in person. `false` rules these out too."""
 
     metrics: Annotated[list[MetricName], Field(max_length=1000)] | None = None
     """Metrics that may be sent, so `[]` withholds all. The controller can read them, even if updates are masked. An

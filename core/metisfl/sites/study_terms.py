@@ -168,6 +168,13 @@ class StudyTerms(SpecModel):
         return self.kind.facts.has_rounds
 
     @property
+    def is_readable(self) -> bool:
+        """Whether the site sends updates or sums without masks or encryption. Its steward is told so, and consents by
+        approving the study."""
+        only_sends_metrics = self.kind is Kind.VALIDATION
+        return self.scheme.facts.readable_updates and not only_sends_metrics
+
+    @property
     def planned_trainings(self) -> int:
         """The trainings of a site that takes part in every round, if no task is repeated."""
         return self.rounds * self.updates_per_round if self.trains else 0

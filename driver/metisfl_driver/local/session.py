@@ -37,6 +37,7 @@ from metisfl.time_limits import HANG_SECONDS
 from metisfl.user_code.script_command import ending_seconds
 from metisfl.variables import LearnerVariable
 from metisfl.wire.model_choice import ModelId
+from metisfl_driver.bundle import OF_SITE_AGGREGATOR
 from metisfl_driver.display.interface import Display, Snapshot
 from metisfl_driver.local.folder.address import SiteAddress
 from metisfl_driver.local.folder.bundles import write_bundles
@@ -166,7 +167,8 @@ class Session:
 
     def _invite_sites(self, endpoints: Endpoints) -> None:
         """Write the bundles of external groups, and say what sites need to join."""
-        bundles = write_bundles(self._federation, self._folder, self._uid, self._host.endpoint or endpoints.grpc)
+        name = OF_SITE_AGGREGATOR if LearnerVariable.GROUP_MEMBER in self._host.learner_settings else None
+        bundles = write_bundles(self._federation, self._folder, self._uid, self._host.endpoint or endpoints.grpc, name)
         if bundles:
             SiteAddress(endpoints.grpc, self._host.endpoint).save(self._folder)
         if key := self._host.model_key:

@@ -143,6 +143,8 @@ class AnalysesGate:
 
     learner_id: str
     masked: bool
+    min_rows: int = 0
+    """The site's floor for the rows behind an answer, if its policy has no minExamples."""
 
     def begin_answer(self, question: str, rows: int) -> None:
         """Check and count a question, and record it in the ledger. Call this before its answer is computed."""
@@ -160,9 +162,8 @@ class AnalysesGate:
 
         A site without rows for an analysis may answer, with zeros.
         """
-        if self.policy is not None:
+        if min_examples := (self.policy and self.policy.min_examples) or self.min_rows:
             sizes = Sizes.of(answer)
-            min_examples = self.policy.min_examples or 0
             if sizes.rows < min_examples or 0 < sizes.used < min_examples:
                 raise PolicyError("minExamples", f"an analysis needs at least {min_examples} rows that it can use")
 

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import traceback
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -33,6 +34,7 @@ from metisfl.metrics.pooled import AUC, CALIBRATION, POOLED_METRICS, sums_of
 from metisfl.metrics.private import METRICS, NOISY_COUNTS
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.schemes import Scheme
+from metisfl.sites.earlier_studies import EarlierStudies
 from metisfl.sites.floors import SiteLimits
 from metisfl.user_code.code_digest import Code
 from metisfl.wire.layout import Buffer
@@ -49,7 +51,7 @@ from metisfl_learner.privacy.noisy_answers import NoisyAnswers
 from metisfl_learner.privacy.own_metrics import OwnMetrics
 from metisfl_learner.privacy.protection import Protection
 from metisfl_learner.privacy.record import SiteRecord, fatal_if_unusable
-from metisfl_learner.privacy.rules import PolicyRules, check_never_private
+from metisfl_learner.privacy.rules import PolicyRules, check_never_private, withhold_metrics
 from metisfl_learner.privacy.safeguards import Safeguards
 from metisfl_learner.terms import Terms, has_texts
 from metisfl_learner.user_code.checks import LearnerError
@@ -88,15 +90,18 @@ class Gate:
         share_metrics: bool = True,
         share_sums: bool = True,
         is_external: bool = False,
+        is_behind_aggregator: bool = False,
         allows_plain_updates: bool = False,
         allows_metric_details: bool = False,
+        earlier_studies: EarlierStudies | None = None,
         own_parameters: Mapping[str, str] | None = None,
         state_dir: Path | None = None,
     ) -> None:
         """Create a gate for a site.
 
         `rules` are those of the site's policy file. Without `budgets`, differential privacy is refused. A site
-        that `is_external` has floors, see `SiteLimits`. `own_parameters` replace those of the federation.
+        that `is_external` has floors (`SiteLimits`), unless it `is_behind_aggregator`, or joins one of its
+        `earlier_studies`. `own_parameters` replace those of the federation.
         `row_record` keeps the rows of analyses, and defaults to that of `record`.
         `state_dir` keeps the record of the masked totals of metrics, and an external site's own metrics.
         """
@@ -108,7 +113,10 @@ class Gate:
         self.own_metrics = OwnMetrics(state_dir if is_external else None)
         self._row_record = row_record or self.record.record
         self._rules = rules
-        self.limits = SiteLimits(self._policy, is_external, allows_plain_updates, allows_metric_details)
+        self._has_floors = is_external and not is_behind_aggregator
+        self.limits = SiteLimits(self._policy, self._has_floors, allows_plain_updates, allows_metric_details)
+        self._earlier_studies = earlier_studies or EarlierStudies()
+        self._examples_in_steps: int | None = None
         self._own_parameters = own_parameters or {}
         self._approval = approval
         self._budgets = budgets
@@ -131,17 +139,17 @@ class Gate:
         """Check an aggregator's terms, before its group starts. `table` is the group's own copy of `spec.table`, as
         JSON."""
         self._accept_analyses(terms)
-        self._accept_floors(terms)
         if self._rules is not None:
             self._rules.check_terms(terms)
             self._rules.check_table(table, collects=not terms.statistics)
+        self._accept_floors(terms)
+        self._accept_floors(replace(terms, table=table))
 
     def accept(self, terms: Terms, log: ContextLogger) -> None:
         """Check and keep the terms of a Join, before the learner is created."""
         if self._approval is not None:
             self._approval.check_terms(terms)
         self._accept_analyses(terms)
-        self._accept_floors(terms)
 
         if self._rules is not None:
             self._rules.check_terms(terms)
@@ -165,6 +173,7 @@ class Gate:
         elif terms.parameters:
             log.info("the federation sets the parameters %s", dict(sorted(terms.parameters.items())))
 
+        self._accept_floors(terms)
         if terms.differential_privacy is not None and self._budgets is None:
             raise FatalError(
                 ExitCode.SETTINGS,
@@ -184,6 +193,9 @@ class Gate:
             self.totals.accept(terms)
 
     def _accept_floors(self, terms: Terms) -> None:
+        uids = (terms.federation_uid, *terms.earlier_uids)
+        is_earlier_study = self._earlier_studies.include(uids, terms.parameters, self._own_parameters)
+        self.limits = replace(self.limits, has_floors=self._has_floors and not is_earlier_study)
         for check in floors.checks(self.limits, terms, self._own_parameters):
             check()
 
@@ -201,6 +213,11 @@ class Gate:
         """Check the number of training examples, before it is sent."""
         if self._rules is not None:
             self._rules.check_examples(examples)
+        self._check_floor(examples)
+
+    def _check_floor(self, training_examples: int) -> None:
+        if self._terms is not None:
+            floors.check_examples(self.limits, self._terms, training_examples)
 
     def accept_rows(self, tables: Sequence[UsedRows], log: ContextLogger) -> None:
         """Check that the rows which the federation's expressions or date select do not single out a few persons.
@@ -309,13 +326,22 @@ class Gate:
         if terms.analyses:
             assert used_rows is not None or rows is None
             similar_rows = SimilarRows(terms, policy, self._row_record, self.ledger, log)
-            masked = terms.secure_aggregation is not None
-            return AnalysesGate(policy, self.record, self.ledger, similar_rows, used_rows, terms.learner_id, masked)
+            return AnalysesGate(
+                policy=policy,
+                record=self.record,
+                ledger=self.ledger,
+                similar_rows=similar_rows,
+                used_rows=used_rows,
+                learner_id=terms.learner_id,
+                masked=terms.is_masked,
+                min_rows=floors.min_rows(self.limits, terms),
+            )
 
         if policy is not None and self._questions is None:
             self._questions = Questions(policy, self.record)  # A collection counts once, also after a reconnection.
         gate = StatisticsGate(
             terms=terms,
+            limits=self.limits,
             rules=self._rules,
             approval=self._approval,
             questions=self._questions,
@@ -357,6 +383,9 @@ class Gate:
         settings = {name: value for name, value in fields_of(task.training).items() if name != "seed"}
         if self._approval is not None:
             self._approval.check_training(task, self.ledger.counts[TRAINING])
+        self._examples_in_steps = floors.examples_in_steps(task.training, is_gradient_step=task.gradient_step)
+        if self._examples_in_steps is not None:
+            self._check_floor(self._examples_in_steps)
         if self._rules is not None:
             self._rules.check_training(task.training)
             if task.gradient_step:
@@ -566,6 +595,10 @@ class Gate:
             self._rules.check_examples(report.examples)
             self._rules.check_sent_values(report.values)
             self._rules.drop_metrics(report, warn)
+        self._check_floor(report.examples)
+        # Masks do not hide the loss of a training, which a single step computes from a single batch.
+        trained_examples = min(report.examples, self._examples_in_steps or report.examples)
+        withhold_metrics(report, trained_examples, floors.min_training_examples(self.limits), warn)
 
         if self._rules is None or self._rules.group is None:
             report.used_examples = 0  # Only the site's own aggregator gets it.
@@ -598,6 +631,8 @@ class Gate:
             self._hold_for_total(evaluation, warn, model_digest())
         if self._rules is not None:
             self._rules.drop_metrics(evaluation, warn)
+        if not (self.private_metrics and self.limits.trusts_noise(self.budget)):
+            withhold_metrics(evaluation, evaluation.examples, self.limits.min_examples_floor, warn)
         if not self._share_metrics:
             evaluation.only_for_means = True
             # No mean needs these.

@@ -20,6 +20,7 @@ from google.protobuf.message import Message
 
 from metisfl import logs
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.sites.earlier_studies import CONSENT_FIELD
 from metisfl.sites.ledger import LedgerError, LedgerFile, open_ledger, read_ledger
 from metisfl.wire.layout import Buffer
 from metisfl.wire.masked_metrics import MetricsQuestion
@@ -49,6 +50,8 @@ class SiteChoices:
     parameters: Mapping[str, str]
     command: Sequence[str] = ()
     confinement: str = ""
+    allows_plain_updates: bool | None = None
+    """See `SiteLimits.allows_plain_updates`. It is None unless `metisfl join` has started the learner."""
 
     def fields(self) -> dict[str, Any]:
         """Return the fields of a ledger entry, without what looks like a password: a ledger is shown to auditors."""
@@ -57,6 +60,8 @@ class SiteChoices:
             fields["command"] = shlex.join(self._arguments_without_secrets())
         if self.confinement:
             fields["confinement"] = self.confinement
+        if self.allows_plain_updates is not None:
+            fields[CONSENT_FIELD] = self.allows_plain_updates
         if self.parameters:
             fields["ownParameters"] = {
                 name: _without_secrets(name, value) for name, value in sorted(self.parameters.items())

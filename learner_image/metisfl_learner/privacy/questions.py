@@ -9,6 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 from metisfl.logs import ContextLogger
+from metisfl.sites.floors import SiteLimits
 from metisfl.sites.policy import PolicySpec
 from metisfl.spec.derived import recipe_of
 from metisfl.spec.table import TableSpec, comparable
@@ -19,6 +20,7 @@ from metisfl.tables.questions import Moments, Presence, Ranges, ValuePresence, r
 from metisfl.wire.releases import OLDEST_PEER
 from metisfl.wire.sums import Summands
 from metisfl_learner.exits import ExitCode, FatalError
+from metisfl_learner.privacy import floors
 from metisfl_learner.privacy.approval import Approval
 from metisfl_learner.privacy.budgets import Budgets
 from metisfl_learner.privacy.ledger import Ledger
@@ -90,6 +92,7 @@ class StatisticsGate:
     """Applies the site's policy to each answer about the statistics. `Gate.begin_sums` creates it."""
 
     terms: Terms
+    limits: SiteLimits
     rules: PolicyRules | None
     approval: Approval | None
     questions: Questions | None
@@ -113,6 +116,7 @@ class StatisticsGate:
             self.approval.check_statistics()
         if self.rules is not None:
             self.rules.check_statistics(rows)
+        floors.check_statistics(self.limits, self.terms, rows)
 
     def begin_answer(self, question: str, rows: int) -> None:
         """Check and count a question, and record it in the ledger. Call this before its answer is computed."""

@@ -21,6 +21,7 @@ from metisfl.metrics.private import METRICS, NOISY_COUNTS
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.shared_noise import SharedStep
+from metisfl.sites.floors import STRONG_DELTA, STRONG_EPSILON, is_strong
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.tables.options import could_convert, could_filter, could_rename
 from metisfl_learner.terms import Terms, has_expressions, has_texts, splits_by_time
@@ -28,17 +29,10 @@ from metisfl_learner.warnings.pending_warnings import Warn
 
 if TYPE_CHECKING:
     from metisfl.secure_aggregation.identities import Identities
-    from metisfl.sites.policy import PolicySpec, TablePolicy
+    from metisfl.sites.policy import PolicySpec
     from metisfl.sites.record import Record
     from metisfl.spec.derived import Recipe
     from metisfl.spec.table import TableSpec
-
-STRONG_EPSILON = 10.0
-STRONG_DELTA = 1e-3
-"""The largest budget whose noise is trusted to protect the rows of a small sample.
-
-The controller chooses the budget, so without a limit it could evade minExamples by asking for almost no noise.
-"""
 
 _ANY_VALUE = "*"
 _Figure = TypeVar("_Figure", model_pb2.Metric, pb.MetricSums)
@@ -197,7 +191,7 @@ class PolicyRules:
         if table.text is not None and table.text.min_texts < (table_policy.min_texts or 0):
             problem = f"the federation must hash its texts, with table.text.minTexts {table_policy.min_texts} or more"
             raise PolicyError("table.minTexts", problem)
-        _check_table_size(recipe, table_policy)
+        check_table_size(recipe, table_policy.max_columns, table_policy.max_values)
         if collects:
             self._check_min_count(table, table_policy.min_count or 0)
 
@@ -229,7 +223,7 @@ class PolicyRules:
         The size of its secret samples then does not matter. A policy that asks for neither masks nor a budget has not
         agreed to depend on the noise of other sites, so the site's own share of a `shared` step must be enough.
         """
-        if budget is None or budget.epsilon > STRONG_EPSILON or budget.delta > STRONG_DELTA:
+        if budget is None or not is_strong(budget):
             return False
         if shared is None or self.spec.secure_aggregation or self.spec.differential_privacy:
             return True
@@ -320,25 +314,7 @@ class PolicyRules:
     def drop_metrics(self, message: pb.Evaluation | pb.TrainingReport, warn: Warn, *, masked: bool = False) -> None:
         """Remove the metrics that must not be sent or, if they are `masked`, must not be added to a total."""
         allows = partial(self.allows_metric, masked=masked)
-        self._drop(message.metrics, message.examples, allows, warn)
-        if isinstance(message, pb.Evaluation):
-            self._drop(message.local_baseline, message.examples, allows, warn)
-            self._drop(message.sums, message.examples, allows, warn)
-        has_enough_examples = message.examples >= self.min_examples
-        message.undefined_metrics[:] = [
-            name for name in message.undefined_metrics if has_enough_examples and allows(name)
-        ]
-
-    def _drop(
-        self, metrics: MutableSequence[_Figure], examples: int, allows: Callable[[str], bool], warn: Warn
-    ) -> None:
-        """Delete the metrics that the policy does not list, and those of too few examples, which cause a warning."""
-        for index, metric in reversed(list(enumerate(metrics))):
-            if not allows(metric.name):
-                del metrics[index]
-            elif _fewest_examples(metric, examples) < self.min_examples:
-                warn("MetricsWithheld", "metrics of fewer examples than the site policy's minExamples are not sent")
-                del metrics[index]
+        withhold_metrics(message, message.examples, self.min_examples, warn, allows)
 
     def allows_metric(self, metric: str, *, masked: bool = False) -> bool:
         """Return whether the policy allows a metric, or all the metrics that it reveals.
@@ -463,20 +439,20 @@ class PolicyRules:
                     )
 
 
-def _check_table_size(recipe: Recipe, policy: TablePolicy) -> None:
+def check_table_size(recipe: Recipe, max_columns: int | None, max_values: int | None, advice: str = "") -> None:
     """Check the number of columns, and that of each category's values. Derived columns count too."""
     columns = recipe.columns
     problems = []
-    if policy.max_columns is not None and len(columns) > policy.max_columns:
-        problems.append(("table.maxColumns", f"the federation has {len(columns)}, and may have {policy.max_columns}"))
+    if max_columns is not None and len(columns) > max_columns:
+        problems.append(("table.maxColumns", f"the federation has {len(columns)}, and may have {max_columns}"))
     for name, column in columns.items():
         count = len(column.values or ())
-        if policy.max_values is not None and count > policy.max_values:
-            problems.append(("table.maxValues", f"column {name!r} has {count}, and may have {policy.max_values}"))
+        if max_values is not None and count > max_values:
+            problems.append(("table.maxValues", f"column {name!r} has {count}, and may have {max_values}"))
             break
     if problems:
         (first, problem), *others = problems
-        raise PolicyError(first, "; ".join([problem, *map(": ".join, others)]))
+        raise PolicyError(first, "; ".join([problem, *map(": ".join, others)]) + advice)
 
 
 def _first_unlisted(values: Iterable[pb.Value], patterns: Sequence[str] | None) -> str | None:
@@ -487,9 +463,36 @@ def _first_unlisted(values: Iterable[pb.Value], patterns: Sequence[str] | None) 
     return None
 
 
+def withhold_metrics(
+    message: pb.Evaluation | pb.TrainingReport,
+    examples: int,
+    least: int,
+    warn: Warn,
+    allows: Callable[[str], bool] = lambda name: True,
+) -> None:
+    """Delete the metrics that are not allowed, and those of fewer than `least` examples, which cause a warning.
+
+    `examples` is the number behind a metric that does not have its own.
+    """
+
+    def drop(metrics: MutableSequence[_Figure]) -> None:
+        for index, metric in reversed(list(enumerate(metrics))):
+            if not allows(metric.name):
+                del metrics[index]
+            elif _fewest_examples(metric, examples) < least:
+                warn("MetricsWithheld", "metrics of fewer examples than the site policy's minExamples are not sent")
+                del metrics[index]
+
+    drop(message.metrics)
+    if isinstance(message, pb.Evaluation):
+        drop(message.local_baseline)
+        drop(message.sums)
+    message.undefined_metrics[:] = [name for name in message.undefined_metrics if examples >= least and allows(name)]
+
+
 def _fewest_examples(metric: _Figure, examples: int) -> int:
     """Return the number of examples behind a metric. The sums of Dice show each class, so its rarest one decides."""
-    examples = metric.examples or examples
+    examples = min(metric.examples or examples, examples)
     if isinstance(metric, pb.MetricSums) and metric.name == DICE:
         cases, _ = sums_of(DICE, metric.values)
         return int(cases[cases > 0].min(initial=examples))

@@ -92,6 +92,9 @@ class Settings:
     group_member: bool = False
     """Whether the site's own aggregator is between this learner and the federation."""
 
+    behind_aggregator: bool = False
+    """Whether the controller is that of the site's own aggregator, on another machine."""
+
     group_rows: Path | None = None
     row_parts: int = 1
     """See `GroupRows`."""
@@ -173,6 +176,7 @@ class Settings:
             confinement=reader.text(Variable.CONFINEMENT),
             relay=reader.path(Variable.RELAY),
             group_member=reader.flag(Variable.GROUP_MEMBER),
+            behind_aggregator=reader.flag(Variable.BEHIND_AGGREGATOR),
             fingerprints_dir=reader.path(Variable.FINGERPRINTS_DIR),
             group_rows=reader.path(Variable.GROUP_ROWS),
             group_model=reader.path(Variable.GROUP_MODEL),

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from metisfl import logs
 from metisfl.sites.budget_file import RecordError
+from metisfl.sites.earlier_studies import EarlierStudies
 from metisfl.sites.record import Record, limits_of
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.privacy.budgets import Budgets, SiteBudget
@@ -29,7 +30,9 @@ def site_gate(settings: Settings) -> Gate:
         identities = read_identities(settings.identity, settings.peers)
 
     has_policy = rules is not None
-    site = SiteChoices(settings.entrypoint, settings.parameters, settings.command, settings.confinement)
+    is_external = settings.outcome_file is not None and not settings.group_member
+    consent = settings.allows_plain_updates if is_external else None
+    site = SiteChoices(settings.entrypoint, settings.parameters, settings.command, settings.confinement, consent)
     ledger_dir = settings.state_dir if settings.ledger or has_policy else None
     ledger = Ledger(ledger_dir, required=has_policy, site=site)
 
@@ -49,7 +52,10 @@ def site_gate(settings: Settings) -> Gate:
         approval=approval,
         share_metrics=settings.share_metrics,
         share_sums=settings.share_sums,
-        is_external=settings.outcome_file is not None and not settings.group_member,
+        is_external=is_external,
+        # The bundle of an approved offer is the coordinator's, whatever it says.
+        is_behind_aggregator=settings.behind_aggregator and approval is None,
+        earlier_studies=EarlierStudies.read(settings.state_dir) if is_external and settings.state_dir else None,
         allows_plain_updates=settings.allows_plain_updates,
         allows_metric_details=settings.allows_metric_details,
         own_parameters=settings.parameters,

@@ -34,9 +34,9 @@ def conflicts(
     """Return the reasons for which a learner with this policy would refuse the study, when it joins or later.
 
     `rule_values` has the names of the values that the study's rule is known to give. `gradient_steps` says whether the
-    study takes them. The size of the site's data and the limits that it has already used are not considered.
+    study takes them. The size of the site's data, its floors and the limits that it has already used are not
+    considered.
     """
-    reasons = []
     # A check ends at its first conflict, so the fields of the policy are also applied one by one.
     checks: list[Callable[[], None]] = []
     for part in (policy, *(_single_field_policy(policy, name) for name in sorted(policy.model_fields_set))):
@@ -44,8 +44,23 @@ def conflicts(
     checks += [partial(PolicyRules(policy).check_received_values, [pb.Value(name=name)]) for name in rule_values or ()]
     if gradient_steps and study.trains:
         checks.append(PolicyRules(policy).check_gradient_step)
-    limits = SiteLimits(policy, has_floors=True, allows_plain_updates=True)
-    checks += floors.checks(limits, replace(learner_terms(study), parameters=study.parameters), own_parameters)
+    return _reasons(checks)
+
+
+def beyond_floors(
+    limits: SiteLimits, study: StudyTerms, own_parameters: Mapping[str, str], *, gradient_steps: bool
+) -> list[str]:
+    """Return the reasons for which a site would refuse the study because of its floors, or for lack of consent."""
+    terms = replace(learner_terms(study), parameters=study.parameters)
+    checks = list(floors.checks(limits, terms, own_parameters))
+    examples = floors.examples_in_steps(training_of(study.training, 0).message(), is_gradient_step=gradient_steps)
+    if study.trains and examples is not None:
+        checks.append(partial(floors.check_examples, limits, terms, examples))
+    return _reasons(checks)
+
+
+def _reasons(checks: Sequence[Callable[[], None]]) -> list[str]:
+    reasons = []
     for check in checks:
         try:
             check()
@@ -104,6 +119,7 @@ def beyond_record(policy: PolicySpec, study: StudyTerms, record: Record) -> Iter
 def learner_terms(study: StudyTerms) -> Terms:
     """What a learner would get when it joins the study, without the parameters."""
     masks = pb.SecureAggregation(min_contributors=study.min_contributors) if study.scheme.facts.masked else None
+    encryption = pb.Encryption(scheme=study.scheme.value) if study.scheme.facts.encrypted else None
     return Terms(
         learner_id="",
         federation=study.study,
@@ -114,6 +130,7 @@ def learner_terms(study: StudyTerms) -> Terms:
         evaluator=study.evaluator,
         transport=Transport(),
         secure_aggregation=masks,
+        encryption=encryption,
         differential_privacy=differential_privacy_of(study.differential_privacy),
         table=study.declaration,
         analyses=analyses_json(study.analyses),

@@ -163,7 +163,7 @@ class SiteFolder:
         message = unseal(sealed, keys.coordinator_key(site.spec.coordinator), keys.site_key(self.root / SITE_KEY))
         message.check(site.metadata.name, study, now)
         with self._locked():
-            key = self._key_for(message.study_id)
+            key = self.key_for(message.study_id)
             if key in self.names():
                 known_study = self.study(key)
                 if known_study.received.knows(checksum(sealed)):
@@ -193,7 +193,7 @@ class SiteFolder:
             with suppress(OfferError, OSError):  # The service tries again.
                 self._record(key)
 
-    def _key_for(self, study_id: str) -> str:
+    def key_for(self, study_id: str) -> str:
         """Return the key under which a study's files are stored.
 
         This is the study's name, unless another study already has that key or the files are already stored under the

@@ -151,6 +151,12 @@ def was_automatic(study: Study, entries: Sequence[Entry]) -> bool:
     return last is not None and last.automatic
 
 
+def was_approved_in_person(offer: Offer, entries: Sequence[Entry]) -> bool:
+    """Return whether a person has ever approved this very offer."""
+    approvals = (entry for entry in entries if entry.kind is Event.APPROVED and entry.offer == offer.digest)
+    return any(not (entry.by and entry.by.automatic) for entry in approvals)
+
+
 def standing(approved: Sequence[Offer], entries: Sequence[Entry]) -> list[Offer]:
     """Return the approved offers whose approval came after the last decision against their code.
 

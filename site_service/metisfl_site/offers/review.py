@@ -16,6 +16,8 @@ from packaging.utils import canonicalize_name
 from metisfl.host.extras import CKKS, TABLES
 from metisfl.schemes import Scheme
 from metisfl.sites.budget_file import RecordError
+from metisfl.sites.earlier_studies import EarlierStudies
+from metisfl.sites.floors import SiteLimits
 from metisfl.sites.policy import PolicyFile, PolicySpec
 from metisfl.sites.record import Record
 from metisfl.sites.row_history import notice_lines
@@ -54,11 +56,13 @@ def policy_file(folder: SiteFolder, site: Site, offer: Offer) -> str:
     return file.model_dump_json(by_alias=True, exclude_none=True)
 
 
-def conflicts(folder: SiteFolder, site: Site, offer: Offer, *, started: bool = False) -> list[str]:
+def conflicts(
+    folder: SiteFolder, site: Site, offer: Offer, *, started: bool = False, in_person: bool = True
+) -> list[str]:
     """Return the reasons for which the site's learner would refuse the study, when it joins or later.
 
     `started` says that the study has run before. Limits that are used up then do not count, because the study may have
-    used them itself.
+    used them itself. `in_person` says that the steward decides, and can consent to plain updates.
     """
     terms = offer.terms
     if (dataset := site.spec.datasets.get(terms.dataset)) is None:
@@ -67,30 +71,42 @@ def conflicts(folder: SiteFolder, site: Site, offer: Offer, *, started: bool = F
         record = record_of(folder, site, terms.dataset)
     except OfferError as error:
         return [f"dataset: {error}"]
-    reasons = policy_conflicts(site.spec.policy(terms.dataset), offer, dataset.parameters, record, started=started)
+    limits = SiteLimits(
+        site.spec.policy(terms.dataset),
+        has_floors=not (started and _is_earlier_study(folder, offer, dataset.parameters)),
+        allows_plain_updates=in_person and terms.is_readable,
+    )
+    reasons = policy_conflicts(limits, offer, dataset.parameters, record, started=started)
     if terms.scheme.facts.encrypted and dataset.model_key is None:
         reasons.append(f"spec.datasets.{terms.dataset}.modelKey: models are encrypted; get the key from another site")
     return reasons
 
 
 def policy_conflicts(
-    policy: PolicySpec, offer: Offer, parameters: Mapping[str, str], record: Record, *, started: bool
+    limits: SiteLimits, offer: Offer, parameters: Mapping[str, str], record: Record, *, started: bool
 ) -> list[str]:
-    """Return the study's conflicts with the policy and, unless it has `started`, the limits that are already used
-    up.
+    """Return the study's conflicts with the policy and the floors and, unless it has `started`, the limits that are
+    already used up.
     """
     # The learner's rules import NumPy and gRPC, which most commands of a site do not need.
     from metisfl_site.offers import conflicts as rules
 
+    policy = limits.policy or PolicySpec()
     # A study that has started under release 0.10.0 may train locally for this site, which only its controller knows.
     needs_steps = offer.has_gradient_steps and not started
     reasons = rules.conflicts(policy, offer.terms, parameters, offer.rule_values, gradient_steps=needs_steps)
+    reasons += rules.beyond_floors(limits, offer.terms, parameters, gradient_steps=offer.has_gradient_steps)
     if not started:
         try:
             reasons.extend(rules.beyond_record(policy, offer.terms, record))
         except RecordError as error:
             reasons.append(f"dataset: {error}")
     return reasons
+
+
+def _is_earlier_study(folder: SiteFolder, offer: Offer, own_parameters: Mapping[str, str]) -> bool:
+    state_dir = folder.workplace(folder.key_for(offer.study_id)) / "state"
+    return EarlierStudies.read(state_dir).include([offer.terms.federation_uid], offer.terms.parameters, own_parameters)
 
 
 def doubts_about_rule(policy: PolicySpec, terms: StudyTerms, first_values: Sequence[str]) -> Iterator[str]:
@@ -167,8 +183,8 @@ def data_findings(folder: SiteFolder, site: Site, offer: Offer) -> list[Lack]:
 
 
 def fits(folder: SiteFolder, site: Site, study: Study) -> bool:
-    """Return whether the study fits the site's policy and data. Raises OfferError."""
-    if conflicts(folder, site, study.offer, started=study.has_started):
+    """Return whether the study fits the site's policy and data, without a steward's consent. Raises OfferError."""
+    if conflicts(folder, site, study.offer, started=study.has_started, in_person=False):
         return False
     if unusable_environment(folder, site, study.offer):
         return False

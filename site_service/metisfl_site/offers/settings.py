@@ -50,8 +50,8 @@ class Dataset(SpecModel):
     """Files and folders that a confined study may read besides `data`."""
 
     policy: PolicySpec = PolicySpec()
-    """The `spec` of a SitePolicy. Its limits apply to all studies on the data set together. An empty policy allows
-    training, but no analyses."""
+    """The `spec` of a SitePolicy. Its limits apply to all studies on the data set together. An empty policy has
+    the floors, and allows neither gradient steps nor analyses."""
 
     model_key: _Text | None = None
     """The file with the key for studies whose models are encrypted. Other studies run without it."""
@@ -91,7 +91,7 @@ class SiteSpec(SpecModel):
 
     approval: ApprovalMode = ApprovalMode.EACH_STUDY
     """`EachStudy`: the steward approves every study. `KnownCode`: code that was approved for a data set may run on it
-    again, with any settings within the policy."""
+    again, with any settings within the policy. That is never a consent to plain updates."""
 
     max_running: Annotated[int, Field(ge=1, le=100)] = 2
     """How many studies may run at the same time. The others wait, and the oldest offer starts first."""
@@ -100,7 +100,7 @@ class SiteSpec(SpecModel):
     """How often the service looks for offers."""
 
     confinement: ConfinementMode = ConfinementMode.DISABLED
-    """`Required`: each study runs in a sandbox."""
+    """`Required`: each study runs in a sandbox. `site init` writes this, unless it has `--no-confine`."""
 
     accepted_gaps: Annotated[list[Gap], Field(max_length=len(Gap))] = []
     """Restrictions of the sandbox that this machine need not enforce."""

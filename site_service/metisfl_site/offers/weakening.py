@@ -13,6 +13,7 @@ from decimal import Decimal
 from typing import Any
 
 from metisfl.host.files import write_private
+from metisfl.sites import floors
 from metisfl.sites.record import limits_of
 from metisfl_site.offers.folder import DamageError, SiteFolder
 from metisfl_site.offers.journal import Entry, Event
@@ -41,6 +42,11 @@ def _lower(old: Any, new: Any) -> bool:
 def _higher(old: Any, new: Any) -> bool:
     """Return whether a maximum has become higher, or was removed."""
     return old is not None and (new is None or Decimal(new) > Decimal(old))
+
+
+def _with_floor(rule: _IsWeaker, floor: int) -> _IsWeaker:
+    """Return the rule for a limit that has this floor while it is not set."""
+    return lambda old, new: rule(floor if old is None else old, floor if new is None else new)
 
 
 def _adds(old: Any, new: Any) -> bool:
@@ -91,9 +97,12 @@ RULES: Mapping[str, _IsWeaker] = {
     **{f"policy.{name}": _allows_more for name in ("entrypoints", "metrics", "table.columns")},
     **{f"policy.{name}": _adds for name in ("analyses", "rowSetExceptions", "maskedMetrics")},
     **{f"policy.{name}": _adds for name in ("receivedValues", "sentValues")},
-    **{f"policy.min{name}": _lower for name in ("Examples", "BatchSize", "TimeStep")},
+    **{f"policy.min{name}": _lower for name in ("BatchSize", "TimeStep")},
+    # The floor does not concern masked updates, so a value that is removed is always weaker.
+    "policy.minExamples": lambda old, new: _lower(floors.MIN_EXAMPLES if old is None else old, new),
     **{f"policy.max{name}": _higher for name in ("Trainings", "Evaluations", "Statistics", "Sums")},
-    **{f"policy.table.max{name}": _higher for name in ("Columns", "Values")},
+    "policy.table.maxColumns": _with_floor(_higher, floors.MAX_COLUMNS),
+    "policy.table.maxValues": _with_floor(_higher, floors.MAX_VALUES),
     "policy.plainUpdates": lambda old, new: old is False or new is True,
     "policy.metricDetails": _is_set,
     "policy.parameters": _allows_more_values,
@@ -103,7 +112,8 @@ RULES: Mapping[str, _IsWeaker] = {
     "policy.regressionDetails": lambda old, new: not old or new == "Always",
     "policy.rowSets": _was("Distinct"),
     "policy.table.person": _was_set,
-    **{f"policy.table.min{name}": _lower for name in ("Count", "Texts")},
+    "policy.table.minCount": _with_floor(_lower, floors.MIN_COUNT),
+    "policy.table.minTexts": _lower,
     "policy.secureAggregation.minContributors": _lower,
     "policy.secureAggregation.requireAttestations": _was(True),
     "policy.differentialPrivacy.maxEpsilon": _higher,

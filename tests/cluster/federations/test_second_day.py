@@ -121,7 +121,7 @@ def test_a_refusal_by_a_policy_is_not_blamed_on_the_code(tiny: Any, images: Any,
         "bundle": {"content": bundle.read_text()},
         "image": {"name": images["learner"]},
         "sourceConfigMap": "refused",
-        "policy": {"minBatchSize": 16},
+        "policy": {"minBatchSize": 16, "plainUpdates": True},
     }
     with Config(kubeconfig_path=lab.kubectl.kubeconfig, namespace=lab.namespace) as helm:
         helm.install(ROOT / "charts" / "metisfl-site", "clinic", values, namespace=lab.namespace)

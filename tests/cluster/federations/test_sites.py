@@ -108,6 +108,7 @@ def test_sites_join_from_outside_with_their_bundle_alone(
     )
 
     values = {"bundle": {"content": other.read_text()}, "image": {"name": images["learner"]}, "resources": resources}
+    values["allowPlainUpdates"] = True
     with (
         Config(kubeconfig_path=kubeconfig, namespace=lab.namespace) as helm,
         Chart.load(ROOT / "charts" / "metisfl-site") as chart,
@@ -141,7 +142,7 @@ def test_sites_join_from_outside_with_their_bundle_alone(
 
 
 def _join(bundle: Path, state: Path) -> list[str]:
-    return [sys.executable, "-m", "metisfl", "join", str(bundle), "--state-dir", str(state)]
+    return [sys.executable, "-m", "metisfl", "join", str(bundle), "--allow-plain-updates", "--state-dir", str(state)]
 
 
 def _waiting(lab: Any, name: str) -> str:

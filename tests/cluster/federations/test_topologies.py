@@ -80,6 +80,7 @@ def test_the_site_charts_aggregator_runs_with_the_default_image(
         "bundle": {"content": bundle.read_text()},
         "image": {"name": images["learner"]},
         "aggregator": {"enabled": True},
+        "allowPlainUpdates": True,
         "sourceConfigMap": "f",
     }
     with (

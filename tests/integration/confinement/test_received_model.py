@@ -71,7 +71,9 @@ def test_the_result_and_its_code_are_used_after_a_study_and_after_a_join(tmp_pat
         def start(site, output):
             options = ["--confine", *(f"--accept-gap={gap}" for gap in gaps)] if site == "confined" else []
             places = [f"--state-dir={tmp_path / site / 'state'}", f"--output={tmp_path / site / output}"]
-            return group.start(site, "join", tmp_path / "one/bundles" / f"{site}.yaml", *places, *options)
+            return group.start(
+                site, "join", tmp_path / "one/bundles" / f"{site}.yaml", "--allow-plain-updates", *places, *options
+            )
 
         stopped = start("confined", "stopped")
         group.until((tmp_path / "confined/state/published/kept-code.json").exists, "the learner has joined")

@@ -40,7 +40,7 @@ async def joining(folder: Path, endpoint: str, ordinal: int, proxy: Proxy) -> As
     write_bundle(bundle, make_bundle(spec))
     around = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
     process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-m", "metisfl", "join", str(bundle), f"--ordinal={ordinal}"),
+        *(sys.executable, "-m", "metisfl", "join", str(bundle), f"--ordinal={ordinal}", "--allow-plain-updates"),
         cwd=folder,
         env=around | {"https_proxy": proxy.url},
     )

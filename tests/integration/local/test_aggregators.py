@@ -126,7 +126,7 @@ def test_a_site_joins_with_an_aggregator(start_real: Starter) -> None:
     run = start_real("--json")
     bundle = run.output / "bundles" / "site.yaml"
     run.until(bundle.exists, "the bundle")
-    site = commands.run(("join", bundle, "--aggregate", "2"), start_real.folder)
+    site = commands.run(("join", bundle, "--aggregate", "2", "--allow-plain-updates"), start_real.folder)
     assert site.returncode == 0, site.stderr
     code, _, err = run.finish()
     assert code == 0, err

@@ -38,7 +38,8 @@ async def join(folder, statistics, *options):
     """The exit status, the output and the ledger of a site with two learners that read the same file."""
     (folder / "mine.py").write_text(LEARNER)
     (folder / "own.csv").write_text("age,row\n" + "".join(f"{20 + row},{row}\n" for row in range(ROWS)))
-    policy = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "SitePolicy", "spec": {"minExamples": ROWS}}
+    limits = {"minExamples": ROWS, "plainUpdates": True, "table": {"minCount": 1}}
+    policy = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "SitePolicy", "spec": limits}
     (folder / "site.yaml").write_text(json.dumps(policy))
     table = {"columns": [{"name": "age"}, {"name": "row"}], "target": "row", "scaling": "None", "minCount": 1}
     spec = {

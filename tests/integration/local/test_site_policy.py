@@ -33,7 +33,8 @@ class Mine(Learner):
 
 async def join(folder, policy, options, **spec):
     """The site's exit status and output, and the federation's status afterwards."""
-    document = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "SitePolicy", "spec": policy}
+    consent = {"plainUpdates": True, "parameters": {"data": ["/other"]}}
+    document = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "SitePolicy", "spec": consent | policy}
     (folder / "site.yaml").write_text(json.dumps(document))
     spec |= {
         "learner": {"entrypoint": "mine:Mine", "parameters": {"data": "/other"}},

@@ -42,7 +42,7 @@ async def test_a_site_joins_a_local_run_with_its_bundle(mode: str, tmp_path: Pat
         async with proxying() as proxy:
             around = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
             site = await asyncio.create_subprocess_exec(
-                *(*METISFL, "join", str(bundle), "--state-dir", "state"),
+                *(*METISFL, "join", str(bundle), "--state-dir", "state", "--allow-plain-updates"),
                 cwd=tmp_path,
                 env=around | {"https_proxy": proxy.url},
             )

@@ -33,6 +33,8 @@ class Machine:
         # Compiled kernels stay where they are, because compiling takes longer than a test.
         cache = {"XDG_CACHE_HOME": os.environ.get("XDG_CACHE_HOME") or str(Path.home() / ".cache")}
         self.folder, self.environment = folder, at_home(folder, environment or dict(os.environ)) | cache
+        # A variable, because release 0.10.0 would refuse the option.
+        self.environment["METISFL_ALLOW_PLAIN_UPDATES"] = "true"
         self._is_today = environment is None
 
     def metisfl(self, *arguments: str) -> str:

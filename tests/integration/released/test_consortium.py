@@ -61,6 +61,7 @@ class MixedConsortium(ServedConsortium):
     def metisfl(self, *arguments, user="coordinator", status=0):
         if user not in self.earlier:
             return super().metisfl(*arguments, user=user, status=status)
+        arguments = [word for word in arguments if word != "--no-confine"]  # It is the default of release 0.10.0.
         environment = os.environ | self.environment(user) | {"PYTHONPATH": self.search_path}
         return output_of([*METISFL, *map(str, arguments)], self.project, environment)
 

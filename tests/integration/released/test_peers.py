@@ -21,7 +21,7 @@ from tests.integration.released.release import ROOT, Release
 from tests.integration.released.step_learner import STEP
 from tests.integration.released.trial import JOIN, MASKS, check_results, check_trees, write_trial
 from tests.integration.released.trial_in_process import run_trial
-from tests.support.waiting import HANG_SECONDS, all_succeed
+from tests.support.waiting import HANG_SECONDS, all_succeed, eventually
 
 EXAMPLE = ROOT / "examples" / "breast-cancer" / "federation.yaml"
 ROUNDS = 3
@@ -195,6 +195,24 @@ def test_both_releases_check_each_other_s_identity_keys(machines, tmp_path: Path
     # A peer that misses a field takes the other for an older release, and only warns.
     warnings = json.loads((tmp_path / "out" / "summary.json").read_text())["warnings"]
     assert not {each["reason"] for each in warnings} & {"PeersNotAttesting", "AttestationsNotPassed"}
+
+
+def test_an_upgraded_site_needs_no_consent_for_a_study_that_it_has_joined(oldest: Release, tmp_path: Path) -> None:
+    earlier, today = Machine(tmp_path, oldest.environment), Machine(tmp_path)
+    del today.environment["METISFL_ALLOW_PLAIN_UPDATES"]
+    copy_code(tmp_path)
+    write_federation(tmp_path, STEPS | {"learnerGroups": [{"name": "site", "external": True, "maxLearners": 2}]})
+    with earlier.coordinating("federation.yaml", "out", "site") as controller:
+        ledger = tmp_path / "joined" / "ledger.jsonl"
+        with earlier.running(*JOIN_SITE, "--state-dir=joined") as site:
+            eventually(lambda: ledger.exists() and '"kind": "ready"' in ledger.read_text(), "it is ready", needs=[site])
+        refused = today.run(*JOIN_SITE, "--state-dir=new")
+        assert "spec.plainUpdates" in refused.stderr
+        with (
+            today.running(*JOIN_SITE, "--state-dir=joined") as upgraded,
+            today.running(*JOIN_SITE, "--state-dir=new", "--allow-plain-updates") as consenting,
+        ):
+            all_succeed([controller, upgraded, consenting])
 
 
 @pytest.mark.parametrize("too_old", ["learner", "controller"])

@@ -202,7 +202,8 @@ def init_site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., 
     monkeypatch.chdir(tmp_path)
     metisfl("offer", "--new-key", "key")
     Path("inbox").mkdir()
-    return lambda *options: metisfl("site", "init", "--name=a", "--inbox=inbox", "--coordinator=key.pub", *options)
+    required = ("--name=a", "--inbox=inbox", "--coordinator=key.pub", "--no-confine")
+    return lambda *options: metisfl("site", "init", *required, *options)
 
 
 def test_the_settings_of_a_site_are_never_replaced(init_site: Callable[..., Result]) -> None:
@@ -218,7 +219,7 @@ def test_the_settings_of_a_site_are_never_replaced(init_site: Callable[..., Resu
     [
         ("--policy=policy.yaml", "policy.yaml: spec.minExampels"),
         ("--coordinator=binary", "binary: "),
-        ("--accept-gap=Files", "--accept-gap requires --confine"),
+        ("--accept-gap=Files", "--accept-gap cannot be combined with --no-confine"),
     ],
 )
 def test_no_site_is_created_without_what_its_options_ask_for(

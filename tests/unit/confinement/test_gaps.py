@@ -127,7 +127,7 @@ INIT = ["init", "--name=a", "--inbox=inbox", "--coordinator=key.pub"]
 
 
 def test_init_accepts_and_explains_the_gaps_and_the_service_refuses_others(site, tmp_path, monkeypatch):
-    assert "Signals: a study can end this user's processes" in site(*INIT, "--confine")
+    assert "Signals: a study can end this user's processes" in site(*INIT)
     spec = yaml.safe_load((tmp_path / "site.yaml").read_text())["spec"]
     assert (spec["confinement"], spec["acceptedGaps"]) == ("Required", ["Signals"])
     assert "not confined" not in site("list")
@@ -139,18 +139,24 @@ def test_init_accepts_and_explains_the_gaps_and_the_service_refuses_others(site,
 
 @pytest.mark.parametrize("answer", ["n", "\n", ""])
 def test_init_accepts_no_gap_without_consent(site, tmp_path, answer):
-    assert "--accept-gap Signals" in site(*INIT, "--confine", answer=answer)
+    assert "--accept-gap Signals" in site(*INIT, answer=answer)
     assert not (tmp_path / "site.yaml").exists()
-    site(*INIT, "--confine", "--accept-gap=Signals", answer=answer)
+    site(*INIT, "--accept-gap=Signals", answer=answer)
     assert (tmp_path / "site.yaml").exists()
 
 
 def test_init_accepts_the_gap_files_only_if_it_is_named(site, tmp_path, monkeypatch):
     monkeypatch.setattr(confining, "gaps", lambda: frozenset({Gap.FILES}))
-    assert "add --accept-gap Files" in site(*INIT, "--confine")
+    assert "add --accept-gap Files, or --no-confine" in site(*INIT)
     assert not (tmp_path / "site.yaml").exists()
     assert "studies are not confined" in site(*INIT, "--confine", "--accept-gap=Files")
     assert "warning: site.yaml accepts the gap Files" in site("list")
+
+
+def test_init_confines_without_asking_where_the_machine_can(site, tmp_path, monkeypatch):
+    monkeypatch.setattr(confining, "gaps", frozenset)
+    assert "studies are confined, without gaps" in site(*INIT, answer="")
+    assert SiteFolder(tmp_path).settings().spec.confines
 
 
 def test_the_package_has_the_unit(site):
@@ -158,13 +164,13 @@ def test_the_package_has_the_unit(site):
 
 
 def test_a_site_without_the_setting_is_told_how_to_confine(site):
-    for output in (site(*INIT), site("list")):
+    for output in (site(*INIT, "--no-confine"), site("list")):
         assert "not confined" in output
         assert "spec.confinement: Required" in output
 
 
 def test_less_confinement_is_recorded_as_weaker(site, tmp_path):
-    site(*INIT)
+    site(*INIT, "--no-confine")
     folder = SiteFolder(tmp_path)
     document = yaml.safe_load(folder.settings_file.read_text())
     for changes in (

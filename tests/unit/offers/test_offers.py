@@ -248,7 +248,7 @@ def test_a_study_of_statistics_asks_for_no_training_and_gets_none(group):
     assert "Conflicts with the policy: none" in shown
     leaving = shown.partition("What leaves this site:\n")[2].partition("Conflicts")[0]
     labels = [line.split()[0] for line in leaving.splitlines()]
-    assert labels == ["sizes", "statistics", "trust", "limits", "software", "warnings", "presence", "errors"]
+    assert labels == ["sizes", "statistics", "consent", "trust", "limits", "software", "warnings", "presence", "errors"]
     terms = SiteFolder(group.root / "site-a").study("two").offer.terms
     approval, task = Approval(terms, {}), pb.Task(round=1, training=training_of(terms.training, 0).message())
     approval.check_statistics()

@@ -37,7 +37,7 @@ PAIRS = [
     ({"merge": False}, {}),
     ({"table": {"columns": []}}, {}),
     ({"table": {"person": "id"}}, {"table": {}}),
-    ({"table": {"minCount": 11}}, {}),
+    ({"table": {"minCount": 20}}, {}),
     ({"table": {"maxColumns": 20}}, {"table": {"maxColumns": 21}}),
     ({"table": {"maxValues": 20}}, {}),
     ({"table": {}}, {"table": {"otherValues": True}}),
@@ -88,7 +88,7 @@ def recorded(stage):
 def test_weaker_limits_are_recorded_each_time_and_reported(staged, restarts):
     stage = staged()
     text = "the limits of data set values are weaker than before: "
-    text += "policy.minExamples was 5 and is 0; shareSums was false and is true"
+    text += "policy.minExamples was 5 and is not set; shareSums was false and is true"
     for count in range(2):
         change(stage, policy={"minExamples": 5}, shareSums=False)
         assert recorded(stage) == [text] * count
@@ -136,7 +136,7 @@ def test_limits_are_remembered_when_a_data_set_gets_other_data(staged, parameter
         assert not recorded(stage)
     stage.edit(SITE, lambda spec: spec["datasets"].update(other={"parameters": {parameter: "first"}}))
     (text,) = recorded(stage)
-    assert text.endswith("policy.minExamples was 5 and is 0")
+    assert text.endswith("policy.minExamples was 5 and is not set")
 
 
 def test_no_learner_gets_weaker_limits_before_they_are_recorded(staged):

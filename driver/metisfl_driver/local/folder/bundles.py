@@ -11,10 +11,12 @@ from metisfl_driver.local.folder.certificates import CertificateFolder
 from metisfl_driver.local.folder.run_folder import RunFolder
 
 
-def write_bundles(federation: Federation, folder: RunFolder, uid: str, endpoint: str) -> dict[str, Path]:
+def write_bundles(
+    federation: Federation, folder: RunFolder, uid: str, endpoint: str, name: str | None = None
+) -> dict[str, Path]:
     """Write a bundle for each external group to the run's folder, and return the files by group.
 
-    `endpoint` is the address at which sites reach the controller.
+    `endpoint` is the address at which sites reach the controller. `name` replaces the bundles' usual names.
     """
     tls = federation.spec.security.tls
     files = {}
@@ -32,7 +34,7 @@ def write_bundles(federation: Federation, folder: RunFolder, uid: str, endpoint:
         )
         file = folder.bundle(group.name)
         file.parent.mkdir(exist_ok=True)
-        write_bundle(file, make_bundle(spec))
+        write_bundle(file, make_bundle(spec, name))
         files[group.name] = file
     return files
 

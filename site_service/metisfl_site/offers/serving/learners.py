@@ -23,7 +23,7 @@ from metisfl_driver.bundle import write_bundle
 from metisfl_driver.local.processes.group import Launch, ProcessGroup, last_lines
 from metisfl_driver.local.processes.restarts import signal_name
 from metisfl_site.confinement.ledger_server import protect_ledger
-from metisfl_site.offers import OfferError, allowed_columns, confining, environments, working_folder
+from metisfl_site.offers import OfferError, allowed_columns, confining, environments, journal, working_folder
 from metisfl_site.offers.folder import SiteFolder
 from metisfl_site.offers.format.offer import Offer
 from metisfl_site.offers.records import record_of
@@ -98,6 +98,8 @@ class Plan:
 
         options += _key_options(folder, dataset, terms)
         options += _sharing_options(dataset)
+        if terms.is_readable and _has_consent(folder, study):
+            options.append("--allow-plain-updates")
         if terms.script is None:
             options.append(f"--entrypoint={terms.entrypoint}")
         else:
@@ -146,6 +148,14 @@ def _reason_to_tell(site: Site, study: Study) -> str | None:
     if study.decision.state is not State.DECLINED:
         return "Left"
     return f"Declined\n{error}" if environment and environment not in site.spec.environments else None
+
+
+def _has_consent(folder: SiteFolder, study: Study) -> bool:
+    """Return whether the steward has approved the offer in person, and not just resumed it. Raises OfferError."""
+    decision = study.decision
+    if decision is not None and decision.command == "approve":
+        return not (decision.by and decision.by.automatic)
+    return journal.was_approved_in_person(study.offer, folder.entries())
 
 
 def _key_options(folder: SiteFolder, dataset: Dataset, terms: StudyTerms) -> list[str]:

@@ -75,7 +75,7 @@ def described(parameters: Mapping[str, str], policy: PolicySpec) -> dict[str, An
         ]
         if categories:
             identify = partial(_persons, person=rules.person)
-            least_count = max(LEAST_COUNT, rules.min_count)
+            least_count = max(LEAST_COUNT, rules.min_count or 0)
             rows = read_rows(file, categories, options, _ignore, identify=identify, others=names)
             assert rows.digests is not None
             for column in categories:

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from metisfl.display.caveats import text_caveats
 from metisfl.metrics.private import METRICS
 from metisfl.schemes import Scheme
+from metisfl.sites.floors import SiteLimits
 from metisfl.sites.messages import Message
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec.analyses import TYPES, Family
@@ -117,6 +118,7 @@ def _updates(terms: StudyTerms, dataset: Dataset) -> _Lines:
     yield Plain(f"Model updates: numbers learned from the data, which can reveal things about them. {protection.plain}")
     yield row("updates", f"trained weights, at most {terms.most_trainings} times with repeated tasks")
     yield row("", protection.detail)
+    yield from _consent(terms, dataset)
     yield from _noise(terms)
     for caveat in text_caveats(terms.table):
         yield Plain(f"The study trains on free text. No text is sent, but {caveat.text}.")
@@ -127,6 +129,13 @@ def _updates(terms: StudyTerms, dataset: Dataset) -> _Lines:
     if names := dataset.policy.sent_values:
         yield Plain("Further values that the study's code computes from the data, without any protection.")
         yield row("values", f"whatever the code returns under the names {', '.join(names)}; not protected")
+
+
+def _consent(terms: StudyTerms, dataset: Dataset) -> _Lines:
+    """Say that an approval is the consent to plain updates, unless the policy has decided."""
+    if terms.is_readable and dataset.policy.plain_updates is None:
+        yield Plain("By approving this study, you allow the coordinator to read this site's own contribution.")
+        yield row("consent", "by approving this study, you allow these to leave without masks, as plainUpdates would")
 
 
 def _masking(terms: StudyTerms, _: Dataset) -> _Lines:
@@ -143,6 +152,7 @@ def _sums(terms: StudyTerms, dataset: Dataset) -> _Lines:
     yield Plain("The coordinator sees the exact totals, also those that results hide, and is trusted with them.")
     masking = f"masked among {terms.min_contributors} or more sites" if terms.scheme.facts.masked else "not masked"
     yield row("sums", f"exact, {masking}; table.minCount is {terms.table.min_count}")
+    yield from _consent(terms, dataset)
     yield row("", "the number of rows, and which columns have values")
     yield from (row("", f"{entry.name}: {TYPES[entry.type].sums}") for entry in terms.analyses)
     if any(entry.weights for entry in terms.analyses):
@@ -179,7 +189,7 @@ def _sums(terms: StudyTerms, dataset: Dataset) -> _Lines:
     yield from (row("", limit) for limit in other_limits)
 
 
-def _statistics(terms: StudyTerms, _: Dataset) -> _Lines:
+def _statistics(terms: StudyTerms, dataset: Dataset) -> _Lines:
     """Describe what the study's criteria and column statistics reveal about the site's table."""
     has_filtered_statistics = terms.where and terms.has_statistics
     has_filtered_analysis = any(terms.where or analysis.where for analysis in terms.analyses or ())
@@ -198,6 +208,8 @@ def _statistics(terms: StudyTerms, _: Dataset) -> _Lines:
     if terms.table.person:
         contents += ", and of the rows per person"
     yield row("statistics", f"{contents}, {masking}; table.minCount is {terms.table.min_count}")
+    if not terms.trains:
+        yield from _consent(terms, dataset)
     if terms.table.counts_buckets:
         which = "even if only one does" if terms.table.text and terms.table.text.min_texts == 1 else "if minTexts do"
         yield Plain(
@@ -231,6 +243,8 @@ def _metrics(terms: StudyTerms, dataset: Dataset) -> _Lines:
     elif not dataset.policy.metric_details:
         yield row("", "without precision, recall, F1, histograms of scores and counts of classes")
     yield row("", _NOT_MASKED)
+    if least := SiteLimits(dataset.policy, has_floors=True).min_examples:
+        yield row("", f"none if the site holds out fewer than {least} examples")
     if dataset.policy.secure_aggregation is not None:
         yield row("warning", "the policy requires masks, which do not cover metrics; `metrics: []` withholds them")
 

@@ -81,7 +81,8 @@ def offers(machine: Machine) -> None:
     for place in (folder, folder / "code"):
         copy_code(place, "spread.py")
     machine.metisfl("offer", "--new-key", "signing")
-    machine.site("init", "--name", SITE, "--inbox", "inbox", "--coordinator", "signing.pub")
+    unconfined = ["--no-confine"] if "--no-confine" in machine.site("init", "--help") else []
+    machine.site("init", *unconfined, "--name", SITE, "--inbox", "inbox", "--coordinator", "signing.pub")
     # `init` writes absolute paths.
     datasets = {
         "steps": {"policy": {"maxTrainings": MAX_TRAININGS}},
