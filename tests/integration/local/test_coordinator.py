@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import shutil
 from pathlib import Path
 
 import pytest
@@ -192,3 +193,19 @@ def test_an_analysis_counts_on_a_site_again_that_joins_after_it_has_declined(stu
     study.until(lambda: study.document()["message"].startswith("1 of"))
     assert " 3 learners" in study.document()["message"]
     assert "declined" not in study.document()["message"]
+
+
+def test_only_a_sites_aggregator_needs_its_consent_and_its_data(study: Study) -> None:
+    run = study.run("a", learner={"parameters": {"data": "of-the-study"}})
+    options = ("--aggregate", "1", "--others", "1", "--listen", f"127.0.0.1:{free_port()}")
+    for own, consents, remedy in (((), True, "-p data="), (("-p", "data=own"), False, "--allow-plain-updates")):
+        assert study.join("a", *options, *own, consents=consents).wait(HANG_SECONDS) == 8
+        assert remedy in study.log("a")
+    assert not study.ledger("a", "model")
+
+    aggregator = study.join("a", *options, "-p", "data=own")
+    bundle = study.root / "a" / "state" / "group" / "bundles" / "others.yaml"
+    study.until(bundle.exists)
+    shutil.copy(bundle, study.output / "bundles")
+    all_succeed([run, aggregator, study.join("others", consents=False)])
+    assert "is your site's own aggregator" in study.log("others")
