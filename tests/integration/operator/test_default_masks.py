@@ -6,12 +6,13 @@ import json
 
 import pytest
 
+import metisfl
 from metisfl_operator.reconcile import default_masks
 from metisfl_operator.reconcile.reconciler import InvalidFederationError
 from metisfl_operator.watching.object_cache import ObjectCache
 from tests.integration.operator.claims import again
 from tests.integration.operator.orphans import orphan
-from tests.integration.operator.world import World
+from tests.integration.operator.world import FEDERATION, World
 from tests.support.no_masks import NO_MASKS
 
 
@@ -80,3 +81,21 @@ def test_a_federation_keeps_what_it_began_with_also_after_a_restore(world, monke
     again(world)
     assert controllers_privacy(world) == before
     assert "NameConflict" not in [reason for _, reason, _ in world.space.events()]
+
+
+def test_submit_refuses_what_the_operator_would(world, control_plane, tmp_path, monkeypatch):
+    monkeypatch.setenv("KUBECONFIG", str(control_plane.kubeconfig))
+
+    def submit(learner_groups):
+        document = FEDERATION | {"spec": FEDERATION["spec"] | {"learnerGroups": learner_groups}}
+        (tmp_path / "federation.yaml").write_text(json.dumps(document))
+        metisfl.submit(tmp_path, namespace=world.space.name)
+
+    with pytest.raises(metisfl.RunError, match="masks need 3 external learners"):
+        submit(groups(2))
+    assert world.space.names("federations") == []
+
+    submit(groups(3))
+    world.reconcile()
+    with pytest.raises(metisfl.RunError, match="at most 1 may train"):
+        submit(groups(3, own=2))
