@@ -64,8 +64,8 @@ def train_examples(plan: Plan, learner: str) -> int:
 
 
 def held_out_examples(plan: Plan, learner: str) -> int:
-    """Powers of two, so the examples of a mean tell who is in it."""
-    return 2 ** [*plan.learners, EVALUATOR].index(learner)
+    """Powers of two, so the examples of a mean tell who is in it. An external site needs 11 to send its metrics."""
+    return 16 * 2 ** [*plan.learners, EVALUATOR].index(learner)
 
 
 def batches(plan: Plan, learner: str) -> int:

@@ -163,7 +163,7 @@ def test_an_author_sees_which_site_would_refuse_the_values_of_a_rule(staged, mon
 @pytest.mark.parametrize(
     ("entrypoint", "policy", "status", "told"),
     [
-        ("classes:Plain", {"gradientSteps": True}, 0, f"{SITE}: no conflict found\n"),
+        ("classes:Plain", {"gradientSteps": True, "plainUpdates": True}, 0, f"{SITE}: no conflict found\n"),
         ("classes:OwnLoop", {"gradientSteps": True}, 1, "the class classes:OwnLoop cannot take the study's gradient"),
         ("lacking:Class", {"gradientSteps": True}, 0, "not certain: the class could not be asked whether it takes"),
         ("lacking:Class", {}, 1, f"policy {NO_PERMISSION}"),

@@ -80,7 +80,7 @@ def test_values_are_counted_by_any_column_that_may_identify_persons(heading, per
 def test_an_author_reads_which_site_would_refuse_and_why(staged, monkeypatch):
     stage = staged()
     parameters = write_table(stage.root / "table.csv") | {"login": "hunter2"}
-    policy = {"analyses": ["Glm"], "maxTrainings": 0}
+    policy = {"analyses": ["Glm"], "maxTrainings": 0, "plainUpdates": True}
     stage.edit(SITE, lambda spec: spec["datasets"]["values"].update(parameters=parameters, policy=policy))
     monkeypatch.setattr(
         description,

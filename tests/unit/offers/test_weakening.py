@@ -88,9 +88,9 @@ def recorded(stage):
 def test_weaker_limits_are_recorded_each_time_and_reported(staged, restarts):
     stage = staged()
     text = "the limits of data set values are weaker than before: "
-    text += "policy.minExamples was 5 and is not set; shareSums was false and is true"
+    text += "policy.minExamples was 50 and is not set; shareSums was false and is true"
     for count in range(2):
-        change(stage, policy={"minExamples": 5}, shareSums=False)
+        change(stage, policy={"minExamples": 50}, shareSums=False)
         assert recorded(stage) == [text] * count
         change(stage, policy={}, shareSums=True)
         if restarts:
@@ -132,16 +132,16 @@ def test_a_new_section_without_a_rule_is_reported():
 def test_limits_are_remembered_when_a_data_set_gets_other_data(staged, parameter):
     stage = staged()
     for data in ("first", "second"):
-        change(stage, parameters={parameter: data}, policy={"minExamples": 5})
+        change(stage, parameters={parameter: data}, policy={"minExamples": 50})
         assert not recorded(stage)
     stage.edit(SITE, lambda spec: spec["datasets"].update(other={"parameters": {parameter: "first"}}))
     (text,) = recorded(stage)
-    assert text.endswith("policy.minExamples was 5 and is not set")
+    assert text.endswith("policy.minExamples was 50 and is not set")
 
 
 def test_no_learner_gets_weaker_limits_before_they_are_recorded(staged):
     stage = staged()
-    change(stage, policy={"minExamples": 5})
+    change(stage, policy={"minExamples": 50})
     stage.accept(stage.receive("study"))
     stage.settle()
     assert stage.learning()
