@@ -31,7 +31,8 @@ from metisfl_learner.tables import read_inputs
 SETTINGS = {
     "default": (),
     "masks": ("privacy.secureAggregation.type=Masks",),
-    "minTexts": ("table.text.minTexts=3",),
+    "allWords": ("table.text.minTexts=1",),
+    "frozen": ("table.text.frozenEncoder=true",),
 }
 _SITES = 3
 _MAX_TOKENS = 256

@@ -14,6 +14,7 @@ from metisfl import workspace
 from metisfl.extensions.foresight import first_values
 from metisfl.extensions.loading import ExtensionError
 from metisfl.federation.default_masks import as_running
+from metisfl.federation.fixed_fields import with_stored_defaults
 from metisfl.project.file_rules import Reason
 from metisfl.project.records import looks_like_records
 from metisfl.sites.floors import SiteLimits
@@ -22,6 +23,7 @@ from metisfl.spec import Federation, load_federation
 from metisfl.spec.gradient_steps import planned_steps
 from metisfl.tls.pem import read_certificates
 from metisfl_driver.bundle import Bundle, read_bundle
+from metisfl_driver.local.folder import stored_fields
 from metisfl_driver.local.folder.marker import RunIdentity
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
 from metisfl_driver.submission.objects import MAX_BYTES, archive_of, zipped
@@ -115,7 +117,8 @@ class OfferedFederation:
             file.name: file.read_text(encoding="utf-8") for file in run_folder.source.glob("*") if file.is_file()
         }
         bundles = {name: read_bundle(file) for name, file in bundle_files.items()}
-        return cls(federation, identity.uid, bundles, embedded)
+        stored = stored_fields.in_history(run_folder.history, identity.uid)
+        return cls(with_stored_defaults(federation, stored), identity.uid, bundles, embedded)
 
     @classmethod
     def in_cluster(cls, cluster: Cluster, name: str, endpoint: str | None) -> Self:

@@ -19,7 +19,7 @@ from metisfl.api.configuration import configuration_digest
 from metisfl.extensions.loading import ExtensionError
 from metisfl.federation.configuration import SOURCES_FILE, without_operator_fields
 from metisfl.federation.earlier_defaults import with_earlier_defaults
-from metisfl.federation.fixed_fields import FixedValues, with_stored_range
+from metisfl.federation.fixed_fields import FixedValues, with_stored_defaults
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.federation.sources import Sources
 from metisfl.logs import ContextLogger
@@ -50,9 +50,9 @@ class Configuration:
         """Return this configuration for a run that keeps the defaults of the release with which it began."""
         return replace(self, federation=with_earlier_defaults(self.federation))
 
-    def with_stored_range(self, stored: FixedValues) -> Configuration:
-        """Return this configuration for a run that may have begun when masks had a default `clippingRange`."""
-        return replace(self, federation=with_stored_range(self.federation, stored))
+    def with_stored_defaults(self, stored: FixedValues) -> Configuration:
+        """Return this configuration for a run that may have begun with another `clippingRange` or `minTexts`."""
+        return replace(self, federation=with_stored_defaults(self.federation, stored))
 
 
 @dataclass(frozen=True)

@@ -88,7 +88,7 @@ async def create_conductor(
 
     if store.has_earlier_defaults:
         configuration = configuration.with_earlier_defaults()
-    configuration = configuration.with_stored_range(store.fixed_values)
+    configuration = configuration.with_stored_defaults(store.fixed_values)
     spec = configuration.federation.spec
     transport = transport_of(spec)
     processes = 0 if others is None else others.count

@@ -40,6 +40,11 @@ class TrainedModel:
         return self.preparation.buckets if self.preparation else 0
 
     @property
+    def frozen_encoder(self) -> bool:
+        """The value that `Table.frozen_encoder` had in training."""
+        return self.preparation is not None and self.preparation.frozen_encoder
+
+    @property
     def target_scale(self) -> tuple[float, float]:
         """The value that `Table.target_scale` had in training. Raises ValueError if it is not known."""
         if self.preparation is None:

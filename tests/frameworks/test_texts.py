@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 import torch
 from click.testing import CliRunner
-from safetensors.torch import save_file
+from safetensors.torch import load_file, save_file
 
 import metisfl
 from metisfl_cli.main import main
@@ -41,12 +41,12 @@ def succeed(command):
     return done.stdout + done.stderr
 
 
-def train(rows, options, rounds):
+def train(rows, options, rounds, settings=""):
     rows[::2].to_csv("north.csv", index=False)
     rows[1::2].to_json("south.jsonl", orient="records", lines=True)
     told = succeed(f"new mine --data north.csv --data south.jsonl --text message {options}")
     shutil.rmtree("base", ignore_errors=True)  # Nothing but the project is needed from here on.
-    succeed(f"run mine --output trained --set termination.maxRounds={rounds}")
+    succeed(f"run mine --output trained --set termination.maxRounds={rounds} {settings}")
     return told
 
 
@@ -81,7 +81,7 @@ def test_hashed_words_predict_files_records_and_lists(capsys):
             with pytest.raises(metisfl.PredictionError, match=r"no file 'my parcel.*pass it in a list"):
                 model.predict(text)
     assert printed_by_the_card(new_rows, capsys) == list(new_rows.team)
-    assert "whether a rare word" in Path("exported/README.md").read_text()
+    assert "which words a site has in at least 3 texts" in Path("exported/README.md").read_text()
 
 
 @pytest.mark.slow
@@ -97,13 +97,33 @@ def test_a_number_is_predicted_from_texts_and_other_columns(capsys):
     np.testing.assert_allclose(printed, new_rows.cost + errors, rtol=1e-5)
 
 
-@pytest.mark.slow
-def test_the_export_of_an_encoder_gives_the_same_answers_in_a_pipeline():
+def save_encoder():
     torch.manual_seed(0)
     config = transformers.BertConfig(vocab_size=len(WORDS), max_position_embeddings=12, initializer_range=0.2, **SIZE)
     transformers.BertModel(config).save_pretrained("base")
     vocabulary = {word: number for number, word in enumerate(WORDS)}
     transformers.BertTokenizer(vocab=vocabulary, model_max_length=12).save_pretrained("base")
+
+
+@pytest.mark.slow
+def test_a_frozen_encoder_stays_as_it_is_and_its_head_predicts(capsys):
+    save_encoder()
+    # The features of a random encoder hardly differ, and need smaller steps.
+    settings = "--set table.text.frozenEncoder=true --set training.learningRate=0.01"
+    train(tickets(300), "--target team --pretrained base", rounds=3, settings=settings)
+    before, after = load_file("mine/pretrained.safetensors"), load_file("trained/model.safetensors")
+    changed = {name for name in before if not torch.equal(before[name], after[name])}
+    assert changed == {"network.classifier.weight", "network.classifier.bias", "others"}
+
+    new_rows = tickets(100, seed=1)
+    predicted = metisfl.predict("trained", new_rows).columns["prediction"]
+    assert len(set(predicted)) == 2
+    assert printed_by_the_card(new_rows, capsys) == list(predicted)
+
+
+@pytest.mark.slow
+def test_the_export_of_an_encoder_gives_the_same_answers_in_a_pipeline():
+    save_encoder()
     rows = tickets(300).drop(columns="amount")
     told = train(rows, "--target team --pretrained base", rounds=2)
     assert f"{sum(len(text.split()) > 10 for text in rows.message)} of 300 texts are cut at 12 tokens" in told

@@ -232,7 +232,9 @@ spec:
                           minLength: 1
                           type: string
                           description: 'Category: the one of its values that also stands for all values that are not declared,
-                            such as rare ones. A site with a policy must allow this with table.otherValues.'
+                            such as rare ones. Unless its policy has table.otherValues, an external site also takes this value
+                            for those that fewer than minCount of its persons have, and refuses the column as a target, in
+                            expressions and in analyses.'
                         label:
                           maxLength: 100
                           minLength: 1
@@ -310,8 +312,8 @@ spec:
                     type: object
                   text:
                     description: How the columns of type Text become inputs. A row's texts are joined in the order of these
-                      columns. The trained model can show whether a rare word, such as a name, was in a training text, even
-                      with masks. A site with a policy must allow texts with table.texts.
+                      columns. The trained model can show which words it has learned from, even with masks. A site with a
+                      policy must allow texts with table.texts.
                     properties:
                       encoding:
                         enum:
@@ -331,13 +333,17 @@ spec:
                         minimum: 16
                         type: integer
                       minTexts:
-                        default: 1
-                        description: Each learner drops the words and pairs that fewer of its different training texts use,
-                          or with table.person fewer of its persons. They then affect neither the counts nor the model. A
-                          value of 3 hides most names, and costs some accuracy.
                         maximum: 1000000
                         minimum: 1
                         type: integer
+                        description: 'Each learner drops the words and pairs that fewer of its different training texts use,
+                          or with table.person fewer of its persons. They then affect neither the counts nor the model. Default:
+                          3, which hides most names and costs some accuracy, or 1 with encoding Raw or differential privacy.'
+                      frozenEncoder:
+                        type: boolean
+                        description: 'Raw: if true, the learners train only a linear head on the features of a frozen encoder,
+                          and stop if their code would send other tensors. Otherwise, an external site must allow the study
+                          with table.fineTuning.'
                     type: object
                   scaling:
                     enum:

@@ -15,10 +15,7 @@ Json: TypeAlias = dict[str, Any]
 _MOST_INDICATORS = 250_000_000
 """A learner keeps a float32 for each row and each value of a category. So many of them take 1 GB."""
 
-_POOLED = (
-    f"has many values, so only common ones are declared, and the others count as '{OTHER}'. A site with a policy "
-    "needs table.otherValues for this"
-)
+_POOLED = f"has many values, so only common ones are declared, and the others count as '{OTHER}'"
 
 
 def with_common_values(table: Json, drafts: Sequence[Draft], note: Callable[[Note], None]) -> Json:

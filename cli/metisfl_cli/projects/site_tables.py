@@ -24,6 +24,7 @@ from metisfl_cli.projects.held_out import describe_time_split, unnamed_person
 from metisfl_cli.projects.large_tables import with_common_values, with_listed_numbers
 from metisfl_cli.projects.notes import Notes
 from metisfl_cli.projects.pooled_rows import PooledRows
+from metisfl_cli.projects.rare_values import without_rare_values
 from metisfl_cli.projects.spellings import describe_spellings, separate_spellings, with_one_pair
 from metisfl_cli.projects.tables import Choices, check_draft, check_named, show_note, unchecked_draft
 from metisfl_cli.projects.target_checks import refuse_other_spellings, refuse_repeated_target, require_choice_of_split
@@ -113,7 +114,8 @@ def draft_for_sites(
         found_parameters = {file: formats[file] | mappings[file] for file in files}
         table = with_common_values(table, list(drafts.values()), notes.add)
         check_draft(with_listed_numbers(table), listed(map(str, files)))
-        rows = _read_files(table, {file: {**parameters, **found_parameters[file]} for file in files})
+        all_parameters = {file: {**parameters, **found_parameters[file]} for file in files}
+        rows = _read_files(table, all_parameters)
         _discard_refuted_notes(table, dict(zip(files, rows, strict=True)), notes)
         table = _with_rare_class_last(_without_constant_inputs(table, rows, notes), rows)
 
@@ -126,12 +128,13 @@ def draft_for_sites(
             _show_person(found.name, f"'{found.constant}' hardly changes among the few rows with each of its values")
             notes = Notes(files)  # The second draft has its own.
             return draft_again(choices._replace(person=found.name))
+        table, division = _with_division(table, rows, learners, notes)
+        table = without_rare_values(table, rows, all_parameters.values(), notes)
         has_inputs = sum(column["type"] != "Date" or "parts" in column for column in table["columns"]) > 1
         if free_texts and not has_inputs:
             notes = Notes(files)
             return draft_again(choices._replace(texts=free_texts, person=table.get("person")))
 
-        table, division = _with_division(table, rows, learners, notes)
         pooled = PooledRows(rows, table["target"], has_persons="person" in table)
         if Fault.TARGET_REPEATED not in choices.accept:
             refuse_repeated_target(table, pooled, notes)

@@ -35,6 +35,12 @@ def with_one_pair(columns: Mapping[Path, Json]) -> tuple[dict[Path, Json], dict[
     return respelled, mappings
 
 
+def yes_and_no(values: Sequence[str]) -> list[str]:
+    """Return those of a category's values that say yes or no."""
+    pair = _pair_in(values) or ()
+    return [value for value in values if comparable(value) in pair]
+
+
 def _pair_in(values: Sequence[str]) -> tuple[str, str] | None:
     """Return the spelling of yes and no among these values. There may be a word such as 'unknown' beside both."""
     own = set(map(comparable, values))

@@ -134,7 +134,9 @@ def table_yaml(drafted: Mapping[str, Any]) -> str:
     if "text" in drafted:
         lines += ["    text:", *(f"      {key}: {value}" for key, value in drafted["text"].items())]
         if "buckets" in drafted["text"]:
-            lines.append("      minTexts: 1  # With 3, a site drops the words that fewer of its texts or persons use.")
+            lines.append("      # minTexts: 3  # The default: a site drops the words of fewer texts or persons.")
+        else:
+            lines.append("      # frozenEncoder: true  # Trains only a head, for which sites need no table.fineTuning.")
     if "time" in drafted:
         fields = ", ".join(_field_yaml(key, value) for key, value in drafted["time"].items())
         lines.append(f"    time: {{{fields}}}")

@@ -30,7 +30,7 @@ def with_hashed_words(drafted: Mapping[str, Any], rows: int, rows_per_learner: i
     sizes = (131_072, 65_536, 32_768, 16_384) if rows >= _MANY_TEXTS else (32_768, 16_384)
     buckets = next((size for size in sizes if 3 * size * len(_classes(drafted)) <= _MOST_WEIGHTS), 8192)
     table = {**drafted, "text": {"encoding": "TfIdf", "buckets": buckets}}
-    _show_texts(table, "as hashed words", "To drop rare words, set minTexts to 3 in federation.yaml")
+    _show_texts(table, "as hashed words", "Rarer words are dropped")
     batch_size = next((size for size in (16, 32, 64, 128) if rows_per_learner <= _STEPS * size), 256)
     return {"  table: TABLE": table_yaml(table), "BATCH_SIZE": str(batch_size)}
 
@@ -64,13 +64,15 @@ def with_encoder(drafted: Mapping[str, Any], texts: Sequence[str], source: str) 
         )
     if features or not classes:
         show_note("Transformers' pipeline can load the export only if texts are the only inputs, and there are classes")
-    _show_texts(table, "with the encoder's tokenizer", "Without --pretrained, rare words can be dropped")
+    remedy = "External sites must allow that with table.fineTuning, unless you set frozenEncoder in federation.yaml"
+    _show_texts(table, "with the encoder's tokenizer", remedy)
     return {
         "  table: TABLE": table_yaml(table),
         **architecture(source, encoder.config, encoder.checkpoint_names),
         "SPECIAL_TOKENS = {}": f"SPECIAL_TOKENS = {quoted(encoder.special_tokens)}",
         "TOKENIZER_BYTES = 0": f"TOKENIZER_BYTES = {len(encoder.tokenizer)}",
         "MAX_TOKENS = 0": f"MAX_TOKENS = {encoder.length}  # The encoder allows {encoder.longest}.",
+        'HEAD = ""': f"HEAD = {quoted(encoder.head)}",
         "TRAINED = []": f"TRAINED = {quoted(encoder.trained)}",
     }, weights
 

@@ -257,7 +257,7 @@ def _doubts_about_values(spec: TableSpec, *, clips: bool) -> Iterator[str]:
     if bounded_names and not clips:
         yield f"it refuses values beyond min or max, which it may have in {listed(bounded_names)}"
     strict_columns = [column for column in spec.columns if not clips or column.name in spec.outcomes]
-    category_names = [repr(column.name) for column in strict_columns if column.values is not None]
+    category_names = [repr(column.name) for column in strict_columns if column.values and column.other is None]
     if category_names:
         yield f"it refuses rare values that are not declared, which it may have in {listed(category_names)}"
 
@@ -283,6 +283,8 @@ def _compare_column(declared: ColumnSpec, column: Column) -> tuple[str, str]:
         return "", f"{name} has values that its description does not list"
     find = finder(declared.values)
     undeclared = [repr(value) for value in values if find(value) is None]
+    if undeclared and declared.other is not None:
+        return "", f"{name} has values that are not declared, and count as {declared.other!r}: {listed(undeclared)}"
     if undeclared:
         return f"{name} has values that are not declared: {listed(undeclared)}", ""
     return "", ""

@@ -354,7 +354,7 @@ class Conductor:
         """
         if self.committed.store.has_earlier_defaults:
             configuration = configuration.with_earlier_defaults()
-        configuration = configuration.with_stored_range(self.committed.store.fixed_values)
+        configuration = configuration.with_stored_defaults(self.committed.store.fixed_values)
         self.specs.configuration = configuration
         self.registry.amend(configuration.sources)
         self.background.start(self.privacy.divide(self.registry.sources))

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from metisfl.api import FederationState
 from metisfl.api.warnings import WarningReason
-from metisfl.display.caveats import fault_caveats, text_caveats, version_caveats
+from metisfl.display.caveats import fault_caveats, pooling_caveats, text_caveats, version_caveats
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.result import is_untrained
 from metisfl.spec import FederationSpec
@@ -111,7 +111,8 @@ class Handover:
                 has_named_models=bool(self.committed.store.named_models.of(result.version)),
                 has_personal_tensors=self.committed.has_personal_tensors,
             )
-            caveats += text_caveats(self.spec().table) + fault_caveats(self.spec().accept, self.committed.warnings)
+            caveats += text_caveats(self.spec().table) + pooling_caveats(self.spec())
+            caveats += fault_caveats(self.spec().accept, self.committed.warnings)
             task.result.remark = "; ".join(caveat.text for caveat in caveats)
         return task
 

@@ -31,7 +31,7 @@ from metisfl.api.changes import Action
 from metisfl.api.documents import Caveat, LearnerState, NamedModel
 from metisfl.api.reasons import RunReason
 from metisfl.api.statistics import StatisticsDocument
-from metisfl.display.caveats import derived_caveats, fault_caveats, mean_caveats, text_caveats
+from metisfl.display.caveats import derived_caveats, fault_caveats, mean_caveats, pooling_caveats, text_caveats
 from metisfl.display.formatting import metric_order
 from metisfl.result import is_untrained
 from metisfl.spec import Federation
@@ -292,6 +292,8 @@ def _federation_document(
     caveats = derived_caveats(document, has_all_learners=has_all_learners)
     if document.committed_rounds:
         caveats += text_caveats(spec.table)
+    if document.state.final or document.committed_rounds:
+        caveats += pooling_caveats(spec)
     caveats += _mean_caveats(conductor)
     caveats += fault_caveats(spec.accept, document.warnings)
     return document.model_copy(update={"caveats": caveats})

@@ -206,7 +206,7 @@ def _record_fixed_fields(state: OpenedState, federation: Federation, *, adopted:
     if has_model or federation.spec.analyses:
         state.changed_fields = changes
 
-    values = state.fixed_values = fixed_fields.fixed_values(fixed_fields.with_stored_range(federation, stored))
+    values = state.fixed_values = fixed_fields.fixed_values(fixed_fields.with_stored_defaults(federation, stored))
     state.has_earlier_defaults = earlier_defaults.has_earlier_defaults(database)
     if federation.spec.protocol.type is ProtocolType.ASYNCHRONOUS and not state.has_earlier_defaults:
         values = {**values, **earlier_defaults.CURRENT_DEFAULTS}

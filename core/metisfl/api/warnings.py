@@ -179,8 +179,8 @@ class WarningReason(StrEnum):
     ROWS_DROPPED = "RowsDropped"
     """A learner does not use some of its rows. Your own code can report this; the built-in readers log such rows."""
     VALUES_MISSING = "ValuesMissing"
-    """More than half of the values in a column of a site's table are missing. A column that is empty at a site causes
-    `ValuesWithheld` instead, if statistics are collected."""
+    """More than half of the values in a column of a site's table are missing, or all count as `other`. A column that
+    is empty at a site causes `ValuesWithheld` instead, if statistics are collected."""
     VALUES_DIFFER = "ValuesDiffer"
     """A site's values in a numeric column lie so far from those of the other sites that it may use another unit, unless
     it is just larger or has other cases. A site with a policy sends this only with `table.reportUnits`."""

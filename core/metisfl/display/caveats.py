@@ -13,6 +13,7 @@ from metisfl.api.documents import BestVersion, Caveat, FederationDocument, Warni
 from metisfl.display.rows import examples_today
 from metisfl.faults import NAMES, Fault
 from metisfl.metrics.pooled import CELL_METRICS
+from metisfl.spec import FederationSpec
 from metisfl.spec.table import TableSpec
 from metisfl.spec.termination import MetricSource
 from metisfl.text import listed
@@ -26,6 +27,7 @@ class CaveatKind(StrEnum):
     NAMED_MODELS = "NamedModels"
     PERSONAL_TENSORS = "PersonalTensors"
     RARE_WORDS = "RareWords"
+    POOLED_VALUES = "PooledValues"
     MEAN_OF_SITES = "MeanOfSites"
     MEAN_OF_EVALUATORS = "MeanOfEvaluators"
     ACCEPTED_FAULTS = "AcceptedFaults"
@@ -117,14 +119,33 @@ def text_caveats(table: TableSpec | None) -> list[Caveat]:
     """Return what a model that is trained on the texts of this table shows of them, if it has texts."""
     if table is None or table.text is None:
         return []
-    if table.text.min_texts > 1:
-        texts = f"at least {table.text.min_texts} texts, which can all be about one person"
+    least = table.text.min_texts_or_default
+    if least > 1:
+        texts = f"at least {least} texts, which can all be about one person"
         if table.person:
-            texts = f"the texts of at least {table.text.min_texts} persons"
+            texts = f"the texts of at least {least} persons"
         text = f"the model can show which words a site has in {texts}"
+    elif table.text.frozen_encoder:
+        text = "the model's head has learned from every word, so it can give a hint of an unusual training text"
     else:
         text = "the model can show whether a rare word, such as a name, was in a training text"
     return [Caveat(kind=CaveatKind.RARE_WORDS, text=f"{text}; masks do not prevent that")]
+
+
+def pooling_caveats(spec: FederationSpec) -> list[Caveat]:
+    """Return the caveat of statistics and models for which external sites may have pooled declared values."""
+    if spec.table is None:
+        return []
+    names = [repr(column.name) for column in spec.table.columns if column.other is not None]
+    if not (names and any(group.external for group in spec.learner_groups)):
+        return []
+    if spec.analyses or spec.noise.facts.at_learners:  # Sites pool nothing that these read.
+        return []
+    text = (
+        f"in {listed(names)}, an external site may count a declared value as other if fewer than "
+        f"{spec.table.min_count} of its persons have it; its count, training and metrics then miss these rows"
+    )
+    return [Caveat(kind=CaveatKind.POOLED_VALUES, text=text)]
 
 
 def mean_caveats(names: Set[str], problem: str, source: MetricSource) -> list[Caveat]:

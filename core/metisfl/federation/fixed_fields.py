@@ -69,7 +69,16 @@ def fixed_values(federation: Federation) -> FixedValues:
     return values
 
 
-def with_stored_range(federation: Federation, stored: FixedValues) -> Federation:
+def with_stored_defaults(federation: Federation, stored: FixedValues) -> Federation:
+    """Return the federation with its run's values for the omitted fields whose default has changed."""
+    spec = federation.spec
+    min_texts = value_at(stored, ["table", "text", "minTexts"])
+    if spec.table is not None and min_texts == 1:
+        spec = spec.model_copy(update={"table": spec.table.with_default_min_texts(min_texts)})
+    return _with_stored_range(federation.model_copy(update={"spec": spec}), stored)
+
+
+def _with_stored_range(federation: Federation, stored: FixedValues) -> Federation:
     """Return the federation with the earlier default of `clippingRange`, if it sets none and its run has that range."""
     spec = federation.spec
     if spec.privacy is None or spec.secure_aggregation is None or spec.secure_aggregation.clipping_range is not None:
@@ -88,7 +97,7 @@ def check_resumed(stored: FixedValues, federation: Federation, *, has_model: boo
     aggregator's group may always change, because they are derived from its parent's. In no case may masks or noise be
     turned off. Raises FixedFieldsError for a change that is not allowed.
     """
-    current = fixed_values(with_stored_range(federation, stored))
+    current = fixed_values(with_stored_defaults(federation, stored))
     stored = _with_later_fields(stored)
     if _privacy_unit(stored) and _privacy_unit(current):
         # Earlier releases did not record sharedNoise, and `_changes` would ignore it.
@@ -109,7 +118,7 @@ def check_adopted(stored: FixedValues, federation: Federation) -> list[str]:
     Most fixed fields may differ. Raises FixedFieldsError if the encryption differs, if masks or noise would be turned
     off, or if the privacy budgets of the two federations cannot be added.
     """
-    current = fixed_values(with_stored_range(federation, stored))
+    current = fixed_values(with_stored_defaults(federation, stored))
     if stored and _encryption_setting(stored) != _encryption_setting(current):
         raise FixedFieldsError(
             f"it was trained with {_encryption_setting(stored)}, and this federation has "

@@ -90,6 +90,12 @@ class SiteLimits:
         return self._or_floor(self.policy.min_examples if self.policy else None, MIN_EXAMPLES) or 0
 
     @property
+    def pools_rare_values(self) -> bool:
+        """Whether the values of fewer than `minCount` persons count as `other`, in the categories that have it."""
+        is_limited = self.has_floors or self.policy is not None
+        return is_limited and not (self._table and self._table.other_values)
+
+    @property
     def _table(self) -> TablePolicy | None:
         return None if self.policy is None else self.policy.table
 

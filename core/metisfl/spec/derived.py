@@ -262,7 +262,7 @@ class Recipe(SpecModel):
                 f"table.time cannot be combined with differential privacy at learners: {reason}; sites can keep their "
                 "later rows in a separate file"
             )
-        if self.table.text is not None and self.table.text.min_texts > 1:
+        if self.table.text is not None and self.table.text.min_texts_or_default > 1:
             yield (
                 "table.text.minTexts cannot be combined with differential privacy at learners: one text could decide "
                 "which words of the others are kept; the noise hides rare words instead"

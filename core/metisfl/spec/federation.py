@@ -139,6 +139,14 @@ class FederationSpec(SpecModel):
             object.__setattr__(self, "learner", self.learner.model_copy(update={"entrypoint": studies.ENTRYPOINT}))
         return self
 
+    @model_validator(mode="after")
+    def _texts_have_their_minimum(self) -> Self:
+        """Decide an omitted `table.text.minTexts`, so that sites, aggregators and stored models are told its value."""
+        if self.table is not None and self.table.text is not None:
+            min_texts = 1 if self.differential_privacy else self.table.text.min_texts_or_default
+            object.__setattr__(self, "table", self.table.with_default_min_texts(min_texts))
+        return self
+
     @property
     def recipe(self) -> Recipe | None:
         return None if self.table is None else Recipe(table=self.table, derived=self.derived, where=self.where)

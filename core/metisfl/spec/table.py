@@ -30,6 +30,9 @@ of `columns`, and MAX_LISTED their `names`."""
 MAX_BUCKETS = 262_144
 """The counts of three times so many buckets fit into one message."""
 
+MIN_TEXTS = 3
+"""The default of `text.minTexts` for hashed words, and the lowest value that an external site accepts by default."""
+
 Text = Annotated[str, StringConstraints(min_length=1, max_length=MAX_TEXT)]
 
 _INVISIBLE = dict.fromkeys(map(ord, "\ufeff\u200b\u200e\u200f\u00ad"))
@@ -131,8 +134,9 @@ class ColumnSpec(SpecModel):
     declare them, because values collected from the tables could identify people."""
 
     other: Text | None = None
-    """Category: the one of its values that also stands for all values that are not declared, such as rare ones. A site
-    with a policy must allow this with table.otherValues."""
+    """Category: the one of its values that also stands for all values that are not declared, such as rare ones. Unless
+    its policy has table.otherValues, an external site also takes this value for those that fewer than minCount of its
+    persons have, and refuses the column as a target, in expressions and in analyses."""
 
     label: Text | None = None
     """What the tables and figures of analyses call the column. Default: its name."""
@@ -254,8 +258,8 @@ class TextEncoding(StrEnum):
 
 class TextSpec(SpecModel):
     """How the columns of type Text become inputs. A row's texts are joined in the order of these columns. The trained
-    model can show whether a rare word, such as a name, was in a training text, even with masks. A site with a policy
-    must allow texts with table.texts."""
+    model can show which words it has learned from, even with masks. A site with a policy must allow texts with
+    table.texts."""
 
     encoding: TextEncoding = TextEncoding.TF_IDF
     """TfIdf: words, pairs of words and pieces of words are hashed into buckets, and common buckets get less weight. For
@@ -265,10 +269,18 @@ class TextSpec(SpecModel):
     buckets: Annotated[int, Field(ge=16, le=MAX_BUCKETS)] = 32_768
     """Number of buckets for each of the three kinds of terms, unless the encoding is Raw."""
 
-    min_texts: Annotated[int, Field(ge=1, le=1_000_000)] = 1
+    min_texts: Annotated[int, Field(ge=1, le=1_000_000)] | None = None
     """Each learner drops the words and pairs that fewer of its different training texts use, or with table.person fewer
-    of its persons. They then affect neither the counts nor the model. A value of 3 hides most names, and costs some
-    accuracy."""
+    of its persons. They then affect neither the counts nor the model. Default: 3, which hides most names and costs some
+    accuracy, or 1 with encoding Raw or differential privacy."""
+
+    frozen_encoder: bool | None = None
+    """Raw: if true, the learners train only a linear head on the features of a frozen encoder, and stop if their code
+    would send other tensors. Otherwise, an external site must allow the study with table.fineTuning."""
+
+    @property
+    def min_texts_or_default(self) -> int:
+        return self.min_texts or (1 if self.encoding is TextEncoding.RAW else MIN_TEXTS)
 
     @property
     def all_buckets(self) -> int:
@@ -276,9 +288,11 @@ class TextSpec(SpecModel):
         return 3 * self.buckets
 
     @model_validator(mode="after")
-    def _can_drop_words(self) -> Self:
-        if self.encoding is TextEncoding.RAW and self.min_texts > 1:
+    def _fits_encoding(self) -> Self:
+        if self.encoding is TextEncoding.RAW and self.min_texts_or_default > 1:
             raise ValueError("minTexts requires hashed words; with encoding Raw, the model reads every word")
+        if self.frozen_encoder and self.encoding is not TextEncoding.RAW:
+            raise ValueError("frozenEncoder requires encoding Raw")
         return self
 
 
@@ -364,6 +378,15 @@ class TableSpec(SpecModel):
     @property
     def target_column(self) -> ColumnSpec | None:
         return next((column for column in self.columns if column.name == self.target), None)
+
+    def with_default_min_texts(self, min_texts: int) -> Self:
+        """Return the table with this `text.minTexts` if its texts omit the field, which still counts as omitted."""
+        text = self.text
+        if text is None or ("min_texts" in text.model_fields_set and text.min_texts is not None):
+            return self
+        fields = {**dict(text), "min_texts": min_texts}
+        decided = TextSpec.model_construct(text.model_fields_set - {"min_texts"}, **fields)
+        return self.model_copy(update={"text": decided})
 
     def for_sites(self) -> Self:
         """Return the table without `valueLabels`. Only results need them, so sites do not get or approve them."""

@@ -101,7 +101,7 @@ class Preparation(BaseModel):
         trained = cls.model_validate_json(stored)
         preparation = cls(table=table, numbers=trained.numbers, target=trained.target, rarities=trained.rarities)
         if not trained.reads_texts_like(table):
-            raise ValueError("the model has other columns of type Text, or another encoding or buckets in table.text")
+            raise ValueError("the model has other columns of type Text, or another encoding, buckets or frozenEncoder")
         expected = NameList.of(trained.features, as_text=True)
         declared = NameList.of(preparation.features, as_text=True)
         if difference := expected.difference(declared):
@@ -116,7 +116,7 @@ class Preparation(BaseModel):
     def reads_texts_like(self, table: TableSpec) -> bool:
         """Return whether `table` turns the same texts into the same buckets, or neither has any."""
         first, second = (
-            (recipe_of(each).texts, each.text and (each.text.encoding, each.text.buckets))
+            (recipe_of(each).texts, each.text and (each.text.encoding, each.text.buckets, _is_frozen(each)))
             for each in (self.table, table)
         )
         return first == second
@@ -156,6 +156,10 @@ class Preparation(BaseModel):
         """The number of buckets into which texts are hashed; 0 without hashed texts."""
         text = self.table.text
         return text.all_buckets if text and text.encoding is not TextEncoding.RAW else 0
+
+    @property
+    def frozen_encoder(self) -> bool:
+        return _is_frozen(self.table)
 
     def target_scale(self) -> tuple[float, float]:
         """The offset and the scale of a numeric target. Raises ValueError if they are not known."""
@@ -205,6 +209,10 @@ class Preparation(BaseModel):
                 inputs[first_feature + values[with_value], with_value] = 1
             first_feature += len(column.values or ()) or 1
         return inputs
+
+
+def _is_frozen(table: TableSpec) -> bool:
+    return bool(table.text and table.text.frozen_encoder)
 
 
 def change_of(trained: str, now: str) -> str | None:

@@ -150,7 +150,8 @@ def _count_fields(
     else:
         missing = totals.missing if hides_missing else 0
         few = few or [False] * len(column.values)
-        fields["categories"] = _categories(column.values, totals.categories, missing, min_count, few)
+        categories = _categories(column.values, totals.categories, missing, min_count, few)
+        fields["categories"] = categories if column.other is None else _with_zeros_in_other(categories, column.other)
     if not hides_missing:
         fields |= {"count": totals.count, "missing": totals.missing}
     return fields
@@ -181,6 +182,16 @@ def _categories(
         return unmerged
     names = [values[index] for index in sorted(merged)]
     return [*unmerged, CategoryCount(values=names, count=merged_count, includes_missing=missing > 0)]
+
+
+def _with_zeros_in_other(categories: Sequence[CategoryCount], other: str) -> list[CategoryCount]:
+    """List the values that nobody has counted together with `other`, because sites may have pooled them."""
+    pooled = next(category for category in categories if other in category.values)
+    if not pooled.count:
+        return list(categories)
+    absent = [value for category in categories if not category.count for value in category.values]
+    joined = pooled.model_copy(update={"values": [*absent, *pooled.values]})
+    return [joined if category is pooled else category for category in categories if category.count]
 
 
 def _bins(edges: NDArray[np.float64], counts: NDArray[np.int64], missing: int, min_count: int) -> list[Bin]:

@@ -35,6 +35,12 @@ def checks(limits: SiteLimits, terms: Terms, own_parameters: Mapping[str, str]) 
         if terms.table:
             yield partial(_check_min_count, limits, terms)
             yield partial(_check_table_size, limits, terms)
+    if terms.table and (limits.has_floors or limits.policy is not None):
+        # Imported only here, because other learners start faster without pydantic.
+        from metisfl_learner.privacy.single_persons import check_other_values, check_texts
+
+        yield partial(check_texts, limits, terms)
+        yield partial(check_other_values, limits, terms)
     yield partial(_check_consent, limits, terms)
 
 

@@ -164,9 +164,6 @@ class PolicyRules:
         if not declaration:
             return
         table_policy = self.spec.table
-        pooled = [column["name"] for column in json.loads(declaration)["columns"] if column.get("other") is not None]
-        if pooled and not (table_policy and table_policy.other_values):
-            raise PolicyError("table.otherValues", f"column {pooled[0]!r} has other, which the policy must allow")
         if has_texts(declaration) and not (table_policy and table_policy.texts):
             raise PolicyError("table.texts", "the federation has a column of type Text, which the policy must allow")
         if table_policy is None:
@@ -188,7 +185,7 @@ class PolicyRules:
             forbidden = [name for name in read_names if comparable(name) not in allowed_names]
             if forbidden:
                 raise PolicyError("table.columns", f"the federation may not read the column {forbidden[0]!r}")
-        if table.text is not None and table.text.min_texts < (table_policy.min_texts or 0):
+        if table.text is not None and table.text.min_texts_or_default < (table_policy.min_texts or 0):
             problem = f"the federation must hash its texts, with table.text.minTexts {table_policy.min_texts} or more"
             raise PolicyError("table.minTexts", problem)
         check_table_size(recipe, table_policy.max_columns, table_policy.max_values)

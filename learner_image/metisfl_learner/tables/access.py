@@ -93,6 +93,12 @@ class TableAccess:
     reports_units: bool = field(default=False, kw_only=True)
     """Whether the controller may hear the names of columns that seem to have another unit here."""
 
+    pools_below: int = field(default=0, kw_only=True)
+    """The site's own `minCount` if it pools rare values (`rare_values`), and otherwise 0."""
+
+    adds_noise: bool = field(default=False, kw_only=True)
+    """Whether the learner trains with differential privacy. No row may then change another, so nothing is pooled."""
+
     splitting: Splitting = field(default_factory=Splitting)
     input_names: InputNames = NO_NAMES
     is_used: bool = False
@@ -101,6 +107,9 @@ class TableAccess:
 
     The gate checks them against the policy.
     """
+
+    head_outputs: int = 0
+    """With `table.text.frozenEncoder`: the number of outputs of the head, which is all that may be trained."""
 
     taken: Taken = field(default_factory=Taken)
     """How many of the usable rows of all tables so far are this learner's examples."""
@@ -161,6 +170,7 @@ class TableAccess:
         rows = self.kept.pop(cache_key, None) or self._read_rows(source, spec, recipe, options, log)
         for reason, message, private in rows.warnings:
             warn(reason, message, private=private)
+        rows = self._pool_rare_values(rows, recipe.table, log, warn)
 
         if self.evaluator:
             share = self.splitting.of_evaluator(share, source, evaluate_on, log)
@@ -220,6 +230,27 @@ class TableAccess:
         read: Callable[..., TableRows] = partial(read_clipped, outcomes=spec.outcomes) if self.clips else read_rows
         return read(source, recipe.table.columns, options, log.info, identify=identify, others=[spec.person])
 
+    def _pool_rare_values(self, rows: TableRows, table: TableSpec, log: ContextLogger, warn: Warn) -> TableRows:
+        """Return a file's rows as the site lets a study see them, and warn of categories that only have `other`."""
+        from metisfl_learner.tables.rare_values import with_only_other, with_rare_values_pooled
+
+        names = [repr(column.name) for column in table.columns if column.other is not None]
+        if names and self.pools_below and not self.adds_noise:
+            least = max(self.pools_below, table.min_count)
+            rows = with_rare_values_pooled(rows, table, least)
+            log.info("%s: in %s, the values of fewer than %d persons count as other", rows.name, listed(names), least)
+        # This comes after the pooling, or it would say whether one name occurs.
+        if only_other := with_only_other(rows, table.columns):
+            message = (
+                f"all values of {listed(map(repr, only_other), 30)} count as other, because they are rare at this site "
+                "or not declared. If it spells them differently, map them with its parameter table.values.COLUMN"
+            )
+            if self.adds_noise:
+                log.warning("%s: %s", rows.name, message)
+            else:
+                warn("ValuesMissing", message)
+        return rows
+
     def _wait_for_statistics(self, site: SiteRows, rows: TableRows, key: Hashable | None) -> NoReturn:
         """End the learner's constructor with StatisticsNeeded. The rows of a file are kept for the next instance."""
         from metisfl_learner.tables.other_unit import record_magnitudes
@@ -250,6 +281,8 @@ class TableAccess:
         table = Table(site.split, preparation)
         if spec.person is not None:
             self._count_held_out(site.split, spec.min_count, statistics.min_count if statistics else 1)
+        if table.frozen_encoder:
+            self.head_outputs = len(table.classes) or 1
         self.input_names = InputNames.of({COLUMNS: table.features, CLASSES: table.classes})
         if self.on_prepared is not None:
             self.on_prepared(table, preparation)

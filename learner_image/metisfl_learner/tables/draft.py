@@ -45,7 +45,7 @@ RARE = 11
 RARE_VALUES = f"has rare values, each in fewer than {RARE} rows: check them before you share the declaration"
 
 OTHER = "(other)"
-"""The value that stands for the rare ones in a category with many values."""
+"""The value that stands for the rare ones of a category."""
 
 _COMMON_SHARE = 0.05
 """A category with many values is kept if at least this share of the rows have one that is not rare."""

@@ -36,6 +36,8 @@ class NewRows:
         """The names of the classes. The list is empty unless the target is categorical."""
         self.buckets = preparation.buckets
         """The value that `Table.buckets` had in training."""
+        self.frozen_encoder = preparation.frozen_encoder
+        """The value that `Table.frozen_encoder` had in training."""
 
     @property
     def target_scale(self) -> tuple[float, float]:

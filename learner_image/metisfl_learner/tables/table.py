@@ -71,6 +71,8 @@ class Table:
         """The class names that `spec.table` declares for the target column, if that column is categorical."""
         self.buckets = preparation.buckets
         """The number of buckets into which texts are hashed; 0 without hashed texts."""
+        self.frozen_encoder = preparation.frozen_encoder
+        """Whether `table.text.frozenEncoder` is set, so that only a linear head may be trained."""
         has_persons = self._table.person is not None
         kept = kept_terms(self._table, split.rows.columns, split.counted, split.names if has_persons else None)
         self.train = self._examples(preparation, split.train, kept)

@@ -68,9 +68,9 @@ def kept_terms(
 
     Each site decides this from its own rows, so that it need not trust the controller.
     """
-    if table.text is None or table.text.min_texts == 1:
+    if table.text is None or table.text.min_texts_or_default == 1:
         return None
-    return common_terms(_groups(columns, recipe_of(table).texts, rows, persons), table.text.min_texts)
+    return common_terms(_groups(columns, recipe_of(table).texts, rows, persons), table.text.min_texts_or_default)
 
 
 def bucket_counts(asked: BucketCounts, counted: Counted) -> Summands:

@@ -204,6 +204,7 @@ def context_of(
             analyses=terms.analyses,
             masked=terms.secure_aggregation is not None,
             clips=is_private,
+            adds_noise=terms.differential_privacy is not None,
             by_person=terms.protects_persons,
         ),
         person_ids=PersonIds(required=terms.protects_persons),

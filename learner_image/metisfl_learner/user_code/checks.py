@@ -33,6 +33,9 @@ _BLOCK = 1 << 18
 _SMALL_MODEL = 1 << 21
 """The number of values that fit into the cache that a processor's cores share."""
 
+_HEAD_TENSORS = 4
+"""A weight and a bias for an encoder's features, and for those of the other columns."""
+
 
 class LearnerError(ReportedError):
     """The learner's code returned a value that can never be used. The message says what and where."""
@@ -91,6 +94,9 @@ def describe(learner: Learner, layout: Layout, evaluator: bool = False, ids: Per
     except ValueError as error:
         raise LearnerError(f"{type(learner).__name__}: {error}") from error
 
+    if not evaluator:
+        _require_only_head(learner, layout)
+
     return Description(
         layout,
         train_examples=train_rows if persons is None else len(persons.train),
@@ -100,6 +106,18 @@ def describe(learner: Learner, layout: Layout, evaluator: bool = False, ids: Per
         input_names=_input_names(learner),
         takes_gradient_steps=learner._takes_gradient_steps,
     )
+
+
+def _require_only_head(learner: Learner, layout: Layout) -> None:
+    """Raise LearnerError if the table has `text.frozenEncoder`, and the learner would send more than a linear head."""
+    outputs = learner.context.tables.head_outputs if hasattr(learner, "context") else 0
+    is_head = len(layout.tensors) <= _HEAD_TENSORS and all(outputs in tensor.shape for tensor in layout.tensors)
+    if outputs and not is_head:
+        raise LearnerError(
+            f"table.text.frozenEncoder is set, and {type(learner).__name__} would send more than a linear head, which "
+            f"has at most {_HEAD_TENSORS} tensors, each with an axis for the {outputs} outputs. Freeze the others if "
+            "the table's frozen_encoder is true, as a project of `metisfl new --pretrained` does, or remove the field"
+        )
 
 
 def copy_of(source: str, weights: Weights) -> Weights:

@@ -47,9 +47,12 @@ def accepted_federation(found: Manifest | None) -> Federation | None:
     """The Federation in an existing ConfigMap; None if there is none that can be read."""
     text = (found or {}).get("data", {}).get(names.CONFIG_FILE)
     try:
-        return None if text is None else parse_federation(json.loads(text))
+        accepted = parse_federation(json.loads(text or ""))
     except ValueError:
         return None
+    # Only the ConfigMaps of release 0.10.0 omit `minTexts`, whose default was 1.
+    table = accepted.spec.table and accepted.spec.table.with_default_min_texts(1)
+    return accepted.model_copy(update={"spec": accepted.spec.model_copy(update={"table": table})})
 
 
 def accepted_contributors(accepted: Federation) -> int | None:

@@ -81,7 +81,6 @@ def _single_field_policy(policy: PolicySpec, name: str) -> PolicySpec:
     """
     table = policy.table and TablePolicy(
         person=policy.table.person if name == "differential_privacy" else None,
-        other_values=policy.table.other_values,
         split_by_time=policy.table.split_by_time,
         texts=policy.table.texts,
     )

@@ -15,6 +15,7 @@ from typing import Any
 from metisfl.host.files import write_private
 from metisfl.sites import floors
 from metisfl.sites.record import limits_of
+from metisfl.spec.table import MIN_TEXTS
 from metisfl_site.offers.folder import DamageError, SiteFolder
 from metisfl_site.offers.journal import Entry, Event
 from metisfl_site.offers.settings import Site
@@ -37,6 +38,13 @@ It takes the earlier and the present value, which differ. A value that is not se
 def _lower(old: Any, new: Any) -> bool:
     """Return whether a minimum has become lower. One that is not set counts as 0."""
     return Decimal(new or 0) < Decimal(old or 0)
+
+
+def _fewer_texts(old: Any, new: Any) -> bool:
+    """Return whether `minTexts` allows more. Without it, hashed words have a floor, but encoders are not ruled out."""
+    if new is None:
+        return (old or 1) > 1
+    return bool(new < (old or MIN_TEXTS))
 
 
 def _higher(old: Any, new: Any) -> bool:
@@ -113,7 +121,7 @@ RULES: Mapping[str, _IsWeaker] = {
     "policy.rowSets": _was("Distinct"),
     "policy.table.person": _was_set,
     "policy.table.minCount": _with_floor(_lower, floors.MIN_COUNT),
-    "policy.table.minTexts": _lower,
+    "policy.table.minTexts": _fewer_texts,
     "policy.secureAggregation.minContributors": _lower,
     "policy.secureAggregation.requireAttestations": _was(True),
     "policy.differentialPrivacy.maxEpsilon": _higher,

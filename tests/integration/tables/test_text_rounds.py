@@ -19,7 +19,7 @@ from tests.support.steppers import running
 compile_once()
 
 COLUMNS = [{"name": "note", "type": "Text"}, {"name": "ill", "type": "Category", "values": ["0", "1"]}]
-TABLE = {"columns": COLUMNS, "target": "ill", "text": {"buckets": 4096}}
+TABLE = {"columns": COLUMNS, "target": "ill", "text": {"buckets": 4096, "minTexts": 1}}
 
 
 def site(number, seen):

@@ -44,6 +44,8 @@ PAIRS = [
     ({"table": {}}, {"table": {"splitByTime": True}}),
     ({"table": {}}, {"table": {"texts": True}}),
     ({"table": {"minTexts": 3}}, {"table": {"minTexts": 2}}),
+    ({"table": {}}, {"table": {"minTexts": 1}}),
+    ({"table": {}}, {"table": {"fineTuning": True}}),
     ({"table": {}}, {"table": {"reportUnits": True}}),
     ({"secureAggregation": {}}, {}),
     ({"secureAggregation": {"requireAttestations": True}}, {"secureAggregation": {}}),

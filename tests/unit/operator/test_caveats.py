@@ -8,8 +8,16 @@ from unittest.mock import Mock
 import pytest
 
 from metisfl.api import BestVersion, Caveat, FederationState, ResultDocument, TrainedOn
-from metisfl.display.caveats import CaveatKind, derived_caveats, fault_caveats, mean_caveats, text_caveats
+from metisfl.display.caveats import (
+    CaveatKind,
+    derived_caveats,
+    fault_caveats,
+    mean_caveats,
+    pooling_caveats,
+    text_caveats,
+)
 from metisfl.sites.comparison import Comparison
+from metisfl.spec import FederationSpec
 from metisfl.spec.status import MAX_NAMED_MODELS, FederationStatus
 from metisfl.spec.table import TableSpec
 from metisfl.spec.termination import MetricSource
@@ -51,7 +59,8 @@ CASES = {
     CaveatKind.CHOICE: (result(2, remark=REMARK), REMARK),
     CaveatKind.NAMED_MODELS: (result(2) | {"named_models": ["left", "right"]}, "and not of the global one"),
     CaveatKind.PERSONAL_TENSORS: (result(4) | {"has_personal_tensors": True}, "those of their complete models"),
-    CaveatKind.RARE_WORDS: (result(4), "whether a rare word, such as a name, was in a training text"),
+    CaveatKind.RARE_WORDS: (result(4), "which words a site has in at least 3 texts"),
+    CaveatKind.POOLED_VALUES: (result(4), "an external site may count a declared value as other"),
     CaveatKind.ACCEPTED_FAULTS: (result(4), "went on despite UnitsDiffer"),
     CaveatKind.MEAN_OF_SITES: (result(4), "own values, not pooled over all examples"),
     CaveatKind.MEAN_OF_EVALUATORS: (result(4), "evaluators have no masks"),
@@ -59,6 +68,12 @@ CASES = {
 MEANS = {CaveatKind.MEAN_OF_SITES: MetricSource.LEARNERS, CaveatKind.MEAN_OF_EVALUATORS: MetricSource.EVALUATORS}
 ACCEPTED = {CaveatKind.ACCEPTED_FAULTS: ["UnitsDiffer"]}
 TABLES = {CaveatKind.RARE_WORDS: TableSpec.model_validate({"columns": [{"name": "note", "type": "Text"}], "text": {}})}
+POOLING = FederationSpec.model_validate(
+    {
+        "table": {"columns": [{"name": "ward", "type": "Category", "values": ["a", "b"], "other": "b"}]},
+        "learnerGroups": [{"name": "site", "external": True, "maxLearners": 3}],
+    }
+)
 
 
 def run_with(fields):
@@ -106,10 +121,13 @@ def test_every_display_says_a_caveat_once(displays, kind, is_stated):
     fields, words = CASES[kind]
     caveats = derived_caveats(run_with(fields).document) + text_caveats(TABLES.get(kind))
     caveats += fault_caveats(ACCEPTED.get(kind), ())
+    if kind is CaveatKind.POOLED_VALUES:
+        caveats += pooling_caveats(POOLING)
     if kind in MEANS:
         caveats += mean_caveats({"auc", "recall"}, "this study has no masks", MEANS[kind])
     assert [caveat.kind for caveat in caveats] == [kind]
-    is_stated = is_stated or kind in {*TABLES, *ACCEPTED, *MEANS}  # No release without caveats knows these.
+    # No release without caveats knows these.
+    is_stated = is_stated or kind in {*TABLES, *ACCEPTED, *MEANS, CaveatKind.POOLED_VALUES}
 
     shown = displays(run_with(fields | {"caveats": caveats if is_stated else None}))
     assert {name: text.count(words) for name, text in shown.items()} == dict.fromkeys(shown, 1)
@@ -136,6 +154,8 @@ def test_a_site_says_the_caveats_that_reveal_nothing_of_other_sites(kind):
     spec = SimpleNamespace(
         learner=Mock(withhold_model=True), best=None, table=TABLES.get(kind), accept=ACCEPTED.get(kind)
     )
+    if kind is CaveatKind.POOLED_VALUES:
+        spec = POOLING.model_copy(update={"learner": spec.learner})
     task = Handover(lambda: spec, Mock(), committed, Mock(), lambda: not document.result.untrained).stop("a-0")
 
     first, *_ = Comparison(version=task.result.version).with_remark(task.result.remark).lines()

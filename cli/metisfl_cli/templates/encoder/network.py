@@ -11,6 +11,9 @@ MAX_TOKENS = 0
 # The parameters whose names begin like this are trained. The others are frozen, and are sent to each site only once.
 TRAINED = []
 
+# With table.text.frozenEncoder, only this layer is trained, on the mean of the encoder's outputs.
+HEAD = ""
+
 
 class Network(TextEncoder):
     """Returns the logits of the classes, or a number in the unit of the target.
@@ -25,13 +28,16 @@ class Network(TextEncoder):
     def __init__(self, table):
         super().__init__(CONFIG, table.classes, TOKENIZER_BYTES, SPECIAL_TOKENS, MAX_TOKENS)
         self.network.checkpoint_names = CHECKPOINT_NAMES
+        self.is_frozen = table.frozen_encoder
         for name, parameter in self.network.named_parameters():
-            parameter.requires_grad = name.startswith(tuple(TRAINED))
+            parameter.requires_grad = name.startswith(f"{HEAD}." if self.is_frozen else tuple(TRAINED))
+        # A head on frozen features learns that much faster. A regression would oscillate with more.
+        self.gain = 14 if table.classes else 4
         self.target_scale = None if table.classes else table.target_scale
         # pretrained.safetensors has these weights, so run `metisfl new` again if the columns or the classes change.
         if table.features:
             self.others = nn.Parameter(torch.zeros(len(table.features), len(table.classes) or 1))
-        self.is_plain_classifier = bool(table.classes and not table.features)
+        self.is_plain_classifier = bool(table.classes and not table.features and not self.is_frozen)
 
     def batch_of(self, rows):
         """Return the arguments of `forward` for some rows."""
@@ -39,7 +45,10 @@ class Network(TextEncoder):
         return {"features": features, **self.tokenize([row.text for row in rows])}
 
     def forward(self, features, input_ids, attention_mask):
-        outputs = self.network(input_ids=input_ids, attention_mask=attention_mask).logits
+        if self.is_frozen:
+            outputs = self.network.get_submodule(HEAD)(self.gain * self.embed(input_ids, attention_mask))
+        else:
+            outputs = self.network(input_ids=input_ids, attention_mask=attention_mask).logits
         if features.shape[1]:
             outputs = outputs + 2 * torch.asinh(features / 2) @ self.others  # This limits the effect of outliers.
         if self.target_scale is None:

@@ -36,6 +36,9 @@ class Network(nn.Module):
 
     def forward(self, features, buckets, weights):
         buckets, weights = (nn.functional.pad(each, (0, 1)) for each in (buckets, weights))  # All texts may be empty.
+        if not self.training:
+            # Training has dropped the rare words of its texts, so words that were never learned must not count here.
+            weights = nn.functional.normalize(weights * self.words.any(dim=1)[buckets])
         sums = nn.functional.embedding_bag(buckets, self.words, mode="sum", per_sample_weights=weights)
         outputs = self.gain * sums + self.bias
         if self.others is not None:

@@ -61,6 +61,15 @@ class TextEncoder(nn.Module):
         except Exception as error:  # The library raises the base class, and its message can quote the text.
             raise ConfidentialError(f"the tokenizer fails: {error}", shared="the tokenizer fails") from error
 
+    def embed(self, input_ids: Tensor, attention_mask: Tensor) -> Tensor:
+        """Return the mean of the encoder's outputs for each text, scaled to length 1. Nothing learns from it."""
+        encoder = self.network.base_model
+        was_training = encoder.training
+        with torch.no_grad():
+            tokens = encoder.eval()(input_ids=input_ids, attention_mask=attention_mask).last_hidden_state
+        encoder.train(was_training)
+        return nn.functional.normalize((tokens * attention_mask[..., None]).sum(dim=1))
+
     def full_tokenizer(self) -> Any:
         """Return the tokenizer as an object of Transformers, which cuts texts as in training."""
         packed = self.tokenizer.cpu().numpy().tobytes()
@@ -86,6 +95,9 @@ class LoadedEncoder:
     checkpoint_names: dict[str, list[str]]
     trained: list[str]
     """The beginnings of the names of the parameters in the last blocks, and after them."""
+
+    head: str
+    """The name of the linear layer that gives the outputs."""
 
     tokenizer: bytes
     special_tokens: dict[str, str]
@@ -156,6 +168,7 @@ def load_encoder(source: str, outputs: int, texts: Sequence[str]) -> LoadedEncod
         config={name: value for name, value in architecture_of(model).items() if name != "problem_type"},
         checkpoint_names=checkpoint_names(model),
         trained=[*blocks, *head],
+        head=min(output_parameters(model)).rpartition(".")[0],
         tokenizer=lzma.compress(backend.to_str().encode()),
         special_tokens={name: token for name, token in tokenizer.special_tokens_map.items() if isinstance(token, str)},
         longest=longest,

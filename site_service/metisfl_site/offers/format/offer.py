@@ -138,6 +138,8 @@ class Offer(SpecModel):
         """
         # Without defaults, so that it stays the same when a later release adds a field.
         terms = self.terms.model_dump(mode="json", by_alias=True, exclude_defaults=True)
+        if terms.get("table", {}).get("text", {}).get("minTexts") == 1:  # Approvals from when that was the default.
+            del terms["table"]["text"]["minTexts"]
         statements = [self.statement.model_dump(by_alias=True, exclude_none=True)] if self.statement else []
         return _digest([terms, self._file_digests, *statements])
 

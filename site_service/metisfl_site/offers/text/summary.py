@@ -87,7 +87,8 @@ def _columns(terms: StudyTerms) -> Iterator[str]:
             yield row("pooled", f"values of {column.name!r} that the study does not declare count as {column.other!r}")
     if table.text is not None:
         names = ", ".join(repr(column.name) for column in table.columns if column.is_text)
-        yield row("free text", f"{names}; encoding {table.text.encoding}, minTexts {table.text.min_texts}")
+        limit = "frozenEncoder" if table.text.frozen_encoder else f"minTexts {table.text.min_texts_or_default}"
+        yield row("free text", f"{names}; encoding {table.text.encoding}, {limit}")
     for date in table.columns:
         for name, part in date.named_parts.items():
             yield row("derived", f"{name!r} = the {part.noun} of {date.name!r}")

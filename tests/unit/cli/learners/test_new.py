@@ -559,8 +559,7 @@ def test_a_wide_table_may_have_indicators() -> None:
     frame.to_csv("wide.csv", index=False)
     result = new("mine", "--data", "wide.csv", "--target", "ill")
     assert result.exit_code == 0, result.output
-    assert "'rare' has rare values" in result.output
-    assert "'common'" not in result.output
+    assert "Note" not in result.output
 
 
 def test_a_column_that_only_names_the_site_is_left_out() -> None:
@@ -574,11 +573,11 @@ def test_a_column_that_only_names_the_site_is_left_out() -> None:
 
 
 def test_notes_of_one_kind_are_summed_up() -> None:
-    rare = {f"sign{number}": [1, *[0] * 99] for number in range(20)}
+    rare = {f"sign{number}": ["odd", *["usual"] * 99] for number in range(20)}
     codes = {f"code{number}": [f"c{row % (60 + number)}" for row in range(100)] for number in range(7)}
     write_site("north", 100, **rare, **codes, ill=list(np.random.default_rng(0).integers(2, size=100)))
     told = new("mine", "--data", "north/rows.csv", "--target", "ill").output
-    first, second = (line for line in told.splitlines() if line.startswith("Note: "))
+    second, first = (line for line in told.splitlines() if line.startswith("Note: "))
     assert all(f"'{name}'" in first for name in rare)
     assert all(f"'{name}'" in second for name in codes)
     assert "For example, 'code0': it has 60 different values" in second

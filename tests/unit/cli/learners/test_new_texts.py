@@ -43,7 +43,7 @@ def test_texts_beside_other_inputs_are_only_suggested():
 def test_a_project_with_texts_has_none_of_their_words_and_says_what_its_model_shows(columns, options, expected):
     types, told = project(tickets(200)[columns], *options)
     assert types == expected
-    assert told.count("whether a rare word, such as a name, was in a training text") == 1
+    assert told.count("which words a site has in at least 3 texts") == 1
     assert not [file for file in Path("mine").iterdir() if "courier" in file.read_text()]
 
 

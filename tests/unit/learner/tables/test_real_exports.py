@@ -168,14 +168,6 @@ def test_undeclared_values_are_pooled_and_missing_ones_stay_missing(tmp_path):
     assert read(path, [POOLED]) == {"airline": ["UA", "rest", None, None]}
 
 
-@pytest.mark.parametrize("policy", [{}, {"table": {"minCount": 5}}, {"expressions": True}])
-def test_a_policy_must_allow_pooled_values(policy):
-    declaration = Recipe.model_validate({"table": {"columns": [POOLED]}}).declaration()
-    PolicyRules(PolicySpec.model_validate({"table": {"otherValues": True}})).check_table(declaration, collects=True)
-    with pytest.raises(PolicyError, match=r"table\.otherValues: column 'airline'"):
-        PolicyRules(PolicySpec.model_validate(policy)).check_table(declaration, collects=True)
-
-
 def test_one_entry_declares_the_numbers_of_a_wide_table(tmp_path):
     genes = pd.DataFrame(np.random.default_rng(0).normal(size=(40, 600)).round(2), columns=GENES["names"])
     columns, _ = created(tmp_path, a=genes.assign(y=["kidney", "liver"] * 20))

@@ -110,13 +110,13 @@ def test_no_text_is_taken_for_a_note_a_total_or_several_rows(tmp_path, last):
     ],
     ids=["two texts", "three texts", "copies of one text", "one person"],
 )
-def test_with_min_texts_a_rare_name_changes_neither_counts_nor_training(person, template, copies, is_hidden):
+def test_by_default_a_rare_name_changes_neither_counts_nor_training(person, template, copies, is_hidden):
     frames = [
         notes(*(template.format(name=name, number=number) for number in range(copies))) for name in ("Okafor", "Lindt")
     ]
-    first, second = (what_leaves(declared(person=person, minTexts=3), frame) for frame in frames)
-    assert (first == second) is is_hidden
     first, second = (what_leaves(declared(person=person), frame) for frame in frames)
+    assert (first == second) is is_hidden
+    first, second = (what_leaves(declared(person=person, minTexts=1), frame) for frame in frames)
     assert first != second
 
 
@@ -154,7 +154,7 @@ def test_a_model_is_validated_only_with_its_own_buckets():
     first, second = (read_table(json.dumps(without_counts(buckets=buckets))) for buckets in (64, 128))
     stored = Preparation.of(first, None).to_json()
     assert Preparation.for_model(first, stored).buckets == 192
-    with pytest.raises(ValueError, match="another encoding or buckets"):
+    with pytest.raises(ValueError, match="another encoding, buckets"):
         Preparation.for_model(second, stored)
 
 
@@ -166,6 +166,7 @@ def test_a_model_is_validated_only_with_its_own_buckets():
         (declared() | {"target": "note"}, {}, "can only be an input"),
         (declared(statistics="Disabled"), {}, "set it to Tf"),
         (without_counts(encoding="Raw", minTexts=3), {}, "the model reads every word"),
+        (declared(frozenEncoder=True), {}, "frozenEncoder requires encoding Raw"),
         (declared(), {"where": "note == 'cough'"}, "note"),
         (declared(), {"analyses": [{"name": "a", "type": "Table"}]}, "cannot be combined with spec.analyses"),
         (without_counts(minTexts=3), {"privacy": {"differentialPrivacy": BUDGET}}, "minTexts cannot be combined"),
@@ -207,14 +208,14 @@ def test_a_steward_sees_each_conflict_once():
 
     assert found(texts=True) == []
     assert found() == ["table.texts"]
-    assert found(texts=True, minTexts=3) == ["table.minTexts"]
+    assert found(texts=True, minTexts=4) == ["table.minTexts"]
 
 
 @pytest.mark.parametrize(
     ("table", "words"),
     [
-        (declared(), "whether a rare word, such as a name, was in a training text; masks do not prevent that"),
-        (declared(minTexts=3), "at least 3 texts, which can all be about one person"),
+        (declared(minTexts=1), "whether a rare word, such as a name, was in a training text; masks do not prevent"),
+        (declared(), "at least 3 texts, which can all be about one person"),
         (declared(minTexts=3, person="id"), "in the texts of at least 3 persons"),
     ],
 )
