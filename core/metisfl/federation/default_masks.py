@@ -16,7 +16,6 @@ from typing import Any
 from metisfl.spec import API_GROUP, Federation, FederationSpec, SpecError, parse_federation
 from metisfl.spec.conditions import value_at
 from metisfl.spec.fields import as_document
-from metisfl.spec.kinds import Kind
 from metisfl.spec.privacy import PrivacySpec, SecureAggregationSpec, SecureAggregationType
 from metisfl.text import plural
 
@@ -111,7 +110,7 @@ def _needs_masks(spec: FederationSpec) -> bool:
     is_protected = _has_choice(spec) or spec.scheme.facts.encrypted or spec.noise.facts.at_learners
     # The external learners behind a site's aggregator are that site's own.
     has_sites = spec.parent is None and _learners(spec, external=True) > 0
-    return has_sites and spec.kind in (Kind.TRAINING, Kind.ANALYSES) and not is_protected
+    return has_sites and not is_protected
 
 
 def _has_choice(spec: FederationSpec) -> bool:

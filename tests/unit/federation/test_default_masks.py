@@ -36,7 +36,7 @@ def study(*arguments, **spec):
     return parse_federation(document(*arguments, **spec))
 
 
-@pytest.mark.parametrize("spec", [{}, ANALYSES])
+@pytest.mark.parametrize("spec", [{}, ANALYSES, {"table": {**TABLE, "statistics": "Only"}}])
 @pytest.mark.parametrize(("sites", "own", "contributors"), [(3, 0, 3), (7, 0, 3), (3, 2, 5)])
 def test_each_sum_has_three_sites_besides_all_of_the_coordinators_learners(sites, own, contributors, spec):
     terms = common_terms(for_new_study(study(sites, own, **spec)).spec)
@@ -54,7 +54,6 @@ def test_each_sum_has_three_sites_besides_all_of_the_coordinators_learners(sites
         study(3, privacy={"secureAggregation": {"type": "Ckks"}}),
         study(2, topology={"type": "Swarm"}),
         study(2, privacy={"differentialPrivacy": {"epsilon": "3"}}),
-        study(2, table={**TABLE, "statistics": "Only"}),
     ],
 )
 def test_other_federations_stay_as_they_are(federation):
