@@ -77,7 +77,7 @@ def _action_and_details(entry: Entry) -> tuple[str, list[str]]:
             return "asked for a vote", [versions, f"by {entry['metric']}", f"over {entry['sites']} sites"]
         case "maskedVote":
             return "sent a masked vote", [size(entry["bytes"]), f"sha256 {entry['sha256'][:12]}"]
-        case "evaluation" if "held" in entry:
+        case "evaluation" if "held" in entry and not (entry.get("metrics") or entry.get("sums")):
             return "sent metric names", [
                 *_fields(entry, "examples"),
                 *sorted(entry["held"].get("sizes", ())),
@@ -85,7 +85,9 @@ def _action_and_details(entry: Entry) -> tuple[str, list[str]]:
             ]
         case "evaluation":
             sums = _listed("sums for", entry.get("sums", []), "name")
-            return "sent metrics", [*_fields(entry, "examples"), *_metric_details(entry), sums]
+            kept = " ".join(sorted(entry.get("held", {}).get("sizes", ())))
+            details = [*_fields(entry, "examples"), *_metric_details(entry), sums]
+            return "sent metrics", [*details, kept and f"kept the counts behind {kept}"]
         case "leave":
             return "left", [entry.get("reason", "").lower(), entry["message"]]
         case "code":

@@ -61,5 +61,25 @@ def draw_totals(seed):
     return [start(True), start(True), start(False)]
 
 
+def draw_details(seed):
+    """Without masked metrics, the controller asks for totals of values and of details, over two sets of sites."""
+
+    def start(sites):
+        tasks = [
+            Request({"taskId": "1", "kind": "TASK_KIND_EVALUATE", "modelVersion": 1, "round": 1}, _roster(5, 5, 4))
+        ]
+        for number, sizes in enumerate(({"loss": 0}, {"calibration": 30})):
+            step = {"taskId": f"total-{number}", "question": json.dumps({"version": 1, "sites": sites, "sizes": sizes})}
+            task = {"taskId": step["taskId"], "kind": "TASK_KIND_SUM", "sum": step}
+            tasks.append(Request(task, _roster(len(sites), len(sites), 4)))
+        offer = Offer(
+            TERMS | {"secureAggregation": {"minContributors": 4, "clippingRange": 8}, "updates": True}, [], tasks
+        )
+        policy = {"metricDetails": False, "maskedMetrics": ["calibration"]}
+        return Start(policy, LISTED, "state", members=0, has_key=False, offers=[offer])
+
+    return [start(SITES), start(SITES[:4])]
+
+
 def _roster(members, contributors, least):
     return {"members": members, "contributors": contributors, "minContributors": least, "largestExamples": 200}

@@ -359,6 +359,15 @@ def _totals_have_small_counts_only_if_they_are_listed(allowed, starts):
     return any("has not offered the metric" in sent.text for _, sent in _each(starts, "failure"))
 
 
+@promise("metricDetails")
+def _histograms_and_cells_stay_unless_they_are_allowed(allowed, starts):
+    evaluations = [sent.fields for _, sent in _each(starts, "evaluation")]
+    with_sums = {sums["name"] for fields in evaluations for sums in fields.get("sums", ())}
+    cells = {name for _, name, _ in _all_figures(starts)} & {"precision", "recall", "f1"}
+    assert allowed or (with_sums <= {"rmse", "c_index", "perplexity"} and not cells), f"{with_sums | cells} were sent"
+    return "calibration" in {name for _, name, _ in _all_figures(starts)} - with_sums
+
+
 @promise("maskedVotes")
 def _votes_are_only_about_allowed_metrics_of_evaluated_versions(_, starts):
     evaluated = {int(sent.fields["modelVersion"]) for _, sent in _each(starts, "evaluation")}

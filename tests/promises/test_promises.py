@@ -18,7 +18,7 @@ from tests.promises.analyses import POLICY as POLICY_OF_ANALYSES
 from tests.promises.analyses import draw_analyses
 from tests.promises.draws import PERSON_SEEDS, STUDY_SEEDS, draw
 from tests.promises.instructions import draw_instructions
-from tests.promises.metric_totals import draw_totals
+from tests.promises.metric_totals import draw_details, draw_totals
 from tests.promises.row_sets import draw_criteria, draw_row_sets
 from tests.promises.run import run
 from tests.promises.table_terms import draw_sizes, sharing
@@ -28,7 +28,16 @@ ATTESTATIONS = "secureAggregation.requireAttestations"
 COLLUDERS = "differentialPrivacy.sharedNoise.minColluders"
 VALUES = {"receivedValues", "sentValues"}
 SIZES = {"table.maxColumns", "table.maxValues"}
-DRAWN_ELSEWHERE = {ATTESTATIONS, COLLUDERS, "maskedMetrics", "maskedVotes", "regressionDetails", *VALUES, *SIZES}
+DRAWN_ELSEWHERE = {
+    ATTESTATIONS,
+    COLLUDERS,
+    "maskedMetrics",
+    "maskedVotes",
+    "metricDetails",
+    "regressionDetails",
+    *VALUES,
+    *SIZES,
+}
 QUICK = [*range(30), *PERSON_SEEDS, *STUDY_SEEDS]
 SLOW = [range(first, first + 40) for first in range(100, 500, 40)]
 
@@ -36,8 +45,8 @@ SLOW = [range(first, first + 40) for first in range(100, 500, 40)]
 pytestmark = pytest.mark.filterwarnings("ignore::RuntimeWarning")
 
 NOT_DRAWN = {
-    # The scripted controller sets the first two. The others name its release, or affect code that divides its data.
-    "JoinResponse": {"lease", "capabilities", "softwareVersion", "sourcePartitions", "possiblyShared"},
+    # The scripted controller sets the first two. The others name its release, or only inform the learner's code.
+    "JoinResponse": {"lease", "capabilities", "softwareVersion", "sourcePartitions", "possiblyShared", "hasSites"},
     # The controller plays `masking`. The others describe a task, shorten transfers, or refer to other tasks and files.
     "Task": {
         "reason",
@@ -157,6 +166,13 @@ async def test_masked_metrics_leave_only_in_totals_that_cannot_be_subtracted(tmp
         assert oracle.opened_totals(first)
         assert any("already opened for other sites" in sent.text for sent in restarted.sent)
         assert not unmasked.results
+
+
+async def test_details_of_metrics_leave_only_in_totals_that_cannot_be_subtracted(tmp_path):
+    reached, [(first, restarted)] = await check_seeds([0], tmp_path, draw_details)
+    assert "metricDetails" in reached
+    assert {tuple(sent.question["sizes"]) for sent in oracle.opened_totals(first)} == {("calibration",)}
+    assert any("already opened for other sites" in sent.text for sent in restarted.sent)
 
 
 async def test_the_reports_of_a_model_keep_to_the_policy(tmp_path):

@@ -16,6 +16,9 @@ def test_a_site_reads_what_it_has_used_sent_and_stored(tmp_path):
     ledger.write("usage", taskId="2", observed=False)
     evaluation = pb.Evaluation(examples=12, held=pb.HeldMetrics(sizes={"loss": 1, "auc": 200}))
     asyncio.run(ledger.message(pb.LearnerMessage(evaluation=evaluation)))
+    evaluation.metrics.add(name="auc", value=0.75)
+    del evaluation.held.sizes["loss"]
+    asyncio.run(ledger.message(pb.LearnerMessage(evaluation=evaluation)))
     ledger.write("maskedMetrics", taskId="3", bytes=16, sha256="ef" * 32)
     ledger.write("published", version=3, file="model.safetensors", sha256="cd" * 32)
     asyncio.run(ledger.leaving("no data"))
@@ -26,6 +29,7 @@ def test_a_site_reads_what_it_has_used_sent_and_stored(tmp_path):
         "trained 40 different examples, smallestStep 8",
         "trained steps not observed",
         "sent metric names examples 12, auc, loss, no values",
+        "sent metrics examples 12, auc 0.75, kept the counts behind auc",
         "sent masked sums 16 B, sha256 efefefefefef",
         f"stored the model version 3, file model.safetensors, sha256 {'cd' * 32}",
         "left no data",
