@@ -91,7 +91,7 @@ def _running(plan: Plan, folder: Path, *options: str) -> Iterator[list[Process]]
 
 def _join_options(plan: Plan, member: str) -> list[str]:
     options = ["--state-dir", f"sites/{member}", "--ordinal", member.partition("-")[2], *_key_options(plan)]
-    options.append("--allow-plain-updates")
+    options += ["--allow-plain-updates", "--allow-metric-details"]
     if plan.is_aggregator(member):
         options += ["--aggregate", str(len(plan.learners_of(member)))]
     if plan.row["masks"] == "identities":
