@@ -222,6 +222,7 @@ def test_a_mock_run_reaches_no_site_and_no_place_for_real_results(tmp_path):
     (group,) = mocked.spec.learner_groups
     assert (group.pods, group.parameters) == (3, {"data": str(tmp_path / "mock-data" / "a.csv")})
     assert (mocked.metadata.name, mocked.spec.analyses[0].name, mocked.spec.output) == ("mock-study", "mock-odds", None)
+    assert mocked.spec.accept == ["RowsRepeated"]  # The three learners share the invented table.
     assert (mocked.is_mock, real.is_mock) == (True, False)
     with pytest.raises(SpecError, match="invents rows"):
         mock.mocked(federation(learner={"entrypoint": "a:B"}), tmp_path)

@@ -17,6 +17,7 @@ from numpy.typing import NDArray
 
 from metisfl.api import FederationDocument, WarningDocument
 from metisfl.api.warnings import WarningReason
+from metisfl.faults import Fault
 from metisfl.host.files import write_text
 from metisfl.spec import Federation, FederationSpec, SpecError, parse_federation
 from metisfl.spec.analyses import Family
@@ -65,6 +66,9 @@ def mocked(federation: Federation, root: Path) -> Federation:
             weights["from"] = _with_mock_prefix(weights["from"], _MAX_ANALYSIS_NAME)
     _use_invented_tables(fields, root)
     _run_sites_here(fields["learnerGroups"], spec)
+    if spec.analyses and any(group.get("replicas", 1) > 1 for group in fields["learnerGroups"]):
+        # Masks can need several learners of one site, and each group has only one invented table.
+        fields["accept"] = list(dict.fromkeys([*(spec.accept or ()), Fault.ROWS_REPEATED]))
     fields["learner"].pop("environment", None)
     return parse_federation(document)
 
