@@ -156,6 +156,8 @@ def test_pause_resume_known_code_and_decline_behind_a_launcher(consortium):
     group.site("site-a", "resume", "one")
     assert first.wait(HANG_SECONDS) == 0, group.logs()
 
+    # Known code is no consent to plain updates.
+    group.edit("site-a", lambda spec: spec["datasets"]["values"].update(policy={"plainUpdates": True}))
     second = group.run("two", termination={"maxRounds": 1})
     group.offer("two")
     assert second.wait(HANG_SECONDS) == 0, group.logs()
