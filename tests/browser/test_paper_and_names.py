@@ -57,6 +57,15 @@ def test_paper_has_all_columns_and_the_colours_of_legends(browser, tmp_path):
     assert browser.run(f"return {key}.getPropertyValue('-webkit-print-color-adjust')") == "exact"
 
 
+def test_paper_has_what_is_folded_on_the_screen(browser, tmp_path):
+    write_report(record(3), tmp_path / "report.html")
+    browser.show(tmp_path / "report.html")
+    browser.run("dispatchEvent(new Event('beforeprint'))")
+    assert "kind: Federation" in browser.text("#settings pre")
+    browser.run("dispatchEvent(new Event('afterprint'))")
+    assert browser.text("#settings pre") == ""
+
+
 @pytest.mark.parametrize(
     ("text", "words"),
     [

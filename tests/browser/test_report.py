@@ -19,6 +19,7 @@ from metisfl.api import (
 from metisfl_driver.local.results.record import RunRecord
 from metisfl_driver.local.results.report import write_report
 from metisfl_driver.local.results.upgrading import upgraded
+from metisfl_reports.page import joined
 from tests.browser.conftest import Browser
 from tests.support.local_samples import START, judged, learner, overfitted, record
 
@@ -289,6 +290,25 @@ def test_a_matrix_without_any_count_is_explained_instead(browser: Browser, show:
     )
     assert "The matrix is not shown. One of its counts is below table.minCount" in browser.text("#confusion")
     assert browser.text("#confusion table") == ""
+
+
+def test_a_matrix_with_dashes_says_how_to_see_its_counts(browser: Browser, show: Shown) -> None:
+    made = record(2)
+    matrix = PartialConfusionMatrix(version=2, source="Learners", counts=[[None, 0], [None, None]])
+    show(
+        made.model_copy(update={"document": made.document.model_copy(update={"partial_confusion_matrices": [matrix]})})
+    )
+    assert "--set table.minCount=1" in browser.text("#confusion")
+
+
+def test_an_interruption_stays_a_gap_before_a_short_activity(browser: Browser) -> None:
+    spans = [("Training", 0), ("Left", 1000), ("Idle", 3000), ("Training", 3001)]
+    script = """
+    const spans = arguments[0].map(([activity, from]) => ({ activity, from }));
+    return segmentsOf(spans, 0, 4000).map(({ from, to }) => [from, to]);"""
+    browser.show("about:blank")
+    segments = browser.run(joined("format", "activities", "spans") + script, spans)
+    assert segments == [[0, 1000], [3000, 3001], [3001, 4000]]
 
 
 def test_the_round_table_is_bounded(browser: Browser, show: Shown) -> None:

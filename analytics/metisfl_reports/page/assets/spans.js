@@ -18,8 +18,8 @@ function segmentsOf(spans, from, to) {
   spans.forEach(({ activity, from: begin }, index) => {
     const start = Math.max(from, begin), end = Math.min(to, spans[index + 1]?.from ?? to), last = segments.at(-1);
     if (end <= start || activity === "Left") return;
-    // What is too short to be seen is added to what came before it.
-    if (end - start < (to - from) * MIN_SHARE && last) last.to = end;
+    // What is too short to be seen is added to what came before it, but not across a gap.
+    if (end - start < (to - from) * MIN_SHARE && last?.to === start) last.to = end;
     else segments.push({ activity: kindOf(activity), from: start, to: end, low: 0, high: 1 });
   });
   return segments;

@@ -40,16 +40,24 @@ export class Table {
   }
 }
 
-// Paper does not scroll, so a table that is too wide for it is printed smaller.
+let openedForPaper = [];
+
+// Paper neither unfolds nor scrolls, so what is folded is opened, and a table that is too wide is printed smaller.
 addEventListener("beforeprint", () => {
   document.body.classList.add("printing");
+  // The table of all rounds could fill a dozen pages.
+  openedForPaper = document.querySelectorAll("details:not([open], #rounds *)");
+  for (const details of openedForPaper) details.open = true;
   for (const table of document.querySelectorAll("table")) {
     table.style.width = "min-content";
     table.style.setProperty("--zoom", Math.min(1, PAPER_WIDTH / table.offsetWidth));
     table.style.width = "";
   }
 });
-addEventListener("afterprint", () => document.body.classList.remove("printing"));
+addEventListener("afterprint", () => {
+  document.body.classList.remove("printing");
+  for (const details of openedForPaper) details.open = false;
+});
 
 function classOf({ number, kind }) {
   return [number && "number", kind].filter(Boolean).join(" ") || undefined;

@@ -50,7 +50,7 @@ export class TimelineSection {
     this.buttons.forEach((button, index) => button.setAttribute("aria-pressed", String(this.wholeRun === Boolean(index))));
     const [from, to] = this.period();
     this.rows = (state.inAggregate ? groupRows : learnerRows)(state, from, to);
-    const longestName = Math.max(...this.rows.map(({ name }) => name.length));
+    const longestName = Math.max(0, ...this.rows.map(({ name }) => name.length));
     const margin = this.rows.length <= MAX_LABELS ? Math.min(0.4 * width, 12 + LETTER * longestName) : 0;
     const rowHeight = Math.max(MIN_ROW_HEIGHT, Math.min(MAX_ROW_HEIGHT, MAX_HEIGHT / this.rows.length));
     this.scale = { from, to, margin, width, rowHeight, x: (time) => margin + ((time - from) / (to - from || 1)) * (width - margin) };
