@@ -20,6 +20,7 @@ _LATEX = {character: f"\\{character}" for character in "&%$#_{}"} | {"[": "{[}",
 _LATEX |= {"\\": r"\textbackslash{}", "~": r"\textasciitilde{}", "^": r"\textasciicircum{}", "|": r"\textbar{}"}
 _LATEX |= {"<": "$<$", ">": "$>$", "\N{MINUS SIGN}": "$-$"}
 _LATEX |= {subscript: f"$_{digit}$" for digit, subscript in enumerate("₀₁₂₃₄₅₆₇₈₉")}
+_LATEX |= {raised: f"$^{plain}$" for raised, plain in zip("⁰¹²³⁴⁵⁶⁷⁸⁹⁺⁻", "0123456789+-", strict=True)}
 # LaTeX has no commands for the Greek letters that look like Latin ones.
 _LATEX |= dict(zip("ΑΒΕΖΗΙΚΜΝΟΡΤΧο", "ABEZHIKMNOPTXo", strict=True))
 _MATH_COMMANDS = {
@@ -28,6 +29,7 @@ _MATH_COMMANDS = {
     "ϵϑϕς\N{MICRO SIGN}": "epsilon vartheta phi varsigma mu",
     "ΓΔΘΛΞΠΣΥΦΨΩ": "Gamma Delta Theta Lambda Xi Pi Sigma Upsilon Phi Psi Omega",
     "±≤≥≈≠∞ℓ": "pm leq geq approx neq infty ell",
+    "\N{MULTIPLICATION SIGN}·→√": "times cdot rightarrow surd",
 }
 _LATEX |= {
     symbol: f"$\\{command}$"
@@ -147,7 +149,7 @@ def write_figure(table: Table, file: Path, metric: str | None = None) -> None:
     The first label that differs names a curve. Each combination of the other labels gets a panel. The notes
     stand below the panels.
     """
-    from matplotlib import rc_context
+    from matplotlib import rc_context, rcParams
     from matplotlib.figure import Figure
 
     metric = metric or table.curve_names[0]
@@ -168,7 +170,8 @@ def write_figure(table: Table, file: Path, metric: str | None = None) -> None:
     width = 3.2 * columns + 1.6
     notes = _figure_notes(table, metric, [first, *others])
     caption = [line for note in notes for line in textwrap.wrap(note, int(17 * width))]
-    with rc_context(_FIGURE_SETTINGS):
+    fonts = [*rcParams["font.family"], "DejaVu Sans"]  # The user's font may lack Greek letters, as cmr10 does.
+    with rc_context(_FIGURE_SETTINGS | {"font.family": fonts}):
         figure = Figure(figsize=(width, 2.9 * lines + 0.12 * len(caption)), layout="constrained")
         if caption:
             figure.supxlabel(_literal("\n".join(caption)), x=0.01, horizontalalignment="left", fontsize=7)

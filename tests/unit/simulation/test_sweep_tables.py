@@ -39,6 +39,11 @@ def test_latex_has_commands_for_greek_letters_and_symbols(tmp_path):
     assert r"$\mu$$\leq$$\lambda$ $\Omega$ $\beta$$_1$ &" in text
 
 
+def test_latex_has_commands_for_powers(tmp_path):
+    write_table(Table([Row({"method": "3\N{MULTIPLICATION SIGN}10⁻²"}, "1", "2", {}, {}, [])], []), tmp_path / "t.tex")
+    assert r"3$\times$10$^-$$^2$ &" in (tmp_path / "t.tex").read_text(encoding="ascii")
+
+
 def test_markdown_keeps_its_columns(tmp_path):
     assert r"| =a\_b\|\$x^\$ \& \<i\> | 3 | 2 | 2.000 ± 1.000 |  |" in written(tmp_path / "table.md")
 
@@ -74,6 +79,15 @@ def test_the_figure_suits_a_paper_with_any_settings(tmp_path, settings):
     texts = {"".join(part.strip() for part in element.itertext()) for element in elements}
     assert {"1", "2", "0.8", NAME} <= texts
     assert b"/Type3" not in (tmp_path / "curves.pdf").read_bytes()
+
+
+@pytest.mark.filterwarnings("error:Glyph")
+def test_the_figure_has_greek_letters_that_the_users_font_lacks(tmp_path):
+    matplotlib = pytest.importorskip("matplotlib")
+    table = Table([Row({"method": "FedProx μ=1, η=2"}, "1", "2", {}, {"loss": CURVE}, [])], [])
+    with matplotlib.rc_context({"font.family": "serif", "font.serif": "cmr10", "axes.formatter.use_mathtext": True}):
+        write_figure(table, tmp_path / "curves.pdf")
+    assert b"LastResort" not in (tmp_path / "curves.pdf").read_bytes()
 
 
 def test_the_figure_has_the_notes_and_names_the_settings_of_drawn_and_missing_curves(tmp_path):
