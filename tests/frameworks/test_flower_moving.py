@@ -907,7 +907,8 @@ def step(arrays, config, context):
 
 
 def test_weights_that_are_fractions_are_those_of_flower(move, tmp_path, monkeypatch):
-    assert move("FedAvg(weighted_by_key='trust')", "--sites", "3", client=TRUSTED).exit_code == 0
+    moved = move("FedAvg(weighted_by_key='trust')", "--sites", "3", client=TRUSTED)
+    assert "trust as the weight of metrics" in moved.output
     np.testing.assert_allclose(simulated(tmp_path, monkeypatch), in_flower(3))
 
 
@@ -952,13 +953,16 @@ def test_a_strategy_gets_the_records_of_a_reply_as_the_client_made_them(move, tm
 
 
 STEERED = """
+import threading, types
+
 done, seen, log = False, {{}}, []
+event, flags = threading.Event(), types.SimpleNamespace(done=False)
 
 class Own(FedAvg):
     stopped = False
 
     def configure_train(self, server_round, arrays, config, grid):
-        is_over = self.stopped or done or seen.get("done")
+        is_over = self.stopped or done or seen.get("done") or event.is_set() or flags.done
         return [] if is_over else super().configure_train(server_round, arrays, config, grid)
 
 def steered(strategy):
@@ -978,6 +982,8 @@ def steered(strategy):
         ("strategy.stopped = is_good", True),
         ("done = is_good", True),
         ("seen['done'] = is_good", True),
+        ("is_good and event.set()", True),
+        ("flags.done = is_good", True),
         ("log.append(is_good)", False),
     ],
 )

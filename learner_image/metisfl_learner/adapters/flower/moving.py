@@ -216,6 +216,8 @@ def _left_out(probed: ProbedServer, server: RecordedServer, evaluating_nodes: se
     own = [name for name in _METRIC_FUNCTIONS if is_own_function(getattr(strategy, name, None))]
     if own := own + [name for name in own_methods(strategy) if name in _EVALUATING_METHODS]:
         left_out.append(f"{', '.join(own)}; each metric is the mean of the sites' values, weighted by their examples")
+    if (weight := probed.record_keys[-1]) != RecordedServer.record_keys[-1]:
+        left_out.append(f"{weight} as the weight of metrics, if it is a fraction; they are weighted by num-examples")
     if evaluating_nodes - {0, server.nodes}:
         left_out.append("fraction_evaluate; the sites that train also evaluate, and all evaluate the last version")
     if server.app:

@@ -8,17 +8,19 @@ from __future__ import annotations
 import dis
 import inspect
 import sys
+from argparse import Namespace
 from collections.abc import Iterator, Mapping, MutableMapping, MutableSequence, MutableSet
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from types import CodeType, FunctionType, MethodType
+from threading import Event
+from types import CodeType, FunctionType, MethodType, SimpleNamespace
 from typing import Any
 
 from metisfl_learner.adapters.flower.server_probe import ProbedServer
 
-_CONTAINERS = (MutableMapping, MutableSequence, MutableSet)
+_CONTAINERS = (MutableMapping, MutableSequence, MutableSet, SimpleNamespace, Namespace, Event)
 
 
 @dataclass
