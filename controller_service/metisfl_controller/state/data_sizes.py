@@ -59,7 +59,9 @@ class DataSizes:
     def fields(self, learner: str) -> dict[str, Any]:
         """Return the learner's counts as fields of its document; empty if it has reported no size."""
         size = self.known.get(learner)
-        return {} if size is None else size._asdict()
+        fields = {} if size is None else size._asdict()
+        # A simulated client reports 0 examples when it joins, because it loads its data only for its first task.
+        return {name: count for name, count in fields.items() if count or not name.endswith("_examples")}
 
 
 def read_data_sizes(database: sqlite3.Connection) -> dict[str, ReportedSize]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 from typing import Any
 
@@ -34,6 +35,8 @@ def test_time_waste_and_traffic_with_a_straggler(tmp_path: Path) -> None:
     assert (found["bytesSent"], found["bytesReceived"]) == (25 * MODEL_BYTES, 16 * MODEL_BYTES)
     assert found["neverChosen"] == {"a": 0}
     assert "of a sample" not in result["text"]
+    learners = json.loads((tmp_path / "out" / "summary.json").read_text())["document"]["learners"]
+    assert [(each["trainExamples"], each["testExamples"]) for each in learners] == [(10 * k, 5) for k in range(1, 6)]
 
 
 def crowd(clients: int) -> dict[str, Any]:
