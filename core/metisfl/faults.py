@@ -14,7 +14,7 @@ class Fault(StrEnum):
 
     MODEL_DIVERGED = "ModelDiverged"
     """The loss of the run's result is not finite, or more than twice the first loss. The run fails at its end, and
-    keeps its versions."""
+    keeps its versions. A repair needs a new run."""
     SELECTION_METRIC_MISSING = "SelectionMetricMissing"
     """Learners report metrics, but not the one that spec.selection depends on. If this is accepted, the selection only
     uses their numbers of examples."""
@@ -23,7 +23,7 @@ class Fault(StrEnum):
     this is accepted, that setting has no effect."""
     UNITS_DIFFER = "UnitsDiffer"
     """One numeric input of a site is many times larger or smaller than at the other sites, while the other inputs and
-    the outcome agree."""
+    the outcome agree. A repair needs a new run."""
     ROWS_LOST = "RowsLost"
     """A site would not use a part of its data: rows between stray quotation marks, a second sheet with nearly the same
     columns, or more than 5 % of its images, which cannot be read."""
@@ -52,10 +52,10 @@ class Fault(StrEnum):
     after load_state_dict()."""
     PARAMETER_NOT_IN_STATE = "ParameterNotInState"
     """PyTorch: a trained tensor is missing from the model's state_dict(), as is a classifier inside the loss function.
-    It is neither federated nor kept as a personal layer."""
+    It is neither federated nor kept as a personal layer. A repair needs a new run."""
     FROZEN_TENSOR_CHANGED = "FrozenTensorChanged"
     """PyTorch: training has changed a frozen tensor. The change is not sent to the controller, so the reported metrics
-    do not describe the final model."""
+    do not describe the final model. A repair needs a new run."""
     LOSS_IS_SUM = "LossIsSum"
     """PyTorch: the loss has reduction='sum', and the learner expects a mean."""
     LIGHTNING_HOOKS_IGNORED = "LightningHooksIgnored"
@@ -78,7 +78,8 @@ class Fault(StrEnum):
     """The sites' files share no value of the target, so one class may have several spellings. `metisfl new` finds
     this."""
     DATE_MOVED_BACK = "DateMovedBack"
-    """`table.time.heldOutFrom` is earlier than that of the initial model, so held-out rows may have been trained on."""
+    """`table.time.heldOutFrom` is earlier than that of the initial model, so held-out rows may have been trained on.
+    A repair needs a new run."""
     NEGATIVE_TARGETS = "NegativeTargets"
     """A site has negative targets, which the model of `metisfl new` cannot predict while it has `NEVER_NEGATIVE`."""
     PREDICTOR_DIFFERS = "PredictorDiffers"
@@ -88,6 +89,17 @@ class Fault(StrEnum):
 
 NAMES = frozenset(fault.value for fault in Fault)
 
+_NEED_NEW_RUN = (
+    Fault.MODEL_DIVERGED,
+    Fault.UNITS_DIFFER,
+    Fault.PARAMETER_NOT_IN_STATE,
+    Fault.FROZEN_TENSOR_CHANGED,
+    Fault.DATE_MOVED_BACK,
+)
+"""The faults whose cause a continued run would keep, in its weights, its statistics, its tensors or a fixed field."""
+
+_NEW_RUN = "A repair needs a new run"
+
 
 def stop_message(fault: str, problem: str, *, accept_with: str = "") -> str:
     """Return the message with which a fault stops the work.
@@ -95,4 +107,13 @@ def stop_message(fault: str, problem: str, *, accept_with: str = "") -> str:
     `problem` says what is wrong, where, and how to repair it. `accept_with` replaces the advice to edit the spec.
     """
     accept_with = accept_with or f"add {fault} to the list spec.accept"
+    if fault in _NEED_NEW_RUN:
+        problem = f"{problem}. {_NEW_RUN}"
     return f"{fault}: {problem}. To go on anyway, {accept_with}"
+
+
+def next_step(failure: str, command: str) -> str:
+    """Return the advice after a run has failed with the text `failure`. `command` continues that run."""
+    if _NEW_RUN in failure:
+        return f"after fixing this, start a new run; only if you accept the fault instead, continue with: {command}"
+    return f"after fixing this, continue with: {command}"

@@ -24,6 +24,7 @@ from metisfl.api.transport import ControllerApiError, HttpTransport, Response, h
 from metisfl.archive import ArchiveError, Manifest, verify
 from metisfl.archive.manifest import HISTORY, MODELS
 from metisfl.display.work import work_lines
+from metisfl.faults import next_step
 from metisfl.host.downloads import save
 from metisfl.spec import Federation, SpecError, load_federation
 from metisfl.spec.best import baseline_criterion
@@ -204,9 +205,11 @@ class FolderRun(StoredRun):
             return [*lines, *last_error(self.folder.logs)]
         if status.state == FederationState.COMPLETE:
             return [*lines, f"the report is {self.folder.report}"]
-        condition = "" if status.state == INTERRUPTED else "after fixing this, "
+        lines += last_error(self.folder.logs)
         command = continuing_command(self.folder, f"metisfl resume {self}")
-        return [*lines, *last_error(self.folder.logs), f"{condition}continue with: {command}"]
+        if status.state == INTERRUPTED:
+            return [*lines, f"continue with: {command}"]
+        return [*lines, next_step("\n".join(lines), command)]
 
     def follow(self) -> tuple[list[str], bool]:
         from rich.console import Console

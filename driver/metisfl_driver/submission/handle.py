@@ -17,6 +17,7 @@ from rich.console import Console
 from metisfl.encryption.errors import EncryptionError
 from metisfl.encryption.files import is_encrypted
 from metisfl.encryption.keys import ModelKey, ModelKeyError
+from metisfl.faults import next_step
 from metisfl.host.downloads import DownloadError
 from metisfl.host.files import make_private_folder, write_text
 from metisfl.spec import SpecError
@@ -126,7 +127,8 @@ class SubmittedFederation:
             with closing(display_for(Console(), quiet=not progress)) as display:
                 resource = Watch(ClusterSource(self._cluster, self.name), display).run(timeout)
             if formatting.holds(resource, "Failed"):
-                raise RunError(f"{formatting.main_condition(resource)}\nafter fixing this, continue with: retry()")
+                failure = formatting.main_condition(resource)
+                raise RunError(f"{failure}\n{next_step(failure, 'retry()')}")
             if self._earlier_end is not None and resource["status"].get("completionTime") == self._earlier_end:
                 self._warn_of_earlier_result(resource)
 

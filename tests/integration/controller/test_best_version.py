@@ -159,7 +159,7 @@ async def test_a_metric_that_nobody_reports_stops_the_run_until_that_is_accepted
 async def test_a_result_whose_loss_has_doubled_fails_until_that_is_accepted(tmp_path):
     found = await run(tmp_path, document(7))
     assert (found["state"], found["reason"], found["warnings"]) == ("Failed", "ModelDiverged", [])
-    assert "add ModelDiverged to the list spec.accept" in found["message"]
+    assert "A repair needs a new run. To go on anyway, add ModelDiverged to the list spec.accept" in found["message"]
 
     reopen(tmp_path)
     found = await run(tmp_path, document(7, accept=["ModelDiverged"]))

@@ -19,6 +19,7 @@ from metisfl.display.formatting import best_text, duration, evaluators_name, num
 from metisfl.display.held_out import held_out_text
 from metisfl.display.rows import partial_coverage, rows_facts, rows_status
 from metisfl.display.warnings import closing_lines
+from metisfl.faults import next_step
 from metisfl.spec import SpecError
 from metisfl.spec.protocol import ProtocolType
 from metisfl.spec.termination import MetricSource
@@ -278,10 +279,11 @@ def _next_steps(outcome: Outcome, folder: RunFolder, resume_command: str) -> lis
     lines = []
     if outcome.final and any(warning.reason == WarningReason.TRACKING_FAILED for warning in outcome.warnings):
         lines.append(f"send the missing metrics with: metisfl track {shlex.quote(shown_path(folder.root))}")
-    if not outcome.complete:
-        # Most failures are caused by the learner's code or by an option, and would happen again without a change.
-        condition = "" if outcome.interrupted else "after fixing this, "
-        lines.append(f"{condition}continue with: {resume_command}")
+    if outcome.interrupted:
+        lines.append(f"continue with: {resume_command}")
+    elif not outcome.complete:
+        logged = outcome.failed_process.lines if outcome.failed_process else ()
+        lines.append(next_step("\n".join([outcome.message, *logged]), resume_command))
     return lines
 
 
