@@ -57,6 +57,8 @@ def comparisons(
             comparison = Comparison.of(values, Spread(mean, deviation), int(count))
             if name in terms:
                 inputs[name] = comparison
-            else:
+            elif name:
                 outcomes.append(comparison)
+            else:
+                outcomes.append(comparison._replace(is_suspect=False))  # A share of events has no unit.
     return inputs, outcomes

@@ -82,6 +82,9 @@ class StatisticsDocument(_Document):
     delta: Annotated[float, QuantityKind.SETTING] | None = None
     rarities: SkipJsonSchema[str | None] = Field(default=None, exclude=True)
     """For hashed words: see `metisfl.tables.rarities`. Only `for_learners` writes it, so no result shows it."""
+    measured: SkipJsonSchema[dict[str, tuple[float, float]]] = Field(default={}, exclude=True)
+    """The true means and deviations, if `columns` has those of an earlier model: see `metisfl.tables.kept_scaling`.
+    Only `for_learners` writes them."""
 
     @property
     def guarantee(self) -> str:
@@ -95,6 +98,7 @@ class StatisticsDocument(_Document):
 
     def for_learners(self) -> str:
         """Return the JSON from which learners prepare their rows."""
-        if self.rarities is None:
-            return self.to_json()
-        return json.dumps(json.loads(self.to_json()) | {"rarities": self.rarities})
+        hidden: dict[str, object] = {} if self.rarities is None else {"rarities": self.rarities}
+        if self.measured:
+            hidden["measured"] = self.measured
+        return json.dumps(json.loads(self.to_json()) | hidden) if hidden else self.to_json()

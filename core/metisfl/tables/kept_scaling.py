@@ -18,11 +18,15 @@ _MOST_SHIFT = 3
 _MOST_FACTOR = 8
 """The same holds if its deviation has changed by a larger factor, as with another unit."""
 
+_MOST_MEASURED = 5000
+"""The number of columns whose true moments sites get too. Those of the widest table would not fit into a message."""
+
 
 def with_scaling_of(trained: Preparation, table: TableSpec, statistics: StatisticsDocument) -> StatisticsDocument:
     """Return the statistics from which `Preparation.of` derives the scaling that a model was `trained` with.
 
-    Statistics are the form in which learners and aggregators accept a scaling.
+    Statistics are the form in which learners and aggregators accept a scaling. The replaced moments remain in
+    `measured`, because sites compare their current rows with them.
     """
     if trained.rarities is not None and trained.reads_texts_like(table):
         statistics = statistics.model_copy(update={"rarities": trained.rarities})
@@ -33,7 +37,12 @@ def with_scaling_of(trained: Preparation, table: TableSpec, statistics: Statisti
         return statistics
     numbers = {**trained.numbers, trained.table.target or "": trained.target}
     columns = [_kept(column, numbers.get(column.name)) for column in statistics.columns]
-    return statistics.model_copy(update={"columns": columns})
+    if columns == statistics.columns:
+        return statistics
+    moments = [(each.name, (each.mean, each.deviation or 0.0)) for each in statistics.columns if each.mean is not None]
+    # A group's statistics come from its parent, which may have replaced the moments already.
+    measured = statistics.measured or dict(moments[:_MOST_MEASURED])
+    return statistics.model_copy(update={"columns": columns, "measured": measured})
 
 
 def _kept(column: ColumnStatistics, trained: NumberPreparation | None) -> ColumnStatistics:

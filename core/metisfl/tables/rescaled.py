@@ -1,7 +1,7 @@
 """Decides whether a site records one input in another unit, on evidence that is strong enough to stop it. Pure.
 
 A larger site, or one with other cases, can differ tenfold too, but then it differs in several columns or in the
-outcome. `units` finds the mere suspicions.
+outcome. Weaker evidence, including that of `units`, is a mere suspicion.
 """
 
 from __future__ import annotations
@@ -13,28 +13,50 @@ from typing import NamedTuple, Self
 import numpy as np
 from numpy.typing import NDArray
 
-from metisfl.tables.units import Spread, are_serial_numbers
+from metisfl.tables.units import Spread, are_serial_numbers, differs, has_other_unit
 
 _LEAST_VALUES = 30
 """The number of values that a site, and the other sites together, need for a comparison."""
 
-_FACTOR = 8.0
-"""The ratio of the means from which an input counts as rescaled."""
+_LEAST_FACTOR = 2.0
+"""Means whose ratio is smaller than this never count as rescaled."""
 
-_SAME_SHAPE = 1.5
-"""A unit does not change the coefficient of variation. The two coefficients may differ by this factor."""
-
-_FACTOR_PER_VARIATION = 20.0
-"""The ratio must also be this many times the coefficient of variation, because skewed columns differ more."""
-
-_MOST_VARIATION = 1.25
-"""The largest coefficient of variation. The mean of a more skewed column can differ by any factor."""
+_SAME_SIZE = 0.3
+"""Means within this share of each other agree. Cases that differ so little do not explain a large factor."""
 
 _AGREEING_SHARE = 0.8
 """The share of the remaining inputs that must agree."""
 
 _ROUNDING = 1e-14
 """The error that rounding can leave in a difference of squares, relative to these squares."""
+
+
+class _Evidence(NamedTuple):
+    """The limits within which a site's values look like those of the other sites times a factor."""
+
+    shape: float
+    """A unit does not change the coefficient of variation. The two coefficients may differ by this factor."""
+
+    mixture: float
+    """A site with smaller values may only be seeing that some of the others have a larger unit. If these have a share
+    p of the others' rows, the others' mean square relative to their squared mean is 1 / p times the site's. This is
+    the limit of that ratio."""
+
+    factor: float
+    """The ratio of the means from which `factor_separation` is enough, up to `most_variation`."""
+
+    factor_separation: float
+    """The ratio in standard deviations on a logarithmic scale. Skewed columns differ more between honest sites."""
+
+    most_variation: float
+    """The mean of a column with a larger coefficient of variation can differ by almost any factor."""
+
+    separation: float
+    """The separation that any other ratio needs. The values then hardly overlap, like heights in inches and in cm."""
+
+
+_STRONG = _Evidence(shape=1.5, mixture=1.1, factor=7.0, factor_separation=3.0, most_variation=1.25, separation=5.0)
+_WEAK = _Evidence(shape=2.0, mixture=1.5, factor=6.0, factor_separation=0.0, most_variation=math.inf, separation=2.5)
 
 
 class Comparison(NamedTuple):
@@ -46,6 +68,9 @@ class Comparison(NamedTuple):
     is_rescaled: bool
     """Whether the values look like those of the other sites times a large or small factor."""
 
+    is_suspect: bool
+    """Whether they may have another unit. All rescaled values do."""
+
     @classmethod
     def of(cls, values: NDArray[np.float64], total: Spread, total_count: int, *, is_counted: bool = True) -> Self:
         """Compare a site's values, none of which is missing, with the `total` of all sites.
@@ -56,13 +81,16 @@ class Comparison(NamedTuple):
         own_count = len(values) if is_counted else 0
         others = _without(total, total_count, own, own_count)
         has_enough_values = min(len(values), total_count - own_count) >= _LEAST_VALUES
-        is_rescaled = has_enough_values and _is_multiple(own, others) and not are_serial_numbers(values)
-        return cls(own, others, has_enough_values, is_rescaled)
+        is_multiple = has_enough_values and _is_multiple(own, others, _WEAK) and not are_serial_numbers(values)
+        is_rescaled = is_multiple and _is_multiple(own, others, _STRONG)
+        is_suspect = is_multiple or (differs(own, others) and has_other_unit(values, others))
+        return cls(own, others, has_enough_values, is_rescaled, is_suspect)
 
     @property
     def agrees(self) -> bool:
-        """Whether the means are within a standard deviation of each other."""
-        return abs(self.own.mean - self.others.mean) <= max(self.own.deviation, self.others.deviation)
+        """Whether the means are within a standard deviation of each other, or of about the same size."""
+        deviation = max(self.own.deviation, self.others.deviation)
+        return math.isclose(self.own.mean, self.others.mean, rel_tol=_SAME_SIZE, abs_tol=deviation)
 
 
 def share_of(count: int, rows: int) -> Spread:
@@ -82,15 +110,23 @@ def rescaled_input(inputs: Mapping[str, Comparison], outcomes: Sequence[Comparis
     return rescaled[0] if inputs_agree and outcomes_agree else None
 
 
-def _is_multiple(own: Spread, others: Spread) -> bool:
+def _is_multiple(own: Spread, others: Spread, limits: _Evidence) -> bool:
     """Return whether the mean and the deviation both differ by about the same large factor."""
     if own.mean * others.mean <= 0:
         return False
-    smaller, larger = sorted((abs(own.mean), abs(others.mean)))
-    least_variation, most_variation = sorted(each.deviation / abs(each.mean) for each in (own, others))
-    has_same_shape = 0 < most_variation <= _SAME_SHAPE * least_variation
-    factor = max(_FACTOR, _FACTOR_PER_VARIATION * most_variation)
-    return larger >= factor * smaller and has_same_shape and most_variation <= _MOST_VARIATION
+    own_variation, other_variation = (each.deviation / abs(each.mean) for each in (own, others))
+    least_variation, most_variation = sorted((own_variation, other_variation))
+    if not 0 < most_variation <= limits.shape * least_variation:
+        return False
+    is_smaller = abs(own.mean) < abs(others.mean)
+    if is_smaller and math.hypot(1, other_variation) > math.sqrt(limits.mixture) * math.hypot(1, own_variation):
+        return False
+
+    ratio = others.mean / own.mean if is_smaller else own.mean / others.mean
+    log_deviation = math.sqrt(2 * math.log(math.hypot(1, most_variation)))  # That of a log-normal distribution.
+    is_large = ratio >= limits.factor and most_variation <= limits.most_variation
+    separation = limits.factor_separation if is_large else limits.separation
+    return ratio >= _LEAST_FACTOR and math.log(ratio) >= separation * log_deviation
 
 
 def _without(total: Spread, total_count: int, own: Spread, own_count: int) -> Spread:

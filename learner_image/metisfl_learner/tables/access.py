@@ -13,7 +13,6 @@ from metisfl import faults
 from metisfl.disclosure import persons
 from metisfl.host.extras import TABLES, lacking
 from metisfl.logs import ContextLogger
-from metisfl.text import listed
 from metisfl.wire.input_names import CLASSES, COLUMNS, NO_NAMES, InputNames
 from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_learner.tables.group_rows import GroupRows
@@ -356,6 +355,7 @@ class TableAccess:
             WholeFile(whole_split, row_digests),
             masked=self.masked,
             warn=warn,
+            log=log,
             names_columns=self.reports_units,
             digest_file=record_file,
             leaves_out_subgroups=self.leaves_out_subgroups,
@@ -412,7 +412,7 @@ class TableAccess:
 
     def _compare_units(self, site: SiteRows, statistics: StatisticsDocument, warn: Warn) -> None:
         """Report a column that has another unit here, or else warn of those that may have one."""
-        from metisfl_learner.tables.other_unit import report_conversion, report_other_unit
+        from metisfl_learner.tables.other_unit import report_conversion, report_other_unit, warn_of_suspects
 
         file = self._magnitudes_file
         is_counted_table = site.rows and site.split.rows.name == self._counted
@@ -422,13 +422,8 @@ class TableAccess:
         inputs, outcomes = site.inputs_and_outcomes(statistics)
         if report_other_unit(inputs, outcomes, warn, names_column=self.reports_units):
             return
-        if suspects and self.reports_units:
-            warn(
-                "ValuesDiffer",
-                f"this site's values of {listed(map(repr, suspects))} lie far from those of the other sites. If the "
-                "site is larger or smaller, or has other cases, nothing is wrong. If it has another unit, set its "
-                "parameters table.factor.COLUMN and table.offset.COLUMN, and start a new run",
-            )
+        if self.reports_units:
+            warn_of_suspects(list(map(repr, suspects)), warn)
 
 
 def stopping_at_faults(warn: Warn, stop_unless_accepted: Warn) -> Warn:

@@ -13,6 +13,7 @@ from numpy.typing import NDArray
 
 from metisfl.extensions.analysis import Analysis, AnalysisError, Rows
 from metisfl.host.files import write_text
+from metisfl.logs import ContextLogger
 from metisfl.sites.row_sets import RowSet, UsedRows
 from metisfl.spec.analyses import AnalysisSpec, AnalysisType
 from metisfl.spec.derived import recipe_of
@@ -20,6 +21,7 @@ from metisfl.spec.studies import read_analyses
 from metisfl.spec.table import TableSpec
 from metisfl.tables import flow
 from metisfl.tables.preparation import is_missing
+from metisfl.tables.rescaled import Comparison
 from metisfl.user_code.entrypoints import explain
 from metisfl.wire.releases import OLDEST_PEER
 from metisfl.wire.sums import Summands
@@ -28,7 +30,7 @@ from metisfl_analyses.sums import Census, CensusOf, Sizes, Step, read_asked
 from metisfl_learner.exits import ConfidentialError, FaultError
 from metisfl_learner.tables.derivation import Derivation
 from metisfl_learner.tables.digests import Digests
-from metisfl_learner.tables.other_unit import report_other_unit
+from metisfl_learner.tables.other_unit import report_other_unit, warn_of_suspects
 from metisfl_learner.tables.split import TableSplit
 from metisfl_learner.tables.splitting import Splitting
 from metisfl_learner.warnings.pending_warnings import Warn
@@ -152,8 +154,8 @@ class AnalysedRows:
     """Answers the questions of the federation's analyses from a site's rows. It implements `Contribution`.
 
     `analyses` is `spec.analyses` as JSON. `digest_file` records from which rows this study was answered. With
-    `names_columns`, the fault UnitsDiffer names its column. The constructor imports the code of analyses of type
-    Custom, and raises ValueError and CodeError.
+    `names_columns`, the controller hears which columns may have another unit; `log` always gets them. The constructor
+    imports the code of analyses of type Custom, and raises ValueError and CodeError.
     """
 
     def __init__(
@@ -165,6 +167,7 @@ class AnalysedRows:
         *,
         masked: bool,
         warn: Warn,
+        log: ContextLogger | None = None,
         names_columns: bool = False,
         digest_file: Path | None = None,
         leaves_out_subgroups: bool = True,
@@ -186,6 +189,7 @@ class AnalysedRows:
         self.rows = len(self._own.held_out)
         self._digest_file = digest_file
         self._warn = warn
+        self._log = log
         self._names_columns = names_columns
         self._compared: set[str] = set()
         """The analyses whose columns were compared with those of the other sites."""
@@ -270,10 +274,30 @@ class AnalysedRows:
         question = step.question
         if step.analysis not in self._compared:
             inputs, outcomes = comparisons_of(analysis, rows, question)
-            if inputs:
-                report_other_unit(inputs, outcomes, self._warn, names_column=self._names_columns)
+            if inputs or outcomes:
+                self._report_units(inputs, outcomes)
                 self._compared.add(step.analysis)
         return step.answer(analysis.contribute(rows, question), sizes)
+
+    def _report_units(self, inputs: dict[str, Comparison], outcomes: list[Comparison]) -> None:
+        """Report a term that has another unit here, or else warn of the columns that may have one."""
+        if report_other_unit(inputs, outcomes, self._warn, names_column=self._names_columns):
+            return
+        suspects = {repr(name): column for name, column in inputs.items() if column.is_suspect}
+        for outcome in outcomes:
+            if outcome.is_suspect:
+                suspects["the outcome"] = outcome
+        if self._log is not None:
+            for name, column in suspects.items():
+                self._log.warning(
+                    "%s is %s here, and %s at the other sites; unless this site is larger or has other cases, check "
+                    "its unit",
+                    name,
+                    column.own,
+                    column.others,
+                )
+        if self._names_columns:
+            warn_of_suspects(list(suspects), self._warn)
 
     def _used_row_sets(self, analysis: str) -> list[RowSet]:
         """Return the sets of rows that an analysis uses, or none if its code fails. That analysis is then never

@@ -1,4 +1,4 @@
-"""Reports the fault UnitsDiffer, for training and for analyses."""
+"""Reports the fault UnitsDiffer and the warning ValuesDiffer, for training and for analyses."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from pathlib import Path
 from metisfl.faults import Fault
 from metisfl.host.files import write_private
 from metisfl.tables.rescaled import Comparison, rescaled_input
+from metisfl.text import listed
 from metisfl_learner.warnings.pending_warnings import Warn
 
 _CONVERTED = 5.0
@@ -28,12 +29,24 @@ def report_other_unit(
     column = repr(name) if names_column else "one input"
     warn(
         Fault.UNITS_DIFFER,
-        f"this site's values of {column} seem to have another unit than those of the other sites, whose other columns "
-        "agree with its own. Convert them with the site's parameters table.factor.COLUMN and table.offset.COLUMN, and "
-        "start a new run",
+        # A site cannot tell who is right if one other site has nearly all the other rows.
+        f"{column} seems to have another unit at this site than in most rows of the other sites, whose other columns "
+        "agree with its own. Check which unit the study expects, because either side may be right. The site that has "
+        "another one converts it with its parameters table.factor.COLUMN and table.offset.COLUMN",
         private=f"{name!r} is {inputs[name].own} here, and {inputs[name].others} at the other sites",
     )
     return True
+
+
+def warn_of_suspects(columns: Sequence[str], warn: Warn) -> None:
+    """Warn of the columns that may have another unit. The message has each of these texts as it is."""
+    if columns:
+        warn(
+            "ValuesDiffer",
+            f"this site's values of {listed(columns)} lie far from those of the other sites. If the site is larger or "
+            "smaller, or has other cases, nothing is wrong. If it or another site has another unit, set that site's "
+            "parameters table.factor.COLUMN and table.offset.COLUMN, and start a new run",
+        )
 
 
 def record_magnitudes(file: Path, uid: str, magnitudes: Mapping[str, float]) -> None:
@@ -57,7 +70,7 @@ def report_conversion(file: Path, uids: Sequence[str], magnitudes: Mapping[str, 
         if 0 < _CONVERTED * smaller < larger:
             message = (
                 "this site has converted a column, but the run's statistics still have its former values, and would "
-                "scale it wrongly at all sites; start a new run"
+                "scale it wrongly at all sites"
             )
             warn(Fault.UNITS_DIFFER, message, private=repr(name))
             return True

@@ -20,7 +20,7 @@ from metisfl.tables.private_statistics import PrivateQuestion, Units
 from metisfl.tables.questions import BucketCounts, read_question
 from metisfl.tables.rescaled import Comparison, share_of
 from metisfl.tables.threads import in_threads
-from metisfl.tables.units import Spread, differs, has_other_unit
+from metisfl.tables.units import Spread, differs
 from metisfl.wire.sums import Summands
 from metisfl_learner.tables.split import TableSplit
 from metisfl_learner.tables.texts import bucket_counts
@@ -82,7 +82,7 @@ class SiteRows:
         """Log the numbers that lie far from those of the other sites. Returns those that may have another unit."""
         numbers = self._numbers_beside(statistics)
         found = {name: comparison for name, comparison in numbers.items() if self._differs(name, comparison)}
-        suspects = [name for name in found if has_other_unit(self._values(name), found[name].others)]
+        suspects = [name for name in found if found[name].is_suspect]
         for name in sorted(found, key=lambda name: name not in suspects)[:_MOST_LOGGED]:
             self.log.warning(
                 "%s: column '%s' is %s here, and %s at the other sites; unless this site is larger or has other cases, "
@@ -117,11 +117,12 @@ class SiteRows:
 
     def _number_beside(self, statistics: StatisticsDocument, column: ColumnStatistics) -> Comparison | None:
         values = self._values(column.name)
-        if len(values) < 2:
+        if len(values) < 2 or (statistics.measured and column.name not in statistics.measured):
             return None
         assert column.mean is not None
         assert column.deviation is not None
-        total = Spread(column.mean, column.deviation, column.quantiles.get("50"))
+        mean, deviation = statistics.measured.get(column.name, (column.mean, column.deviation))
+        total = Spread(mean, deviation, column.quantiles.get("50"))
         # Noisy statistics stay as they are: without this site's values, little but noise might remain.
         is_counted = self._is_counted(values) and statistics.count_error is None
         return Comparison.of(values, total, column.count or statistics.rows, is_counted=is_counted)
@@ -151,7 +152,7 @@ class SiteRows:
 
     def _differs(self, name: str, comparison: Comparison) -> bool:
         """Return whether a column lies far from that of the other sites, or is constant only here."""
-        if differs(comparison.own, comparison.others):
+        if comparison.is_suspect or differs(comparison.own, comparison.others):
             return True
         values = self._values(name)
         is_constant = len(values) >= self.table.min_count and values[0] == values[-1] and not np.ptp(values)

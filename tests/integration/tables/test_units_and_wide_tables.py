@@ -62,7 +62,7 @@ POLICIES = pytest.mark.parametrize(
 @POLICIES
 async def test_the_policy_decides_who_hears_of_a_suspected_unit_under_masks(rules, is_told, tmp_path, caplog):
     gate = None if rules is None else policy(tmp_path / "site", **rules)
-    frames = [same_cases(0).assign(age=lambda rows: rows.age * 2.54), *map(same_cases, (1, 2, 3))]
+    frames = [same_cases(0).assign(age=lambda rows: rows.age * 1.6), *map(same_cases, (1, 2, 3))]
     warnings = await warnings_of(tmp_path, frames, gate, **MASKS)
     assert caplog.text.count("check its unit") == 1
     assert ("ValuesDiffer" in warnings) == is_told
@@ -108,6 +108,22 @@ async def test_a_site_with_another_unit_stops_a_regression_until_it_is_accepted(
         await asyncio.gather(*map(start, range(3), frames))
         result = (await analysis_sites.get(api, "analyses"))["fit"]
     assert (len(result["terms"]), result["problems"][0]["reason"]) == (2, "UnitsDiffer")
+
+
+@pytest.mark.parametrize(
+    ("terms", "outcome", "shares", "named"),
+    [(["age"], "dose", True, "'age'"), (["dose"], "age", True, "the outcome"), (["age"], "dose", False, None)],
+)
+async def test_a_regression_warns_of_a_suspected_unit(terms, outcome, shares, named, tmp_path, caplog):
+    model = {"name": "fit", "type": "Glm", "family": "Gaussian", "outcome": outcome, "terms": terms}
+    frames = [same_cases(0).assign(age=lambda rows: rows.age * 1.6), same_cases(1), same_cases(2)]
+    study = analysis_sites.study(model | {"sites": "Intercepts"})
+    async with analysis_sites.federation_of(tmp_path, 3, study) as (start, api):
+        await asyncio.gather(*(start(n, rows, share_errors=shares) for n, rows in enumerate(frames)))
+        warnings = (await api.get("federation")).json()["warnings"]
+    messages = [each["message"] for each in warnings if each["reason"] == "ValuesDiffer"]
+    assert [f"values of {named} lie" in message for message in messages] == [True] * shares
+    assert caplog.text.count("check its unit") == 1
 
 
 @pytest.mark.parametrize("spec", [{}, MASKS], ids=["clear", "masks"])

@@ -16,9 +16,9 @@ def site(seed, rows=300):
     return pd.DataFrame(columns | {"cost": chance.lognormal(5, 0.4, rows)})
 
 
-def verdicts(first):
-    """Return the rescaled input of each of three sites. The outcome is the cost."""
-    sites = [first, site(1), site(2)]
+def verdicts(first, *others):
+    """Return the rescaled input of each site, by default of three. The outcome is the cost."""
+    sites = [first, *(others or (site(1), site(2)))]
     pooled = pd.concat(sites)
     found = []
     for rows in sites:
@@ -34,6 +34,37 @@ def verdicts(first):
 def test_only_the_site_with_another_unit_finds_it(factor):
     rows = site(0)
     assert verdicts(rows.assign(creatinine=factor * rows.creatinine)) == ["creatinine", None, None]
+
+
+def workers(seed, rows=2000, *, years=20, months=1, inch=1):
+    """Experience is as spread out as in PSID7682, with a deviation of 0.58 times its mean."""
+    chance = np.random.default_rng(seed)
+    experience = chance.gamma(3, years / 3, rows) * months
+    return site(seed, rows).assign(experience=experience, height=chance.normal(170, 10, rows) / inch)
+
+
+@pytest.mark.parametrize("months", [12, 1 / 12, 18, 1 / 18, 88.4, 1000])
+@pytest.mark.parametrize("years", [16, 25])
+@pytest.mark.parametrize("rows", [500, 8000], ids=["smallest", "largest"])
+def test_a_spread_out_column_stops_only_its_site_even_if_that_differs_a_little(months, years, rows):
+    odd = workers(0, rows, years=years, months=months)
+    assert verdicts(odd, workers(1), workers(2)) == ["experience", None, None]
+
+
+def test_cases_that_differ_a_little_do_not_explain_a_large_factor():
+    odd = workers(0, months=12, inch=1.2).drop(columns="creatinine")
+    assert verdicts(odd, workers(1)[odd.columns], workers(2)[odd.columns]) == ["experience", None, None]
+
+
+def test_a_small_factor_is_evidence_if_the_values_do_not_overlap():
+    assert verdicts(workers(0, inch=2.54), workers(1), workers(2)) == ["height", None, None]
+
+
+@pytest.mark.parametrize(("factor", "is_suspect"), [(1, False), (1.5, False), (5, True), (1 / 5, True)])
+def test_a_smaller_factor_is_a_suspicion_in_both_directions(factor, is_suspect):
+    own, others = workers(0, months=factor).experience.to_numpy(), workers(1).experience.to_numpy()
+    comparison = Comparison.of(own, Spread.of(np.concatenate([own, others])), len(own) + len(others))
+    assert (comparison.is_rescaled, comparison.is_suspect) == (False, is_suspect)
 
 
 @pytest.mark.parametrize(

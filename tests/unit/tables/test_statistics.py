@@ -11,9 +11,11 @@ import pytest
 from click.testing import CliRunner
 
 from metisfl import logs
+from metisfl.api.statistics import StatisticsDocument
 from metisfl.disclosure.persons import histogram, least_rows
 from metisfl.spec.table import MAX_COLUMNS, TableSpec
 from metisfl.tables.counted import Counted
+from metisfl.tables.kept_scaling import with_scaling_of
 from metisfl.tables.preparation import Preparation, rescaled_columns
 from metisfl.tables.questions import Grid, Histograms, Moments, Ranges
 from metisfl.wire.limits import MAX_MESSAGE_BYTES
@@ -211,6 +213,21 @@ def test_a_site_with_another_unit_is_told(factor: float, skewed: bool, caplog: p
         rows = TableRows(name, {"n": values}, np.arange(len(values)), np.zeros(len(values), np.uint64))
         SiteRows(NUMBER, TableSplit.of(rows, NUMBER, Share(0, 0)), logs.logger("test")).compare(document)
     assert [record.getMessage()[:13] for record in caplog.records] == ["b: column 'n'"] * (factor != 1)
+
+
+def test_a_site_compares_itself_with_the_current_rows_if_an_earlier_scaling_is_kept() -> None:
+    chance = np.random.default_rng(0)
+    trained = Preparation.of(NUMBER, statistics(NUMBER, chance.normal(20, 11, 1000)))
+    large, small = chance.normal(26, 11, 900), chance.normal(26, 11, 100)
+    document = statistics(NUMBER, large, small)
+    for _ in ("the controller", "that of a group"):
+        document = StatisticsDocument.model_validate_json(with_scaling_of(trained, NUMBER, document).for_learners())
+    assert Preparation.of(NUMBER, document).numbers == trained.numbers
+
+    rows = TableRows("large", {"n": large}, np.arange(900), np.zeros(900, np.uint64))
+    site = SiteRows(NUMBER, TableSplit.of(rows, NUMBER, Share(0, 0)), logs.logger("test"))
+    assert site.compare(document) == []
+    assert site.inputs_and_outcomes(document)[0]["n"].others[:2] == pytest.approx((small.mean(), small.std()))
 
 
 def test_the_printed_histogram_has_the_values_at_both_ends():
