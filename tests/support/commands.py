@@ -21,6 +21,7 @@ import tempfile
 import threading
 import time
 import traceback
+import weakref
 from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from itertools import pairwise, takewhile
@@ -172,6 +173,9 @@ def _run_child(argv: Sequence[str], environment: Mapping[str, str], passed: Coll
     # The parent's objects must not be collected: they would close descriptors whose numbers are in use again.
     gc.freeze()
     gc.enable()
+    # Nor may this process delete the parent's temporary folders when it ends.
+    for finalizer in weakref.finalize._registry:  # type: ignore[attr-defined]
+        finalizer.atexit = False
     signal.set_wakeup_fd(-1)
     kept = [2, *sorted(passed), os.sysconf("SC_OPEN_MAX")]
     for below, above in pairwise(kept):
