@@ -37,7 +37,8 @@ PARSE: dict[type[Variable], Callable[[Mapping[str, str]], object]] = {
 
 
 def names_in(file: Path) -> set[str]:
-    return set(re.findall(r"\bMETISFL_\w+", file.read_text(encoding="utf-8", errors="ignore")))
+    # The option of `kubectl set env` has only the beginning of a name.
+    return set(re.findall(r"(?<!--prefix=)\bMETISFL_\w+", file.read_text(encoding="utf-8", errors="ignore")))
 
 
 def files() -> Iterator[Path]:
