@@ -112,8 +112,13 @@ def stop_message(fault: str, problem: str, *, accept_with: str = "") -> str:
     return f"{fault}: {problem}. To go on anyway, {accept_with}"
 
 
+def needs_new_run(failure: str) -> bool:
+    """Return whether a run that has failed with this text would keep its fault if it were repaired and continued."""
+    return _NEW_RUN in failure
+
+
 def next_step(failure: str, command: str) -> str:
     """Return the advice after a run has failed with the text `failure`. `command` continues that run."""
-    if _NEW_RUN in failure:
+    if needs_new_run(failure):
         return f"after fixing this, start a new run; only if you accept the fault instead, continue with: {command}"
     return f"after fixing this, continue with: {command}"

@@ -143,6 +143,7 @@ def test_a_failed_run_says_why_and_where_its_report_is(watched: Watched) -> None
     assert list(filter(None, page.text("#next").splitlines())) == [
         f"The log is {output}/logs/site-1.log",
         f"The report is {output}/report.html",
+        f"After fixing this, continue with metisfl resume {output}",
     ]
     assert "site-0" not in page.text("#losses")
     report = report_data(output / "report.html")

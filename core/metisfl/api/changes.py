@@ -101,7 +101,7 @@ class EndingDocument(_Document):
     folder: str = Field(description="The run's folder")
     report: str | None = Field(default=None, description="The file of the report, if the run writes one")
     log: str | None = Field(default=None, description="The log of the process that has failed")
-    command: str | None = Field(default=None, description="The command that continues an interrupted run")
+    command: str | None = Field(default=None, description="The command that continues an unfinished run")
     models: dict[str, StrictInt] = Field(default={}, description="The version in each model file that the run saved")
 
 

@@ -17,6 +17,7 @@ from metisfl.api import FederationDocument, FederationState
 from metisfl.api.changes import EndingDocument
 from metisfl.display.formatting import training_time
 from metisfl.exits import LearnerExit
+from metisfl.faults import needs_new_run
 from metisfl.host.disks import DiskError
 from metisfl.host.files import write_text
 from metisfl.spec import Federation
@@ -117,23 +118,28 @@ def _ending_document(
 ) -> EndingDocument:
     """Say how the run ends, and where its files are."""
     outcome = _ending(record.document if record else None, failure, session.unsaved, seconds=0)
+    can_continue = not (outcome.complete or needs_new_run(outcome.failure_text))
     return EndingDocument(
         state="Complete" if outcome.complete else "Failed",
         message=outcome.message or outcome.reason,
         folder=str(folder.root),
         report=str(folder.report) if record else None,
         log=str(outcome.failed_process.log) if outcome.failed_process else None,
+        command=_resume_command(folder) if can_continue else None,
         models={str(file.relative_to(folder.root)): model.version for file, model in session.saved.items()},
     )
 
 
 def _early_ending_document(folder: RunFolder, error: BaseException) -> EndingDocument:
     """Say why the run ends without a report."""
-    root = str(folder.root)
+    root, command = str(folder.root), _resume_command(folder)
     if not isinstance(error, Interrupted):
-        return EndingDocument(state="Failed", message=str(error), folder=root)
-    command = continuing_command(folder, shlex.join(["metisfl", "resume", root]))
+        return EndingDocument(state="Failed", message=str(error), folder=root, command=command)
     return EndingDocument(state="Interrupted", message=f"stopped by {error}", folder=root, command=command)
+
+
+def _resume_command(folder: RunFolder) -> str:
+    return continuing_command(folder, shlex.join(["metisfl", "resume", str(folder.root)]))
 
 
 def _add_restarts(folder: RunFolder, restarts: dict[str, int]) -> dict[str, int]:

@@ -72,7 +72,8 @@ function showNextSteps({ ending }) {
   const steps = [];
   if (ending?.log) steps.push(["The log is", ending.log]);
   if (ending?.report) steps.push(["The report is", ending.report]);
-  if (ending?.command) steps.push(["Continue with", ending.command]);
+  const advice = ending?.state === "Failed" ? "After fixing this, continue with" : "Continue with";
+  if (ending?.command) steps.push([advice, ending.command]);
   const list = find("#next");
   resize(list, steps.length, () => element("p", {}, element("span"), " ", element("code")));
   steps.forEach((texts, index) => texts.forEach((text, part) => setText(list.children[index].children[part], text)));

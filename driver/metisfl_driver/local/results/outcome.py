@@ -95,6 +95,11 @@ class Outcome:
             return INTERRUPTED_EXIT
         return 0 if self.complete else 1
 
+    @property
+    def failure_text(self) -> str:
+        """The message, and the end of the failed process's log."""
+        return "\n".join([self.message, *(self.failed_process.lines if self.failed_process else ())])
+
     def as_json(self) -> dict[str, object]:
         """The summary that `--json` prints. Its metrics and its model are those of the run's result."""
         document = self.document.of_result() if self.document else None
@@ -282,8 +287,7 @@ def _next_steps(outcome: Outcome, folder: RunFolder, resume_command: str) -> lis
     if outcome.interrupted:
         lines.append(f"continue with: {resume_command}")
     elif not outcome.complete:
-        logged = outcome.failed_process.lines if outcome.failed_process else ()
-        lines.append(next_step("\n".join([outcome.message, *logged]), resume_command))
+        lines.append(next_step(outcome.failure_text, resume_command))
     return lines
 
 
