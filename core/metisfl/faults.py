@@ -67,8 +67,8 @@ class Fault(StrEnum):
     """JAX: the parameters contain batch_stats, so training does not update them as running statistics."""
     APP_DIFFERS = "AppDiffers"
     """Flower: the app may train otherwise than in Flower. Its server does something that was not carried over, the run
-    outlasts its recorded schedule, its client reads a setting that nobody has chosen, or a built-in rule would round
-    its weight."""
+    outlasts its recorded schedule, its client reads a setting that nobody has chosen, or its weight is a fraction
+    that a built-in rule or the metrics would round."""
     APP_FILES_SHARED = "AppFilesShared"
     """Flower: a moved app runs in a project that links to the original app's files, or in the original's folder. What
     it saves may overwrite earlier results."""

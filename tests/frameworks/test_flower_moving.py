@@ -3,6 +3,8 @@
 import copy
 import sys
 import textwrap
+from contextlib import suppress
+from dataclasses import replace
 from importlib import import_module, invalidate_caches
 from types import SimpleNamespace
 
@@ -13,6 +15,7 @@ from click.testing import CliRunner
 
 import metisfl
 from metisfl.extensions import Update
+from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_cli.commands.new import new
 from metisfl_driver.submission.files import select
 from metisfl_driver.submission.project import Project
@@ -21,7 +24,10 @@ from tests.support.faults import accepting, stops
 
 pytest.importorskip("flwr", reason="needs the extra flower, in an environment of its own")
 
-from flwr.app import Context, RecordDict
+from flwr.app import Context, Message, MetricRecord, RecordDict
+from flwr.clientapp import ClientApp
+
+from metisfl_learner.adapters.flower import FlowerLearner, RecordedMessages, RecordedServer
 
 PYPROJECT = """
 [project]
@@ -85,7 +91,7 @@ from flwr.app import ArrayRecord, ConfigRecord, Message, MetricRecord, RecordDic
 from flwr.serverapp import ServerApp
 from flwr.serverapp.strategy import *
 
-app, versions = ServerApp(), []
+app, versions, has_evaluate_fn = ServerApp(), [], {central}
 {code}
 
 def evaluate(round, arrays):
@@ -98,7 +104,8 @@ def main(grid, context):
     strategy = {strategy}
     strategy.fraction_evaluate = 0
     initial = ArrayRecord([np.linspace(1, 2, 5), np.zeros(5)])
-    strategy.start(grid, initial, context.run_config["num-server-rounds"], train_config=config, evaluate_fn=evaluate)
+    rounds = context.run_config["num-server-rounds"]
+    strategy.start(grid, initial, rounds, train_config=config, evaluate_fn=evaluate if has_evaluate_fn else None)
     {then}
 """,
     "old": """
@@ -107,7 +114,7 @@ from flwr.common import ndarrays_to_parameters
 from flwr.server import ServerApp, ServerAppComponents, ServerConfig
 from flwr.server.strategy import *
 
-versions = []
+versions, has_evaluate_fn = [], {central}
 {code}
 
 def evaluate(round, arrays, config):
@@ -118,7 +125,7 @@ def server_fn(context):
     common = dict(
         initial_parameters=ndarrays_to_parameters([np.linspace(1, 2, 5), np.zeros(5)]),
         on_fit_config_fn=lambda round: {{"lr": 0.25 if round < 3 else 0.125, "now": round}},
-        evaluate_fn=evaluate,
+        evaluate_fn=evaluate if has_evaluate_fn else None,
         fraction_evaluate=0.0,
     )
     return ServerAppComponents(strategy={strategy}, config=ServerConfig(num_rounds=3))
@@ -138,7 +145,8 @@ class Halves(FedAvg):
 def move(tmp_path, monkeypatch):
     monkeypatch.setattr(sys, "path", [*sys.path, str(tmp_path / "moved")])
 
-    def move(strategy, *options, api="new", code="", then="", settings="", client=""):
+    def move(strategy, *options, api="new", code="", then="", settings="", client="", central=False):
+        """The server has an `evaluate_fn` if it has no `code` of its own, or with `central`."""
         package = tmp_path / "app" / "walk"
         package.mkdir(parents=True, exist_ok=True)
         (package.parent / "pyproject.toml").write_text(PYPROJECT.replace("optim.label", f"{settings}\noptim.label"))
@@ -146,7 +154,7 @@ def move(tmp_path, monkeypatch):
         (package / "__init__.py").touch()
         (package / "client.py").write_text(STEP + CLIENTS[api] + client)
         (package / "server.py").write_text(
-            SERVERS[api].format(strategy=strategy, code=textwrap.dedent(code), then=then)
+            SERVERS[api].format(strategy=strategy, code=textwrap.dedent(code), then=then, central=central or not code)
         )
         moved = CliRunner().invoke(new, [str(tmp_path / "moved"), "--from", str(package.parent), *options])
         forget_app()
@@ -172,6 +180,7 @@ def in_flower(sites=7):
 
     run = SimpleNamespace(run_id=1)
     grid = SimpleNamespace(run=run, get_node_ids=lambda: list(nodes), send_and_receive=send_and_receive)
+    server.has_evaluate_fn = True
     server.app(grid, Context(1, 1, {}, RecordDict(), CONFIG))
     return server.versions[-1]
 
@@ -205,7 +214,7 @@ def slow(api, strategy):
     ],
 )
 def test_a_moved_app_trains_as_it_did(move, tmp_path, api, strategy):
-    moved = move(strategy, api=api, code=HALVES)
+    moved = move(strategy, api=api, code=HALVES if "Halves" in strategy else "")
     assert moved.exit_code == 0, moved.output
     result = metisfl.simulate(tmp_path / "moved", output=tmp_path / "out", progress=False, workers=1)
     np.testing.assert_allclose(list(result.model.values()), in_flower(), atol=1e-6)
@@ -279,7 +288,13 @@ def test_neither_the_move_nor_a_run_changes_the_original(move, tmp_path, monkeyp
     before = contents(app, elsewhere)
 
     moved = move(
-        f"saving({strategy}, context)", "--sites", "2", api=api, code=SAVES, settings=f'absolute = "{app}/best.npy"'
+        f"saving({strategy}, context)",
+        "--sites",
+        "2",
+        api=api,
+        code=SAVES,
+        settings=f'absolute = "{app}/best.npy"',
+        central=True,
     )
     assert moved.exit_code == 0, moved.output
     written_by_fixture = ("pyproject.toml", "rows.csv", "walk", "walk/__init__.py", "walk/client.py", "walk/server.py")
@@ -358,7 +373,7 @@ else:
 
 @pytest.mark.parametrize(("api", "strategy"), [("new", "EveryOther()"), slow("old", "EveryOther(**common)")])
 def test_state_and_central_metrics_are_those_of_flower(move, tmp_path, api, strategy):
-    moved = move(strategy, "--sites", "3", api=api, code=EVERY_OTHER, client=STATEFUL)
+    moved = move(strategy, "--sites", "3", *ACCEPT, api=api, code=EVERY_OTHER, client=STATEFUL, central=True)
     assert moved.exit_code == 0, moved.output
     with (tmp_path / "moved" / "walk" / "server.py").open("a") as server:
         server.write("evaluate = counting(evaluate)\n")
@@ -719,7 +734,7 @@ def test_the_server_clears_the_clients_files_before_they_train(move, tmp_path, m
     ],
 )
 def test_only_a_server_that_deletes_files_at_its_start_is_named(move, tmp_path, start, options, expected, has_folder):
-    moved = move("preparing(FedAvg())", *options, *ACCEPT, code=PREPARES.format(start=start))
+    moved = move("preparing(FedAvg())", *options, *ACCEPT, code=PREPARES.format(start=start), central=True)
     differences = moved.output.partition("may train differently")[2]
     assert expected in differences
     assert ("deletes files" in differences) == bool(expected)
@@ -815,8 +830,8 @@ class Own(FedAvg):
         initial_arrays = arrays = arrays if len(initial_arrays) == 2 else initial_arrays
         for round in range(1, num_rounds + 1):
             replies = grid.send_and_receive(messages=self.configure_train(round, arrays, train_config, grid))
-            arrays, _ = self.aggregate_train(round, replies)
-            if evaluate_fn(round, arrays)["accuracy"] > {target}:
+            arrays, metrics = self.aggregate_train(round, replies)
+            if metrics["accuracy"] > {target}:
                 break
 """
 
@@ -921,6 +936,32 @@ def test_a_weight_that_a_built_in_rule_would_round_stops_the_client(move, tmp_pa
         learner.train(learner.initial_weights(), TrainingTask(1, 1, 32, 0.05, seed=1))
 
 
+@pytest.mark.parametrize("kind", ["train", "evaluate"])
+def test_metrics_with_a_weight_that_is_a_fraction_stop_the_client(make_context, kind):
+    app = ClientApp()
+
+    def reply(message, context):
+        metrics = MetricRecord({"num-examples": 40, "trust": 0.25, "loss": 2.0})
+        return Message(RecordDict({"arrays": message.content["arrays"], "metrics": metrics}), reply_to=message)
+
+    getattr(app, kind)()(reply)
+    keys = ("arrays", "config", "trust")
+    server = RecordedServer(train=RecordedMessages(), evaluate=RecordedMessages(), record_keys=keys)
+
+    def result(context):
+        learner = FlowerLearner(context, app, {"w": np.ones(2)}, server=server)
+        if kind == "evaluate":
+            return learner.evaluate(learner.initial_weights())
+        context.timeline.enter(pb.Task(kind=pb.TASK_KIND_TRAIN, round=1, instruction=pb.Instruction()))
+        return learner.train(learner.initial_weights(), TrainingTask(1, 1, 32, 0.05, seed=1))
+
+    with stops("AppDiffers", "its metrics are weighted otherwise"):
+        result(make_context())
+    accepted = result(accepting(make_context(), "AppDiffers"))
+    assert accepted.examples == 40
+    assert kind == "train" or accepted.metrics == {"loss": 2.0}
+
+
 READS_RECORDS = """
 class Own(FedAvg):
     def aggregate_train(self, server_round, replies):
@@ -928,6 +969,7 @@ class Own(FedAvg):
         for reply in replies:
             own, held_out, notes = (reply.content[name] for name in ("training", "held-out", "notes"))
             factor = own["loss"] + held_out["loss"] + np.isnan(own["auc"]) + notes["raw"][0] + sum(notes["list"])
+            factor += (notes["texts"], notes["blobs"]) == (["é", ""], [bytes(2), b"a"])
             masked = reply.content["model"].to_numpy_ndarrays() * reply.content["mask"]["kept"].numpy()
             total += masked * factor / 50
         return ArrayRecord(list(total)), None
@@ -940,7 +982,7 @@ def RecordDict(usual, records=RecordDict):
         "model": usual["arrays"],
         "training": MetricRecord({**usual["metrics"], "loss": 1.0, "auc": float("nan")}),
         "held-out": MetricRecord({"loss": 2.5}),
-        "notes": ConfigRecord({"raw": bytes([3]), "list": [1, 4]}),
+        "notes": ConfigRecord({"raw": bytes([3]), "list": [1, 4], "texts": ["é", ""], "blobs": [bytes(2), b"a"]}),
         "mask": ArrayRecord({"kept": Array(np.uint8([1, 0, 1, 1, 0]))}),
     })
 """
@@ -952,41 +994,88 @@ def test_a_strategy_gets_the_records_of_a_reply_as_the_client_made_them(move, tm
     np.testing.assert_allclose(simulated(tmp_path, monkeypatch), in_flower(2))
 
 
+@pytest.mark.parametrize(("api", "strategy"), [("new", "Own()"), ("old", "Own(**common)")])
+def test_an_evaluate_fn_beside_own_methods_is_refused(move, api, strategy):
+    code = OWN_CODE[api].format(base="FedAvg", after_training="pass", after_evaluation="pass")
+    moved = move(strategy, api=api, code=code, central=True)
+    assert moved.exit_code == 1
+    assert "its evaluate_fn may steer the training through the app's own aggregate_evaluate()" in moved.output
+
+
+STARTS = """
+from contextlib import nullcontext
+
+def wrapped(strategy):
+    def start(grid, initial, rounds, train_config, evaluate_fn):
+        with nullcontext():
+            try:
+                strategy.start(grid, initial, rounds, train_config=train_config, evaluate_fn={function})
+            {handler}:
+                pass
+    return type("Holder", (), {{"start": staticmethod(start)}})
+"""
+
+
+@pytest.mark.parametrize(
+    ("function", "handler", "expected"),
+    [
+        ("evaluate_fn", "except StopIteration", "through an exception that main() catches"),
+        ("lambda *_: strategy and None", "finally", "through the strategy or its config"),
+        ("lambda *_: train_config and None", "finally", "through the strategy or its config"),
+        ("evaluate_fn", "finally", ""),
+        ("None", "except StopIteration", ""),
+    ],
+)
+def test_an_evaluate_fn_beside_flowers_strategy_is_refused_only_if_it_has_a_say(move, function, handler, expected):
+    moved = move("wrapped(FedAvg())", code=STARTS.format(function=function, handler=handler), central=True)
+    assert moved.exit_code == bool(expected), moved.output
+    assert expected in moved.output
+
+
 STEERED = """
-import threading, types
+import sys
 
-done, seen, log = False, {{}}, []
-event, flags = threading.Event(), types.SimpleNamespace(done=False)
+rates = [0.25]
 
-class Own(FedAvg):
-    stopped = False
-
-    def configure_train(self, server_round, arrays, config, grid):
-        is_over = self.stopped or done or seen.get("done") or event.is_set() or flags.done
-        return [] if is_over else super().configure_train(server_round, arrays, config, grid)
-
-def steered(strategy):
-    def central(round, arrays):
-        global done
-        is_good = arrays.to_numpy_ndarrays()[0][0] < 0.5
+def central(round, arrays, *older):
+    if (arrays if older else arrays.to_numpy_ndarrays())[0][0] != 1:
         {reaction}
 
-    globals()["evaluate"] = central
+def steered(given, given_config=None):
+    global strategy, config, evaluate
+    strategy, config, evaluate = given, given_config, central
+    strategy.evaluate_fn, strategy.on_fit_config_fn = central, lambda round: {{"lr": rates[-1]}}
     return strategy
 """
 
 
 @pytest.mark.parametrize(
-    ("reaction", "is_refused"),
+    ("api", "reaction", "expected"),
     [
-        ("strategy.stopped = is_good", True),
-        ("done = is_good", True),
-        ("seen['done'] = is_good", True),
-        ("is_good and event.set()", True),
-        ("flags.done = is_good", True),
-        ("log.append(is_good)", False),
+        ("old", "sys.exit()", "evaluate_fn raised SystemExit"),
+        ("new", "strategy.fraction_train = 0", "evaluate_fn changed the strategy or its config"),
+        ("new", "config['lr'] /= 2", "evaluate_fn changed the strategy or its config"),
+        ("old", "rates.append(0.1)", "evaluate_fn changed the strategy or its config"),
+        ("new", "rates.append(0.1)", ""),
     ],
 )
-def test_an_evaluation_that_can_steer_the_strategy_is_refused(move, reaction, is_refused):
-    moved = move("steered(Own())", code=STEERED.format(reaction=reaction))
-    assert (moved.exit_code, "its evaluate_fn can change the strategy" in moved.output) == (is_refused, is_refused)
+def test_the_evaluator_reports_a_reaction_to_a_trained_model(move, tmp_path, make_context, api, reaction, expected):
+    strategy = "steered(FedAvg(), config)" if api == "new" else "steered(FedAvg(**common))"
+    moved = move(strategy, api=api, code=STEERED.format(reaction=reaction), central=True)
+    assert moved.exit_code == 0, moved.output
+    wrapper = {"__name__": "walk.client"}
+    exec((tmp_path / "moved" / "flower_learner.py").read_text(), wrapper)
+    learner = wrapper["MyLearner"](replace(make_context(), evaluator=True))
+    learner.evaluate({"0": np.ones(5), "1": np.zeros(5)})
+    assert not learner.context.warnings.messages
+    with suppress(SystemExit):
+        learner.evaluate({"0": np.zeros(5), "1": np.zeros(5)})
+    assert learner.context.warnings.messages.get("AppDiffers", "").partition(",")[0] == expected
+
+
+@pytest.mark.slow
+def test_the_result_has_a_caveat_if_evaluate_fn_has_raised(move, tmp_path):
+    move("steered(FedAvg(), config)", "--sites", "2", code=STEERED.format(reaction="raise EOFError"), central=True)
+    result = metisfl.simulate(tmp_path / "moved", output=tmp_path / "out", progress=False, workers=1)
+    assert "evaluate_fn raised EOFError" in str(result.warnings)
+    assert "went on despite AppDiffers" in (tmp_path / "out" / "summary.json").read_text()

@@ -175,17 +175,11 @@ class FlowerLearner(Learner):
         return TrainingResult(trained, reply.examples, batches, metrics, epochs=done.epochs, values=values)
 
     def __values_for_rule(self, reply: Reply) -> dict[str, Any]:
-        """Return what a rule gets of a reply besides the model and the numbers. Stops if a weight would be lost."""
-        if self.__node.exchanges_values:
-            layout = reply.layout if self.__is_moved else {}
-            return {**other_metrics(reply.metrics), **reply.values, **layout, **reply.fraction}
-        for name in reply.fraction:
-            self.context.stop_unless_accepted(
-                "AppDiffers",
-                f'the client\'s weight "{name}" is not a whole number, so a built-in rule would weight its update '
-                "otherwise than Flower; move the app with `metisfl new --from APP --own-aggregation`",
-            )
-        return {}
+        """Return what a rule gets of a reply besides the model and the numbers."""
+        if not self.__node.exchanges_values:
+            return {}
+        layout = reply.layout if self.__is_moved else {}
+        return {**other_metrics(reply.metrics), **reply.values, **layout, **reply.fraction}
 
     def evaluate_before_training(self, weights: Weights, task: TrainingTask) -> Evaluation:
         self._task = replace(self._rounded_to_epochs(with_explicit_settings(task)), round=max(task.round - 1, 0))
@@ -274,7 +268,20 @@ class FlowerLearner(Learner):
         reply = self.__node.call(kind, weights, task)
         if self.__node.has_arrays_in_state:
             self.has_personal_weights = True
+        self.__check_weight(reply)
         return reply
+
+    def __check_weight(self, reply: Reply) -> None:
+        """Stop if Flower weights the reply by a fraction, and its metrics or its update cannot be weighted by that."""
+        has_metrics = any(isinstance(each, Real) for name, each in reply.metrics.items() if name != "num-examples")
+        has_built_in_rule = bool(reply.weights) and not self.__node.exchanges_values
+        if reply.fraction and (has_metrics or has_built_in_rule):
+            self.context.stop_unless_accepted(
+                "AppDiffers",
+                f'the client\'s weight "{next(iter(reply.fraction))}" is not a whole number, so its metrics are '
+                "weighted otherwise than in Flower, and so is its update unless the app was moved with "
+                "--own-aggregation; let all clients multiply the weight by one factor that makes it whole",
+            )
 
 
 def _numbers_of(metrics: Mapping[str, Any]) -> dict[str, float]:

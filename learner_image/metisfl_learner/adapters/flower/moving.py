@@ -13,12 +13,12 @@ from typing import Any
 import numpy as np
 
 from metisfl.text import listed
+from metisfl_learner.adapters.flower.central_evaluation import steering_differences
 from metisfl_learner.adapters.flower.mods import check_mods
 from metisfl_learner.adapters.flower.own_code import Guard, OwnCode, examine, is_own_function
 from metisfl_learner.adapters.flower.recorded_server import RecordedMessages, RecordedServer
 from metisfl_learner.adapters.flower.server_files import paths_here, prepared_folders
 from metisfl_learner.adapters.flower.server_probe import NotMovableError, ProbedServer, common_config, probe, probe_anew
-from metisfl_learner.adapters.flower.shared_state import can_influence_training
 from metisfl_learner.adapters.flower.strategies import (
     aggregation_of,
     flower_class,
@@ -32,10 +32,6 @@ _OWN_RULE = {"rule": "Custom", "custom": {"entrypoint": "flower_rule:MyRule"}}
 _NO_TIMEOUT_SECONDS = 86_400
 """The deadline of a round if the app has none. The default would drop slow clients once another has delivered."""
 
-_STEERED = (
-    "its evaluate_fn can change the strategy or what that reads, but here it runs apart from the training; to stop "
-    "early, use termination.plateau or termination.targetMetric"
-)
 _EVALUATING_METHODS = {"aggregate_evaluate", "evaluate", "evaluate_round"}
 _METRIC_FUNCTIONS = (
     "train_metrics_aggr_fn",
@@ -104,7 +100,6 @@ def move(
         if len(requests) != participants:
             raise NotMovableError(f"its strategy selects {participants} clients at first, {len(requests)} later")
 
-    is_steered = can_influence_training(probed)
     start = partial(probe_anew, components["serverapp"], run_config, nodes)
     folders, cleared = prepared_folders(paths, start)
     if cleared and own_aggregation is None:
@@ -113,9 +108,7 @@ def move(
         own_aggregation = True  # Another weight than the number of examples may be a fraction.
     train = _recorded(train_configs)
     own_code = examine(probed, start, train, participants, guard, own_aggregation)
-    differences = list(own_code.differences)
-    if is_steered:
-        differences.append(_STEERED)
+    differences = [*own_code.differences, *steering_differences(probed)]
     if cleared:
         differences.append(_lost_files(cleared, own_code.needs_rule, probed.evaluate_fn is not None))
     if own_code.needs_rule:
@@ -217,7 +210,7 @@ def _left_out(probed: ProbedServer, server: RecordedServer, evaluating_nodes: se
     if own := own + [name for name in own_methods(strategy) if name in _EVALUATING_METHODS]:
         left_out.append(f"{', '.join(own)}; each metric is the mean of the sites' values, weighted by their examples")
     if (weight := probed.record_keys[-1]) != RecordedServer.record_keys[-1]:
-        left_out.append(f"{weight} as the weight of metrics, if it is a fraction; they are weighted by num-examples")
+        left_out.append(f"{weight} as the weight of metrics, if it is a fraction; a run then stops with AppDiffers")
     if evaluating_nodes - {0, server.nodes}:
         left_out.append("fraction_evaluate; the sites that train also evaluate, and all evaluate the last version")
     if server.app:

@@ -105,14 +105,12 @@ class Node:
         if self._server is None or not self._server.app:
             return None
         # Only evaluators need Flower's server code.
+        from metisfl_learner.adapters.flower.central_evaluation import watched_evaluate_fn
         from metisfl_learner.adapters.flower.server_probe import probe
 
         run_config = {**self._run_config, **self.settings.parameters}
         probed = probe(resolve_name(self._server.app), run_config, self._server.nodes)
-        if (evaluate_fn := probed.evaluate_fn) is None or probed.server is None:
-            return evaluate_fn
-        # The older API is known by its third argument, which a decorator may hide.
-        return lambda round, arrays, config: evaluate_fn(round, arrays, config)
+        return watched_evaluate_fn(probed, self._context)
 
     def divides_training_data(self) -> bool:
         """Return whether an evaluator's client has asked for its partition, and for no data that only it was given."""

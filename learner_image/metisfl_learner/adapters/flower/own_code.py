@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from metisfl_learner.adapters.flower.recorded_server import RecordedMessages
 from metisfl_learner.adapters.flower.rehearsal import Findings, Rehearsals
 from metisfl_learner.adapters.flower.server_probe import ProbedServer
-from metisfl_learner.adapters.flower.strategies import own_methods, without_own_code
+from metisfl_learner.adapters.flower.strategies import own_server_methods, without_own_code
 
 _OTHER_INPUTS = "its aggregation also depends on evaluations, chance or integer arrays, which the rule does not repeat"
 _NOT_RESUMED = (
@@ -40,7 +40,7 @@ def examine(
     own_aggregation: bool | None,
 ) -> OwnCode:
     """Rehearse the server if it has code of its own. `start` probes it anew, and it sends `configs` without results."""
-    methods = [f"{name}()" for owner in filter(None, (probed.strategy, probed.server)) for name in own_methods(owner)]
+    methods = own_server_methods(probed)
     if not (methods or probed.evaluate_fn or any(map(is_own_function, vars(probed.strategy).values()))):
         return OwnCode(needs_rule=bool(own_aggregation))
 

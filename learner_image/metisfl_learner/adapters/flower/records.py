@@ -76,7 +76,9 @@ class FunctionRecords:
         fraction = {} if count == int(count) else {self.examples_key: count}
         examples = int(metrics.get(FunctionRecords.examples_key, math.ceil(count)) if fraction else count)
         if kind == MessageType.EVALUATE:
-            return Reply(examples, metrics, {})
+            if fraction:  # The usual count has become `examples`. After a training, the app's strategy may read it.
+                metrics.pop(FunctionRecords.examples_key, None)
+            return Reply(examples, metrics, {}, fraction=fraction)
 
         models = [key for key, record in content.array_records.items() if set(record) == set(names)]
         if self.arrays_key in models:  # A further record may have the same names, as a control variate does.

@@ -197,6 +197,7 @@ class _Rehearsal:
                 strategy.evaluate_fn = evaluate_fn
                 for client in server.client_manager().all().values():
                     self._play(client)
+                server.set_max_workers(1)  # The played clients share this object, which has no lock.
                 server.fit(probed.rounds, None)
         if self._rounds_done < probed.rounds:
             self._found.others.add(_STOPS_EARLY)

@@ -93,6 +93,8 @@ class ProbedServer:
     """The Server of the older API."""
     starts_again: bool = False
     """Whether main() may start a strategy again after this one has ended."""
+    catches_exceptions: bool = False
+    """Whether main() may go on after the strategy's `start` has raised an exception."""
 
     @property
     def record_keys(self) -> tuple[str, ...]:
@@ -213,6 +215,7 @@ class _Grid:
             train_config={} if train_config is None else train_config,
             resume=resume,
             starts_again=any(map(_may_start_again, _callers(frame.f_back))),
+            catches_exceptions=any(map(_may_catch, _callers(frame.f_back))),
         )
 
 
@@ -256,6 +259,13 @@ def _callers(frame: FrameType | None) -> Iterator[FrameType]:
     while frame is not None and frame.f_code is not probe.__code__:
         yield frame
         frame = frame.f_back
+
+
+def _may_catch(frame: FrameType) -> bool:
+    """Return whether a function is making the current call in a `try` block, and has a later `except` clause."""
+    code: Any = dis.Bytecode(frame.f_code)
+    is_handled = any(entry.start <= frame.f_lasti < entry.end for entry in code.exception_entries)
+    return is_handled and any(each.opname == "CHECK_EXC_MATCH" and each.offset > frame.f_lasti for each in code)
 
 
 def _may_start_again(frame: FrameType) -> bool:

@@ -14,7 +14,7 @@ from flwr.serverapp.strategy.multikrum import select_multikrum
 
 from metisfl.extensions import flower as flower_rules
 from metisfl_learner.adapters.flower.mods import CLIPPING
-from metisfl_learner.adapters.flower.server_probe import NotMovableError
+from metisfl_learner.adapters.flower.server_probe import NotMovableError, ProbedServer
 
 
 def flower_class(instance: object) -> type:
@@ -28,6 +28,11 @@ def own_methods(instance: object) -> Iterator[str]:
         method = getattr(instance, name)
         if getattr(method, "__func__", method) is not function and not name.startswith("__"):
             yield name
+
+
+def own_server_methods(probed: ProbedServer) -> list[str]:
+    """Return the methods that the app overrides in its strategy or in its Server, each as "name()"."""
+    return [f"{name}()" for owner in filter(None, (probed.strategy, probed.server)) for name in own_methods(owner)]
 
 
 def without_own_code(strategy: Any) -> Any:

@@ -2,7 +2,7 @@
 
 A value named "RECORD/KEY" is an entry of a further record. Any other value is an entry of the config on its way to the
 client, and a metric that is not a number on its way back. Bytes for the config travel as an array of uint8 with the
-shape (1, length), because a flat array becomes a list.
+shape (1, length), because a flat array becomes a list. A reply's list of texts or bytes is JSON in such an array.
 """
 
 from __future__ import annotations
@@ -102,6 +102,8 @@ def plain_entry(value: Any) -> Any:
     """Return the bytes, the list or the single value that a client has returned outside of an ArrayRecord."""
     if not isinstance(value, np.ndarray):
         return value
+    if value.dtype == np.uint8 and value.ndim == 2:
+        return [each if isinstance(each, str) else bytes(each) for each in json.loads(value.tobytes())]
     return value.tobytes() if value.dtype == np.uint8 else value.tolist()
 
 
@@ -117,4 +119,6 @@ def _kind_of(record: object) -> str:
 def _value(entry: Any) -> Any:
     if isinstance(entry, Array):
         return entry.numpy()
+    if isinstance(entry, list) and any(isinstance(each, str | bytes) for each in entry):
+        return config_value(json.dumps(entry, default=list).encode())
     return np.frombuffer(entry, np.uint8) if isinstance(entry, bytes) else entry
