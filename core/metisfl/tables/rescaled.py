@@ -21,8 +21,14 @@ _LEAST_VALUES = 30
 _LEAST_FACTOR = 2.0
 """Means whose ratio is smaller than this never count as rescaled."""
 
+_SAME_SHAPE = 2.0
+"""A unit does not change the coefficient of variation. The two coefficients may differ by this factor."""
+
 _SAME_SIZE = 0.3
 """Means within this share of each other agree. Cases that differ so little do not explain a large factor."""
+
+_SAME_SPREAD = 3.0
+"""Of two standard deviations, the larger one counts up to this multiple of the smaller one."""
 
 _AGREEING_SHARE = 0.8
 """The share of the remaining inputs that must agree."""
@@ -35,7 +41,7 @@ class _Evidence(NamedTuple):
     """The limits within which a site's values look like those of the other sites times a factor."""
 
     shape: float
-    """A unit does not change the coefficient of variation. The two coefficients may differ by this factor."""
+    """The factor by which the coefficients of variation may differ if `factor_separation` is to be enough."""
 
     mixture: float
     """A site with smaller values may only be seeing that some of the others have a larger unit. If these have a share
@@ -89,7 +95,9 @@ class Comparison(NamedTuple):
     @property
     def agrees(self) -> bool:
         """Whether the means are within a standard deviation of each other, or of about the same size."""
-        deviation = max(self.own.deviation, self.others.deviation)
+        smaller, larger = sorted((self.own.deviation, self.others.deviation))
+        # The deviation of a skewed column grows with the site, so that the larger one would cover any factor.
+        deviation = min(larger, _SAME_SPREAD * smaller)
         return math.isclose(self.own.mean, self.others.mean, rel_tol=_SAME_SIZE, abs_tol=deviation)
 
 
@@ -116,7 +124,7 @@ def _is_multiple(own: Spread, others: Spread, limits: _Evidence) -> bool:
         return False
     own_variation, other_variation = (each.deviation / abs(each.mean) for each in (own, others))
     least_variation, most_variation = sorted((own_variation, other_variation))
-    if not 0 < most_variation <= limits.shape * least_variation:
+    if not 0 < most_variation <= _SAME_SHAPE * least_variation:
         return False
     is_smaller = abs(own.mean) < abs(others.mean)
     if is_smaller and math.hypot(1, other_variation) > math.sqrt(limits.mixture) * math.hypot(1, own_variation):
@@ -124,7 +132,7 @@ def _is_multiple(own: Spread, others: Spread, limits: _Evidence) -> bool:
 
     ratio = others.mean / own.mean if is_smaller else own.mean / others.mean
     log_deviation = math.sqrt(2 * math.log(math.hypot(1, most_variation)))  # That of a log-normal distribution.
-    is_large = ratio >= limits.factor and most_variation <= limits.most_variation
+    is_large = ratio >= limits.factor and most_variation <= min(limits.most_variation, limits.shape * least_variation)
     separation = limits.factor_separation if is_large else limits.separation
     return ratio >= _LEAST_FACTOR and math.log(ratio) >= separation * log_deviation
 

@@ -56,8 +56,23 @@ def test_cases_that_differ_a_little_do_not_explain_a_large_factor():
     assert verdicts(odd, workers(1)[odd.columns], workers(2)[odd.columns]) == ["experience", None, None]
 
 
+@pytest.mark.parametrize("factor", [5, 10])
+def test_a_larger_site_does_not_stop_although_its_skewed_outcome_overlaps_the_others(factor):
+    """Like the listings and the sales of the largest cities in ggplot2's txhousing."""
+    larger, *others = (site(seed).assign(cost=np.random.default_rng(seed).gamma(0.7, 300, 300)) for seed in range(3))
+    larger = larger.assign(creatinine=10 * larger.creatinine, cost=factor * larger.cost)
+    assert verdicts(larger, *others) == [None] * 3
+
+
 def test_a_small_factor_is_evidence_if_the_values_do_not_overlap():
     assert verdicts(workers(0, inch=2.54), workers(1), workers(2)) == ["height", None, None]
+
+
+def test_values_that_do_not_overlap_are_evidence_also_at_a_site_where_they_vary_more():
+    """Like Beijing's air pressure in hPa beside that of four other cities in inHg, in mosaicData's Weather."""
+    spreads = [(1016, 10.4), (30, 0.19), (30, 0.19)]
+    sites = [site(n).assign(pressure=np.random.default_rng(n).normal(*each, 300)) for n, each in enumerate(spreads)]
+    assert verdicts(*sites) == ["pressure", None, None]
 
 
 @pytest.mark.parametrize(("factor", "is_suspect"), [(1, False), (1.5, False), (5, True), (1 / 5, True)])
