@@ -45,6 +45,9 @@ _FEW_VALUES = 8
 _MOST_MAPPINGS = 48
 """A learner group can have 64 parameters."""
 
+_CONTRIBUTORS = 3
+"""The default number of sites that a masked sum needs."""
+
 _RARE_SHARE = 0.25
 _NEGATIVE = ("0", "no", "n", "false", "negative")
 """Values that nobody would expect to be the positive class, however rare they are."""
@@ -104,7 +107,7 @@ def draft_for_sites(
         return draft_again(choices._replace(texts=free_texts))
 
     try:
-        drafts, mappings = _with_one_spelling(drafts, parameters)
+        drafts, mappings, mapped = _with_one_spelling(drafts, parameters)
         table = _merge_drafts(drafts, notes, choices.accept)
         if target is None:
             names = listed((column["name"] for column in table["columns"]), 30)
@@ -132,6 +135,7 @@ def draft_for_sites(
             return draft_again(choices._replace(texts=free_texts, person=table.get("person")))
 
         table, division = _with_division(table, rows, learners, notes)
+        table = _with_sparse_numbers_optional(table, rows, division)
         pooled = PooledRows(rows, table["target"], has_persons="person" in table)
         if Fault.TARGET_REPEATED not in choices.accept:
             refuse_repeated_target(table, pooled, notes)
@@ -153,6 +157,8 @@ def draft_for_sites(
             f"no column of {listed(map(str, files))} can be an input of a model that predicts '{table['target']}'. "
             "Inputs are numbers, categories, dates, and the texts that you name with --text COLUMN"
         )
+    if mapped:
+        click.echo(f"spellings: the sites' parameters map their words for yes and no in {listed(mapped)} to one pair")
     targets = np.concatenate([each.columns[table["target"]] for each in rows])
     is_never_negative = targets.dtype.kind == "f" and bool(0 <= np.nanmin(targets) < np.nanmax(targets))
     counts = [len(each.numbers) for each in rows]
@@ -203,6 +209,25 @@ def _with_division(table: Json, files: Sequence[TableRows], learners: int, notes
         notes.add(Note(text))
         table = {**table, "minCount": division.min_count}
     return table, division
+
+
+def _with_sparse_numbers_optional(table: Json, files: Sequence[TableRows], division: Division) -> Json:
+    """Make the numeric inputs optional that too few learners may have for statistics, with masks or without.
+
+    A run then ignores such a column if it cannot scale it, and would otherwise fail.
+    """
+    # Twice the least number, because some values are held out, and the others fall to the learners by chance.
+    enough = 2 * division.min_count * division.learners
+
+    def is_sparse(name: str) -> bool:
+        counts = [(int((~is_missing(rows.columns[name])).sum()), len(rows.numbers)) for rows in files]
+        sites_with_enough = sum(values >= enough for values, _ in counts)
+        return sites_with_enough < min(_CONTRIBUTORS, len(files)) and any(2 * values < rows for values, rows in counts)
+
+    numbers = [column for column in table["columns"] if column["type"] == "Number"]
+    sparse = {column["name"] for column in numbers if is_sparse(column["name"])} - {table["target"]}
+    columns = [{**column, "optional": True} if column["name"] in sparse else column for column in table["columns"]]
+    return {**table, "columns": columns}
 
 
 def _persons_error(name: str, reason: str) -> click.ClickException:
@@ -339,8 +364,9 @@ def _without_columns(drafted: Draft, keys: Collection[str]) -> Draft:
 
 def _with_one_spelling(
     drafts: Mapping[Path, Draft], parameters: Mapping[str, str]
-) -> tuple[dict[Path, Draft], dict[Path, dict[str, str]]]:
-    """Return the drafts with one spelling of yes and no in each column, and the parameters that map the others."""
+) -> tuple[dict[Path, Draft], dict[Path, dict[str, str]], list[str]]:
+    """Return the drafts with one spelling of yes and no in each column, the parameters that map the others, and the
+    quoted names of these columns."""
     columns = {
         file: {comparable(column["name"]): column for column in drafted.table["columns"]}
         for file, drafted in drafts.items()
@@ -358,12 +384,14 @@ def _with_one_spelling(
         for file, mapping in mappings.items():
             found[file][f"{PREFIX}values.{column_key(key)}"] = mapping
         mapped.append(repr(next(iter(respelled.values()))["name"]))
-    if mapped:
-        click.echo(f"spellings: the sites' parameters map their words for yes and no in {listed(mapped)} to one pair")
-    return {
-        file: drafted._replace(table={**drafted.table, "columns": list(columns[file].values())})
-        for file, drafted in drafts.items()
-    }, found
+    return (
+        {
+            file: drafted._replace(table={**drafted.table, "columns": list(columns[file].values())})
+            for file, drafted in drafts.items()
+        },
+        found,
+        mapped,
+    )
 
 
 def _disputed_types(drafts: Sequence[Json]) -> dict[str, ColumnType]:

@@ -273,8 +273,8 @@ def _input_preparation(column: ColumnSpec, table: TableSpec, statistics: ColumnS
             raise ValueError(
                 f"column '{column.name}' cannot be scaled, because no learner has table.minCount ({table.min_count}) "
                 "training rows with a value in it or, with secure aggregation, fewer learners than minContributors; "
-                "remove the column, or declare its min and max and choose another scaling. In a cluster, this needs a "
-                "new Federation"
+                "remove the column, make it optional so that the model ignores it, or declare its min and max and "
+                "choose another scaling. In a cluster, this needs a new Federation"
             )
         return NumberPreparation(offset=mean, scale=statistics.deviation or 1.0, fill=mean)
     if column.min is None or column.max is None:

@@ -172,7 +172,7 @@ class TableAccess:
 
         can_prepare_now = self.statistics or self.preparation or self.alone
         if spec.has_statistics and not can_prepare_now:
-            self._wait_for_statistics(site, rows, cache_key)
+            self._wait_for_statistics(site, rows, share, cache_key)
         # An expression could make the warning depend on one row, and it has no noise.
         unreported = {*(recipe.formulas if self.clips else ()), *self._withheld_columns(site)}
         report_missing(split, spec, log.info, warn, unreported)
@@ -219,12 +219,12 @@ class TableAccess:
         read: Callable[..., TableRows] = partial(read_clipped, outcomes=spec.outcomes) if self.clips else read_rows
         return read(source, recipe.table.columns, options, log.info, identify=identify, others=[spec.person])
 
-    def _wait_for_statistics(self, site: SiteRows, rows: TableRows, key: Hashable | None) -> NoReturn:
+    def _wait_for_statistics(self, site: SiteRows, rows: TableRows, share: Share, key: Hashable | None) -> NoReturn:
         """End the learner's constructor with StatisticsNeeded. The rows of a file are kept for the next instance."""
         from metisfl_learner.tables.other_unit import record_magnitudes
 
         if not site.rows and not self.evaluator:
-            if site.table.time is not None:
+            if site.table.time is not None or share.divides:
                 raise ValueError(f"{_why_one_sided(site.split, site.table)}; make this learner an evaluator")
             raise ValueError("the first table that a learner reads must have training rows, for the statistics")
         if self._magnitudes_file is not None:

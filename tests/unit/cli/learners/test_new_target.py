@@ -135,3 +135,22 @@ def test_what_other_files_refute_gets_no_note():
 def test_larger_values_may_only_have_another_unit_if_they_have_the_same_shape(sizes, is_noted):
     said, _ = new([table(DIED, size=WAGE), table(DIED, size=sizes)])
     assert ("another unit" in said) is is_noted
+
+
+@pytest.mark.parametrize(
+    ("values", "is_optional"),
+    [([8], True), ([40], True), ([150], False), ([400, 400, 8], True), ([150, 150, 150], False)],
+    ids=["few", "few for three learners", "enough", "too few sites for masks", "enough at all sites"],
+)
+def test_a_number_that_may_have_no_statistics_is_optional_so_that_the_run_goes_on(values, is_optional):
+    _, spec = new([table(DIED, drinks=np.where(count > ROW, WAGE, np.nan)) for count in values])
+    assert [column.name for column in spec.table.columns if column.optional] == ["drinks"] * is_optional
+
+
+def test_a_site_whose_only_row_is_held_out_is_told_what_to_do():
+    new([table(DIED), table(DIED)])
+    terms = learners_of(FederationFile.read(Path("project/federation.yaml")).checked())[0]
+    context = local_context(terms, {})
+    context.tables.alone = False
+    with pytest.raises(ValueError, match="by chance, there are no training rows; make this learner an evaluator"):
+        context.table(table(DIED)[:1], held_out=0.999)
