@@ -9,12 +9,9 @@ from typing import Any, TypeAlias
 
 from metisfl.spec.table import comparable
 from metisfl.text import listed
-from metisfl_learner.tables.options import ARROW
+from metisfl_learner.tables.options import YES_NO_PAIRS, respelling
 
 Json: TypeAlias = dict[str, Any]
-
-_PAIRS = (("no", "yes"), ("false", "true"), ("n", "y"), ("0", "1"))
-"""Spellings of the same two values. A project declares the first of them that any file has."""
 
 _DIGITS = re.compile(r"[0-9]+")
 
@@ -24,21 +21,21 @@ def with_one_pair(columns: Mapping[Path, Json]) -> tuple[dict[Path, Json], dict[
     pairs = {file: pair for file, column in columns.items() if (pair := _pair_in(column.get("values", ())))}
     if len(set(pairs.values())) < 2 or any("values" not in column for column in columns.values()):
         return dict(columns), {}
-    declared = min(pairs.values(), key=_PAIRS.index)
+    declared = min(pairs.values(), key=YES_NO_PAIRS.index)
     respelled = dict(columns)
     mappings = {}
     for file, pair in pairs.items():
         others = [value for value in columns[file]["values"] if comparable(value) not in pair]
         respelled[file] = {**columns[file], "values": [*declared, *others]}
         if pair != declared:
-            mappings[file] = "|".join(map(ARROW.join, zip(pair, declared, strict=True)))
+            mappings[file] = respelling(pair, declared)
     return respelled, mappings
 
 
 def _pair_in(values: Sequence[str]) -> tuple[str, str] | None:
     """Return the spelling of yes and no among these values. There may be a word such as 'unknown' beside both."""
     own = set(map(comparable, values))
-    for pair in _PAIRS:
+    for pair in YES_NO_PAIRS:
         others = own.difference(pair)
         is_beside_word = own.issuperset(pair) and len(others) == 1 and not _DIGITS.search(min(others))
         if own and (not others or is_beside_word):

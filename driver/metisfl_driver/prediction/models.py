@@ -8,7 +8,7 @@ import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, replace
-from itertools import islice
+from itertools import islice, permutations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -38,7 +38,7 @@ from metisfl_driver.prediction.working_folder import working_folder
 from metisfl_learner.exits import DataError
 from metisfl_learner.learner import Learner
 from metisfl_learner.prediction import NewExample, Predictor, TrainedModel
-from metisfl_learner.tables.options import PREFIX
+from metisfl_learner.tables.options import PREFIX, YES_NO_PAIRS, respelling
 from metisfl_learner.user_code.loading import EntrypointError, load_class
 from metisfl_learner.user_code.table_request import options_in_code
 
@@ -480,6 +480,17 @@ def _table_reader(
     return TableReader(recipe, inputs, target, reading, notify, options)
 
 
+def _spellings_of_sites(settings: CodeCopy) -> dict[str, str]:
+    """Return the sites' own mappings of no and yes, joined for each column. Unlike other codes, they fit any file."""
+    respellings = {respelling(pair, declared) for pair, declared in permutations(YES_NO_PAIRS, 2)}
+    joined = {}
+    for name in settings.own_reading_options:
+        mappings = {group[name] for group in settings.parameters.values() if name in group}
+        if mappings <= respellings:
+            joined[name] = "|".join(sorted(mappings))
+    return joined
+
+
 def _reading_options(settings: CodeCopy, given: Mapping[str, str], notify: Notify) -> dict[str, str]:
     """Return the run's reading options with the `given` ones applied, and name them. An empty value drops one."""
 
@@ -487,16 +498,16 @@ def _reading_options(settings: CodeCopy, given: Mapping[str, str], notify: Notif
         # `metisfl new` names a format for each date, which would win over the format that is given for the whole file.
         return name in given or (name.startswith(f"{PREFIX}dates.") and f"{PREFIX}dates" in given)
 
-    kept = {name: value for name, value in settings.reading_options.items() if not is_replaced(name)}
+    of_run = settings.reading_options | _spellings_of_sites(settings)
+    kept = {name: value for name, value in of_run.items() if not is_replaced(name)}
     merged = {**kept, **given}
     options = {name: value for name, value in merged.items() if name.startswith(PREFIX) and value}
     if options:
         notify(f"reading options: {shlex.join(f'{name}={value}' for name, value in options.items())}")
     # A site converts its numbers to the declared unit, in which new rows are expected.
     conversions = (f"{PREFIX}factor.", f"{PREFIX}offset.")
-    if own := [
-        name for name in settings.own_reading_options if not (is_replaced(name) or name.startswith(conversions))
-    ]:
+    not_applied = (name for name in settings.own_reading_options if name not in of_run)
+    if own := [name for name in not_applied if not (is_replaced(name) or name.startswith(conversions))]:
         notify(f"note: the sites differ in {listed(own)}; if this file needs such an option, add -p NAME=VALUE")
     return options
 

@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 from metisfl.spec.table import ColumnSpec
 from metisfl_learner.tables.cells import Cells, as_text, plain_numbers
 from metisfl_learner.tables.errors import CellError, shown
-from metisfl_learner.tables.options import ColumnOptions
+from metisfl_learner.tables.options import PREFIX, YES_NO_PAIRS, ColumnOptions, column_key
 
 MISSING = ("", "na", "n/a", "n.a.", "#n/a", "#nv", "<na>", "nan", "null", "\\n", "?", ".")
 """Markers of missing values in any column, in lower case."""
@@ -210,6 +210,11 @@ def _why_no_number(text: str, own: ColumnOptions) -> str:
     """Return the part of a message that says why a text is not a number, and what to do about it."""
     if _DATE.fullmatch(text):
         return "is a date or a time, and not a number; if a spreadsheet program has converted it, enter it again"
+    if any(text.strip().casefold() in pair for pair in YES_NO_PAIRS):
+        return (
+            "is not a number; write no as 0 and yes as 1, or declare the column as a Category, and map the site's "
+            f"spellings with {PREFIX}values.{column_key(own.name)}"
+        )
     # A marker would discard a measurement such as '12 cm' or '<0.1'.
     is_measured = any(map(str.isdigit, text))
     return f"is not a number; correct it{'' if is_measured else own.missing_advice(text)}"

@@ -20,6 +20,9 @@ PREFIX = "table."
 ARROW = "->"
 """The sign between a site's spelling and the declared value. Values such as <=50K rule out an equals sign."""
 
+YES_NO_PAIRS = (("no", "yes"), ("false", "true"), ("n", "y"), ("0", "1"))
+"""Spellings of the same two values. A new project declares the first of them that any file has."""
+
 _CONVERSIONS = ("factor", "offset")
 _COLUMN_OPTIONS = ("missing", "heading", "values", "decimal", "labels", "dates", "timezone", *_CONVERSIONS)
 _HARMLESS = ("limit", "summaries", "evaluateOn")
@@ -286,6 +289,11 @@ def _number(given: object, parameter: str) -> float:
         if math.isfinite(number := float(dividend) / float(divisor if slash else 1)):
             return number
     raise TableError(f"{parameter} is '{given}'; it must be a number with a decimal point, or a quotient such as 5/9")
+
+
+def respelling(pair: Sequence[str], declared: Sequence[str]) -> str:
+    """Return the value of `table.values.COLUMN` that maps one spelling of no and yes to another."""
+    return "|".join(map(ARROW.join, zip(pair, declared, strict=True)))
 
 
 def _pairs(given: Any) -> list[Any]:

@@ -108,6 +108,21 @@ def test_an_option_of_one_site_is_named_and_not_applied(patients):
     assert "the sites differ in table.separator" in result.stderr
 
 
+@pytest.mark.parametrize(("no", "yes"), [("no", "yes"), (0, 1), ("FALSE", "TRUE")])
+def test_each_sites_spelling_of_yes_and_no_gives_the_same_predictions(patients, no, yes):
+    declared = table()
+    declared["columns"][2] = {"name": "ward", "type": "Category", "values": ["no", "yes"]}
+    mappings = [{}, {"table.values.ward": "0->no|1->yes"}, {"table.values.ward": "false->no|true->yes"}]
+    groups = [{"name": name, "parameters": own} for name, own in zip("abc", mappings, strict=True)]
+    project()
+    train(model := network(1), table=declared, learnerGroups=groups)
+    patients.assign(ward=patients.ward.map({"a": no, "b": yes})).to_csv("new.csv", index=False)
+    result = command("predict", "run", "new.csv", "-o", "out.csv")
+    assert ("warning" in result.stderr, "note" in result.stderr) == (False, False)
+    expected = 100 + 20 * model(inputs(patients)).detach().numpy()[:, 0]
+    np.testing.assert_allclose(pd.read_csv("out.csv").prediction, expected, rtol=1e-5)
+
+
 def test_the_conversion_of_one_site_is_not_named(patients):
     groups = [{"name": "a", "parameters": {"table.factor.age": "1/12", "table.offset.age": "1"}}, {"name": "b"}]
     classifier(["no", "yes"], learnerGroups=groups)

@@ -79,6 +79,7 @@ def test_advice_on_headings_and_spellings(tmp_path):
     [
         (CLEAN.replace("180", "180 mg"), "'180 mg' is not a number; correct it$"),
         (CLEAN.replace("180", "<60"), "'<60' is not a number; correct it$"),
+        (CLEAN.replace("180", "No"), "'No' is not a number; write no as 0 and yes as 1, .* table.values.chol$"),
         (CLEAN.replace("180", "2024-05-01"), "is a date or a time"),
         (CLEAN.replace("180", '"180,5"').replace(",2,", ",2.5,"), "write all numbers with one mark$"),
         (CLEAN.replace("sex\n", "sex\nmg/dl,count,\n"), "row 2 has words such as 'mg/dl' in place of numbers"),
