@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import http.client
 import json
 import os
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -26,7 +27,7 @@ from metisfl_driver.cluster.connection.kubeconfig import (
     read_context,
 )
 from metisfl_driver.cluster.connection.proxies import CONNECT_SECONDS, Address
-from metisfl_driver.cluster.forwarding import ForwardedPort, ForwardingError, UnauthorizedError, upload
+from metisfl_driver.cluster.forwarding import ForwardedPort, ForwardingError, UnauthorizedError, forward_port
 
 FIELD_MANAGER = "metisfl"
 """The name under which the API server records the fields that `Cluster.apply` sets."""
@@ -122,9 +123,8 @@ class Cluster:
 
         Raises ForwardingError if the server is not reached, and RefusedError if it responds with an error.
         """
-        forwarded = self.forward(pod, port)
-        response = forwarded.get(_request_target(path, query), headers, _READ_SECONDS)
-        stream = Stream(response, self, forwarded.close)
+        response = self.forward(pod, port).get(_request_target(path, query), headers, _READ_SECONDS)
+        stream = Stream(response, self)
         if response.status >= 400:
             with stream:
                 raise _refusal_error(response.status, str(response.reason), b"".join(stream.chunks()))
@@ -132,10 +132,17 @@ class Cluster:
 
     def send_to_pod(self, pod: str, port: int, content: BinaryIO, size: int) -> None:
         """PUT a file of this size to a server in a pod through a forwarded port. Raises as `stream_from_pod`."""
-        pod_path = f"/api/v1/namespaces/{self.namespace}/pods/{pod}"
-        code, body = upload(self._connection(), pod_path, port, content, size, _DISK_SECONDS)
-        if code >= 400:
-            raise _refusal_error(code, "", body)
+        with self.forward(pod, port) as forwarded:
+            forwarded.settimeout(_DISK_SECONDS)
+            client = http.client.HTTPConnection("localhost", port, blocksize=_CHUNK_BYTES)
+            client.sock = forwarded
+            try:
+                client.request("PUT", "/", content, {"Content-Length": str(size)})
+                response = client.getresponse()
+                if response.status >= 400:
+                    raise _refusal_error(response.status, "", response.read())
+            except (OSError, http.client.HTTPException) as error:
+                raise ForwardingError(str(error)) from error
 
     def forward(self, pod: str, port: int) -> ForwardedPort:
         """Connect to a port of a pod. Raises ForwardingError, or ClusterError if there are no credentials."""
@@ -145,9 +152,9 @@ class Cluster:
         connection = self._connection()
         try:
             try:
-                return ForwardedPort(connection, pod_path, port)
+                return forward_port(connection, pod_path, port)
             except UnauthorizedError:
-                return ForwardedPort(self._connection(refused=connection), pod_path, port)
+                return forward_port(self._connection(refused=connection), pod_path, port)
         except ForwardingError as error:
             if error.forbidden:
                 self._forbidden.append(error)
@@ -214,7 +221,6 @@ class Stream:
 
     response: Any
     cluster: Cluster
-    on_close: Callable[[], None] = lambda: None
 
     def __enter__(self) -> Stream:
         return self
@@ -223,7 +229,6 @@ class Stream:
         # The connection is closed, because the unread rest of this response would otherwise precede the next one.
         self.response.close()
         self.response.release_conn()
-        self.on_close()
 
     @property
     def headers(self) -> Mapping[str, str]:

@@ -2,28 +2,34 @@
 
 The connection is opened inside the pod's own network, so no NetworkPolicy applies to it. The API server's proxy instead
 connects from an address that depends on the cluster's network plugin, which a policy cannot know.
+
+The Kubernetes client's `PortForward` is not used: its thread buffers whatever arrives, and copies that buffer for each
+message, so the time of a download grows with the square of its size.
 """
 
 from __future__ import annotations
 
 import http.client
-import re
-import socket
+import io
 from collections.abc import Mapping
-from contextlib import suppress
-from typing import BinaryIO
+from typing import Any
 
-from kubernetes.stream import ws_client
 from urllib3 import HTTPResponse
 from urllib3.exceptions import HTTPError
-from websocket import WebSocket, WebSocketBadStatusException, WebSocketConnectionClosedException, WebSocketException
+from websocket import (
+    ABNF,
+    WebSocket,
+    WebSocketBadStatusException,
+    WebSocketConnectionClosedException,
+    WebSocketException,
+    WebSocketTimeoutException,
+)
 
 from metisfl_driver.cluster.connection.building import Connection
 
-_CLOSE_SECONDS = 2
 _PROTOCOL = "v4.channel.k8s.io"
 _DATA_CHANNEL = b"\0"
-"""The first byte of the messages with a port's data. The first such message has the port's number."""
+"""The first byte of the messages with a port's data. Those of the other channel have an error of the pod's node."""
 _MESSAGE_BYTES = 1 << 18
 
 
@@ -39,41 +45,62 @@ class UnauthorizedError(ForwardingError):
     """The API server does not accept the credentials."""
 
 
-class ForwardedPort:
-    """A connection to a port of a pod, for one HTTP request or another exchange. Close it afterwards.
+class ForwardedPort(io.RawIOBase):
+    """A connection to a port of a pod, with the methods of a socket that `http.client` needs. Close it afterwards.
 
-    `pod` is the pod's path at the API server. Raises ForwardingError.
+    It only receives while it is read, so it holds one message at most. Reading and sending raise OSError.
     """
 
-    def __init__(self, connection: Connection, pod: str, port: int) -> None:
+    def __init__(self, websocket: WebSocket, port: int) -> None:
+        self._websocket = websocket
         self._port = port
-        self._forward = _PortForward(_open(connection, pod, port), [port])
-        self._socket = self._forward.socket(port)
+        self._started_channels: set[bytes] = set()
+        self._unread = memoryview(b"")
 
-    def open_socket(self) -> socket.socket:
-        """Return a socket of the connection. The caller closes it, but the connection stays open until `close`."""
-        duplicate: socket.socket = self._socket.dup()
-        return duplicate
+    def settimeout(self, seconds: float) -> None:
+        self._websocket.settimeout(seconds)
 
-    def error(self) -> str | None:
-        """Return what the pod's node has reported about the connection, such as that nothing listens on the port."""
-        return self._forward.error(self._port) or None
+    def sendall(self, data: bytes, /) -> None:
+        try:
+            for start in range(0, len(data), _MESSAGE_BYTES):
+                self._websocket.send_binary(_DATA_CHANNEL + data[start : start + _MESSAGE_BYTES])
+        except WebSocketException as error:
+            raise ConnectionError(str(error)) from error
+
+    def makefile(self, _mode: str, /) -> io.BufferedReader:
+        """Return a buffered reader. Closing it closes the connection."""
+        return io.BufferedReader(self)
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any, /) -> int:
+        self._unread = self._unread or self._receive()
+        count = min(len(buffer), len(self._unread))
+        buffer[:count] = self._unread[:count]
+        self._unread = self._unread[count:]
+        return count
+
+    def close(self) -> None:
+        self._websocket.shutdown()  # type: ignore[no-untyped-call]
+        super().close()
 
     def get(self, target: str, headers: Mapping[str, str], seconds: float) -> HTTPResponse:
-        """Send a GET request, and return the response with its body unread.
+        """Send a GET request, and return the response with its body unread. Closing that closes the connection.
 
         `seconds` limits each read. Raises ForwardingError.
         """
-        connection = http.client.HTTPConnection("localhost", self._port)
-        connection.sock = self.open_socket()
-        connection.sock.settimeout(seconds)
+        self.settimeout(seconds)
+        client = http.client.HTTPConnection("localhost", self._port)
+        client.sock = self
+        # `client.getresponse` would close the connection at once if the server announces that it will close it.
+        response = http.client.HTTPResponse(client.sock)
         try:
-            with connection.sock:
-                connection.request("GET", target, headers=dict(headers))
-                response = connection.getresponse()
+            client.request("GET", target, headers=dict(headers))
+            response.begin()
         except (OSError, http.client.HTTPException) as error:
-            self.close()
-            raise ForwardingError(self.error() or str(error)) from error
+            response.close()
+            raise ForwardingError(str(error)) from error
         return HTTPResponse(
             body=response,
             headers=dict(response.getheaders()),
@@ -83,63 +110,33 @@ class ForwardedPort:
             original_response=response,
         )
 
-    def close(self) -> None:
-        """Close the connection. Pending data is read first, because the library's thread crashes otherwise."""
-        with suppress(OSError):
-            self._socket.settimeout(_CLOSE_SECONDS)
-            self._socket.shutdown(socket.SHUT_WR)
-            while self._socket.recv(1 << 16):
-                pass
-        self._socket.close()
+    def _receive(self) -> memoryview:
+        """Return the next data, or nothing if the connection has ended."""
+        while self._websocket.connected:
+            try:
+                opcode, message = self._websocket.recv_data()
+            except WebSocketConnectionClosedException:
+                break
+            except WebSocketTimeoutException as error:
+                raise TimeoutError("timed out") from error
+            except WebSocketException as error:
+                raise ConnectionError(str(error)) from error
+            channel, content = message[:1], memoryview(message)[1:]
+            if opcode != ABNF.OPCODE_BINARY or not content:
+                continue
+            if channel not in self._started_channels:
+                self._started_channels.add(channel)  # The first message of each channel has the port's number.
+            elif channel == _DATA_CHANNEL:
+                return content
+            else:
+                raise ConnectionError(str(content, errors="replace"))
+        return memoryview(b"")
 
 
-def upload(
-    connection: Connection, pod: str, port: int, content: BinaryIO, size: int, seconds: float
-) -> tuple[int, bytes]:
-    """PUT a file to a server in a pod, and return the status and the body of its response.
-
-    `seconds` limits each write and read. This does not use `ForwardedPort`, whose library would take the whole file
-    into memory if the network is slower than the disk. Raises ForwardingError.
-    """
-    websocket = _open(connection, pod, port)
-    piece = f"PUT / HTTP/1.0\r\nContent-Length: {size}\r\n\r\n".encode()
-    received = b""
+def forward_port(connection: Connection, pod: str, port: int) -> ForwardedPort:
+    """Connect to a port of the pod with this path at the API server. Raises ForwardingError."""
     try:
-        websocket.settimeout(seconds)
-        while piece:
-            websocket.send_binary(_DATA_CHANNEL + piece)
-            piece = content.read(_MESSAGE_BYTES)
-        with suppress(WebSocketConnectionClosedException, ConnectionError):
-            while isinstance(message := websocket.recv(), bytes):
-                if message.startswith(_DATA_CHANNEL):
-                    received += message.removeprefix(_DATA_CHANNEL)
-    except (OSError, WebSocketException) as error:
-        raise ForwardingError(str(error)) from error
-    finally:
-        websocket.shutdown()  # type: ignore[no-untyped-call]
-    response = re.search(rb"HTTP/1\.\d (\d{3}).*?\r\n\r\n(.*)", received, re.DOTALL)
-    if response is None:
-        raise ForwardingError("the pod has closed the connection without a response")
-    return int(response[1]), response[2]
-
-
-class _PortForward(ws_client.PortForward):  # type: ignore[misc]
-    """The library's class, whose thread would print a traceback if the connection breaks, and leave readers waiting."""
-
-    def _proxy(self) -> None:
-        try:
-            with suppress(OSError):
-                super()._proxy()
-        finally:
-            self.websocket.shutdown()  # The library leaves the socket open if the server has closed first.
-            for port in self.local_ports.values():
-                port.python.close()
-
-
-def _open(connection: Connection, pod: str, port: int) -> WebSocket:
-    """Open the websocket of a forwarded port. Raises ForwardingError."""
-    try:
-        return connection.websocket(f"{pod}/portforward?ports={port}", _PROTOCOL)
+        return ForwardedPort(connection.websocket(f"{pod}/portforward?ports={port}", _PROTOCOL), port)
     except WebSocketBadStatusException as error:
         if error.status_code == 401:
             raise UnauthorizedError("the API server does not accept your credentials; log in again") from error

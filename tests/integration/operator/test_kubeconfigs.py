@@ -8,7 +8,6 @@ import json
 import os
 import subprocess
 from collections.abc import Iterator
-from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -203,9 +202,9 @@ class Laptop:
 
     def forward(self, cluster: Cluster) -> Json:
         """Exchange data through a forwarded port, and return what the API server knows of its caller."""
-        with closing(cluster.forward("pod", 8080)) as forwarded, forwarded.open_socket() as connection:
+        with cluster.forward("pod", 8080) as connection:
             connection.sendall(b"ping")
-            assert connection.recv(4) == b"ping"
+            assert connection.read(4) == b"ping"
         return dict(self.servers["api"].seen[-1])
 
 

@@ -14,8 +14,6 @@ from datetime import datetime
 from urllib.parse import quote
 
 import certifi
-from kubernetes.client import Configuration
-from kubernetes.config.kube_config import KubeConfigLoader
 
 from metisfl.host.files import write_private
 from metisfl.spec.reading.documents import plain, yaml_text
@@ -149,6 +147,9 @@ def _ask_provider(provider: AuthProvider, user: User) -> str:
 
     The Kubernetes client renews an expired token. New tokens are saved, because a refresh token may only work once.
     """
+    from kubernetes.client import Configuration  # It takes long to import.
+    from kubernetes.config.kube_config import KubeConfigLoader
+
     # Without an authority, the client would not verify the provider's certificate. It also requires a secret.
     system_authority = ssl.get_default_verify_paths().cafile or certifi.where()
     given = {"client-secret": "", "idp-certificate-authority": system_authority, **provider.config}

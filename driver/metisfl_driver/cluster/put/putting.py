@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
@@ -168,15 +168,16 @@ def _receiver(cluster: Cluster, pod: str) -> Iterator[Receiver]:
         except ForwardingError as error:
             advice = f"; {_PERMISSIONS}" if error.forbidden else ""
             raise ClusterError(f"pod '{pod}' cannot be reached: {error}{advice}") from error
-        with closing(forwarded), forwarded.open_socket() as connection:
-            receiver = Receiver(connection)
-            if receiver.answers():
+        with forwarded:
+            receiver = Receiver(forwarded)
+            try:
+                receiver.ping()
+            except OSError as error:
+                if time.monotonic() > deadline:
+                    raise ClusterError(f"pod '{pod}' does not answer on a forwarded port: {error}") from error
+            else:
                 yield receiver
                 return
-        if time.monotonic() > deadline:
-            raise ClusterError(
-                f"pod '{pod}' does not answer on a forwarded port: {forwarded.error() or 'it is closed'}"
-            )
         time.sleep(_POLL_SECONDS)
 
 

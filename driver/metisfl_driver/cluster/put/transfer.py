@@ -1,9 +1,4 @@
-"""The sender's side of a connection to the receiver.
-
-The sender waits for the response to each batch. This bounds its memory, because the library that forwards the port
-would buffer any amount of data. The sender also speaks first, because that library overlooks data that arrives together
-with its handshake.
-"""
+"""The sender's side of a connection to the receiver."""
 
 from __future__ import annotations
 
@@ -17,6 +12,7 @@ from typing import Any
 from metisfl.display.formatting import size
 from metisfl.text import listed, plural
 from metisfl_driver.cluster.access import ClusterError
+from metisfl_driver.cluster.forwarding import ForwardedPort
 from metisfl_driver.cluster.put.files import BATCH_FILES, Batch, File, Listing, batches, total_bytes
 
 _RESPONSE_SECONDS = 600
@@ -44,17 +40,14 @@ class CopiedFiles:
 class Receiver:
     """The receiver at the other end of a connection."""
 
-    def __init__(self, connection: socket.socket) -> None:
+    def __init__(self, connection: ForwardedPort | socket.socket) -> None:
         self._connection = connection
+        self._responses = connection.makefile("rb")
         connection.settimeout(_RESPONSE_SECONDS)
 
-    def answers(self) -> bool:
-        """Return whether the receiver responds. A forwarded port also accepts connections before anything listens."""
-        try:
-            self._exchange("free_bytes")
-        except OSError:
-            return False
-        return True
+    def ping(self) -> None:
+        """Raise OSError unless the receiver responds. A forwarded port also opens before anything listens."""
+        self._exchange("free_bytes")
 
     def call(self, method: str, *arguments: Any, content: bytearray | None = None) -> Any:
         """Call a method of `receiver.Volume`, and return its result. Raises ClusterError."""
@@ -71,12 +64,9 @@ class Receiver:
         """Send a request, and return the decoded response. Raises OSError."""
         request = {"method": method, "arguments": arguments, "bytes": None if content is None else len(content)}
         self._connection.sendall(json.dumps(request).encode() + b"\n" + (content or b""))
-        line = b""
-        while not line.endswith(b"\n"):
-            received = self._connection.recv(1 << 16)
-            if not received:
-                raise ConnectionError("the pod has closed it")
-            line += received
+        line = self._responses.readline()
+        if not line.endswith(b"\n"):
+            raise ConnectionError("the pod has closed it")
         return json.loads(line)
 
 
