@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 if TYPE_CHECKING:
+    from metisfl_driver.cluster import Progress
     from metisfl_driver.cluster.access import Cluster
     from metisfl_driver.runs.interface import Run
 
@@ -70,7 +71,12 @@ def connected_cluster(kube_context: str | None, namespace: str | None) -> Iterat
 
 @contextmanager
 def opened_run(
-    name: str, namespace: str | None, kube_context: str | None, *, prefer_path: bool = False
+    name: str,
+    namespace: str | None,
+    kube_context: str | None,
+    *,
+    prefer_path: bool = False,
+    progress: Progress = lambda *_: None,
 ) -> Iterator[Run]:
     """Open the run that a command's argument names. Its errors in the block become a ClickException."""
     from metisfl_driver.cluster import ClusterError
@@ -79,7 +85,7 @@ def opened_run(
 
     notify = partial(click.echo, err=True)
     try:
-        with open_run(name, namespace, kube_context, notify=notify, prefer_path=prefer_path) as run:
+        with open_run(name, namespace, kube_context, notify=notify, prefer_path=prefer_path, progress=progress) as run:
             yield run
     except (RunAccessError, ClusterError) as error:
         raise click.ClickException(str(error)) from error

@@ -35,8 +35,9 @@ def export(name: str, output: Path | None, namespace: str | None, kube_context: 
       metisfl export digits -n hospital -o backups/digits.tar
     """
     from metisfl.display.formatting import size
+    from metisfl_cli.copy_progress import copy_progress
 
-    with opened_run(name, namespace, kube_context) as run:
+    with copy_progress() as progress, opened_run(name, namespace, kube_context, progress=progress) as run:
         name = run.name
         target = output or Path(f"{name}.tar")
         encrypted = run.encrypts_models

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING
 
@@ -13,7 +11,7 @@ import click
 from metisfl_cli.options import cluster_options, connected_cluster
 
 if TYPE_CHECKING:
-    from metisfl_driver.cluster.put.transfer import CopiedFiles, Progress
+    from metisfl_driver.cluster.put.transfer import CopiedFiles
 
 
 @click.group()
@@ -89,6 +87,7 @@ def put(
     target = PurePosixPath(folder) if source.is_dir() else PurePosixPath(folder, name or source.name)
 
     with connected_cluster(kube_context, namespace) as cluster:
+        from metisfl_cli.copy_progress import copy_progress
         from metisfl_driver.cluster.pod_runtime import PodChoices
         from metisfl_driver.cluster.put import putting
         from metisfl_driver.cluster.put.files import SourceError, list_files
@@ -129,29 +128,3 @@ def _summary(copied: CopiedFiles) -> str:
     if copied.unchanged:
         parts.append(f"{plural(copied.unchanged, 'file')} already there")
     return ", ".join(parts)
-
-
-@contextmanager
-def copy_progress() -> Iterator[Progress]:
-    """Show a bar on a terminal. Elsewhere, print a line for each step, and for each tenth of a step."""
-    from rich import progress as bars
-    from rich.console import Console
-
-    from metisfl.display.formatting import size
-
-    console = Console(stderr=True)
-    columns = (bars.TextColumn("{task.description}"), bars.BarColumn(), bars.TimeElapsedColumn())
-    printed: set[tuple[str, int]] = set()
-
-    with bars.Progress(*columns, console=console, transient=True, disable=not console.is_terminal) as bar:
-        task = bar.add_task("", total=None)
-
-        def show(step: str, done: int, total: int) -> None:
-            line = f"{step}: {size(done)} of {size(total)}" if total else step
-            bar.update(task, description=line, completed=done, total=total or 1)
-            tenth = 10 * done // (total or 1)
-            if not console.is_terminal and (step, tenth) not in printed:
-                printed.add((step, tenth))
-                click.echo(line, err=True)
-
-        yield show

@@ -86,10 +86,11 @@ def get(
     from metisfl.encryption.files import is_encrypted
     from metisfl.host.downloads import DownloadError
     from metisfl.wire.model_choice import WantedModel
+    from metisfl_cli.copy_progress import copy_progress
 
     key = None if key_file is None else _read_key_unless_target(output, key_file)
     try:
-        with opened_run(name, namespace, kube_context) as run:
+        with copy_progress() as progress, opened_run(name, namespace, kube_context, progress=progress) as run:
             version = run.save_model(WantedModel(model_version, model), output, key)
         file_bytes = output.stat().st_size
         encrypted = is_encrypted(output)

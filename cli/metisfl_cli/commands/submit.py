@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -65,8 +64,8 @@ def submit(
     if watches and (dry_run or prints_dockerfile):
         raise click.UsageError("--watch cannot be combined with --dry-run or --dockerfile, which start nothing")
     from metisfl.spec.reading.documents import yaml_text
-    from metisfl_cli.commands.data import copy_progress
     from metisfl_cli.commands.watch import follow
+    from metisfl_cli.copy_progress import copy_progress
     from metisfl_driver.runs import RunAccessError
     from metisfl_driver.runs.cluster import ClusterRun
     from metisfl_driver.submission import SubmissionError
@@ -90,7 +89,7 @@ def submit(
             with connected_cluster(kube_context, namespace) as cluster:
                 submission = request.submission(project, cluster.namespace, cluster)
                 _print_listing(submission)
-                with copy_progress() if project.model_volume else nullcontext(lambda *_: None) as progress:
+                with copy_progress() as progress:
                     applied, changes = send(cluster, submission, progress)
                 click.echo(f"{applied['metadata']['name']}: submitted to {cluster.location}")
                 for change in changes:

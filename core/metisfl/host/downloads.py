@@ -28,7 +28,8 @@ def save(chunks: Iterable[bytes], target: Path, sha256: str | None) -> int:
     with replacing(target) as file:
         for chunk in chunks:
             file.write(chunk)
-            digest.update(chunk)
+            if sha256 is not None:
+                digest.update(chunk)
             size += len(chunk)
         if sha256 is not None and digest.hexdigest() != sha256.lower():
             raise DownloadError(f"the model arrived damaged: its SHA-256 is {digest.hexdigest()}, not {sha256}")

@@ -23,6 +23,7 @@ from metisfl.host.downloads import SHA256_HEADER, VERSION_HEADER, save
 from metisfl.host.durability import sync
 from metisfl.host.files import renaming, unfinished_path
 from metisfl.user_code.kept_code import CodeHistory
+from metisfl_driver.cluster import Progress
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError, Stream
 from metisfl_driver.cluster.federations import federation
 from metisfl_driver.cluster.formatting import holds, main_condition
@@ -33,6 +34,8 @@ _PORT = 8080
 _NOT_REACHED = "error trying to reach service"
 """How the API server reports that it cannot connect to a pod that is ready."""
 _NOT_LISTENING = "connection refused"
+_QUIET_BYTES = 32 << 20
+"""Downloads up to this size report no progress."""
 
 
 def fetch_model(
@@ -42,6 +45,7 @@ def fetch_model(
     target: Path,
     key: ModelKey | None = None,
     model: str | None = None,
+    report: Progress = lambda *_: None,
 ) -> int | None:
     """Download a model of Federation `name` to `target`, and return its version, or None if that is not known.
 
@@ -53,8 +57,19 @@ def fetch_model(
     with open_model(cluster, name, version, model) as stream:
         number = version if isinstance(version, int) else _stated_version(stream)
         with decrypting(target, key, number) as file:
-            save(stream.chunks(), file, stream.headers.get(SHA256_HEADER))
+            save(_download(stream, report), file, stream.headers.get(SHA256_HEADER))
     return number
+
+
+def _download(stream: Stream, report: Progress) -> Iterator[bytes]:
+    """Yield the body of a response, and report how much of a large one has arrived."""
+    total = int(stream.headers.get("Content-Length", 0))
+    done = 0
+    for chunk in stream.chunks():
+        done += len(chunk)
+        if total > _QUIET_BYTES:
+            report("downloading", done, total)
+        yield chunk
 
 
 def _stated_version(response: Stream) -> int | None:
@@ -72,7 +87,7 @@ def open_model(cluster: Cluster, name: str, version: Version | None, model: str 
         raise ClusterError(_why_no_model(error, resource, cluster, name)) from error
 
 
-def fetch_archive(cluster: Cluster, name: str, target: Path) -> tuple[Manifest, str]:
+def fetch_archive(cluster: Cluster, name: str, target: Path, report: Progress) -> tuple[Manifest, str]:
     """Download the archive of Federation `name`. Returns its manifest and its SHA-256.
 
     Raises ClusterError if there is no such federation or its controller does not provide an archive, ArchiveError if it
@@ -86,7 +101,7 @@ def fetch_archive(cluster: Cluster, name: str, target: Path) -> tuple[Manifest, 
     partial_file = unfinished_path(target)
     with renaming(partial_file, target):
         with stream:
-            save(stream.chunks(), partial_file, None)
+            save(_download(stream, report), partial_file, None)
         manifest_and_sha256 = verify(partial_file)
     sync(target.parent)
     return manifest_and_sha256

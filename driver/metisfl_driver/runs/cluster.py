@@ -22,7 +22,7 @@ from metisfl.spec import SpecError, parse_federation
 from metisfl.spec.reading.documents import yaml_text
 from metisfl.user_code.kept_code import CodeHistory
 from metisfl.wire.model_choice import WantedModel
-from metisfl_driver.cluster import controller, federations, formatting
+from metisfl_driver.cluster import Progress, controller, federations, formatting
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
 from metisfl_driver.cluster.diagnosis import ClusterFindings, diagnosis
 from metisfl_driver.cluster.logs import located, read_log, readable
@@ -40,8 +40,9 @@ T = TypeVar("T")
 class ClusterRun(Run):
     """Reads the Federation object, and asks its controller, which is started again if it was removed after the end."""
 
-    def __init__(self, cluster: Cluster, name: str) -> None:
+    def __init__(self, cluster: Cluster, name: str, progress: Progress = lambda *_: None) -> None:
         self._cluster = cluster
+        self._progress = progress
         self._name = name
 
     def __str__(self) -> str:
@@ -170,11 +171,11 @@ class ClusterRun(Run):
 
     def save_model(self, wanted: WantedModel, target: Path, key: ModelKey | None) -> int | None:
         version = None if wanted.version == "final" else wanted.version
-        return controller.fetch_model(self.cluster, self.name, version, target, key, wanted.name)
+        return controller.fetch_model(self.cluster, self.name, version, target, key, wanted.name, self._progress)
 
     def save_archive(self, target: Path) -> tuple[Manifest, str]:
         try:
-            return controller.fetch_archive(self.cluster, self.name, target)
+            return controller.fetch_archive(self.cluster, self.name, target, self._progress)
         except ArchiveError as error:
             raise RunAccessError(f"the archive arrived damaged: {error}; try again") from error
 

@@ -19,6 +19,7 @@ from pathlib import Path
 
 from metisfl.host.extras import lacking
 from metisfl.spec.fields import NAME_PATTERN
+from metisfl_driver.cluster import Progress
 from metisfl_driver.runs import RunAccessError
 from metisfl_driver.runs.interface import Run
 
@@ -31,11 +32,13 @@ def open_run(
     *,
     notify: Callable[[str], None],
     prefer_path: bool = False,
+    progress: Progress = lambda *_: None,
 ) -> Iterator[Run]:
     """Yield the run that `argument` names. Raises RunAccessError and ClusterError.
 
     `notify` is told which reading is used if there are two. With `prefer_path`, that is the path, and the cluster is
-    not asked. Scripts rely on this for `metisfl results`, `statistics` and `offer`.
+    not asked. Scripts rely on this for `metisfl results`, `statistics` and `offer`. `progress` is told of large
+    downloads from a cluster.
     """
     path = Path(argument)
     if namespace or context:
@@ -44,7 +47,7 @@ def open_run(
         is_path = True
     else:
         is_path = _holds_run(path) and (prefer_path or not _is_in_cluster(argument, notify))
-    with closing(_run_at(argument) if is_path else _run_in_cluster(argument, namespace, context)) as run:
+    with closing(_run_at(argument) if is_path else _run_in_cluster(argument, namespace, context, progress)) as run:
         yield run
 
 
@@ -79,7 +82,7 @@ def _run_at(argument: str) -> Run:
     return FolderRun(path)
 
 
-def _run_in_cluster(name: str, namespace: str | None, context: str | None) -> Run:
+def _run_in_cluster(name: str, namespace: str | None, context: str | None, progress: Progress) -> Run:
     is_folder = not (namespace or context) and Path(name).is_dir()
     other_reading = f"the folder ./{name} holds no run, so '{name}' is taken for a Federation: " if is_folder else ""
     if problem := lacking("cluster", "kubernetes"):
@@ -88,7 +91,7 @@ def _run_in_cluster(name: str, namespace: str | None, context: str | None) -> Ru
     from metisfl_driver.runs.cluster import ClusterRun
 
     try:
-        return ClusterRun(connect(context, namespace), name)
+        return ClusterRun(connect(context, namespace), name, progress)
     except NoKubeconfigError as error:
         raise RunAccessError(f"{other_reading}{error}") from error
 

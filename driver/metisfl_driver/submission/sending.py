@@ -11,13 +11,12 @@ from pathlib import Path, PurePosixPath
 from metisfl.federation.default_masks import contributors_in_status, for_existing_study, for_new_study
 from metisfl.federation.names import LABEL_QUEUE, create_key_secret_command, mounted_key_secret
 from metisfl.spec import Federation, SpecError
-from metisfl_driver.cluster import federations
+from metisfl_driver.cluster import Progress, federations
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
 from metisfl_driver.cluster.install import default_image
 from metisfl_driver.cluster.pod_runtime import PodChoices
 from metisfl_driver.cluster.put.files import SourceError, list_files
 from metisfl_driver.cluster.put.putting import PutRequest, put
-from metisfl_driver.cluster.put.transfer import Progress
 from metisfl_driver.cluster.volume_pods import Claim, collection
 from metisfl_driver.submission import NeedsImageError, SubmissionError, learner_image
 from metisfl_driver.submission.added_learners import check_added_learners

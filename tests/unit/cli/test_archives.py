@@ -60,6 +60,15 @@ def test_an_archive_is_saved_once_it_is_verified(server: ApiServer, metisfl: Met
     assert result.output == f"{target}: version 7 of digits, {len(CONTENT) / 1024:.1f} KiB, sha256 {DIGEST}\n"
 
 
+def test_a_large_download_shows_its_progress(
+    server: ApiServer, metisfl: Metisfl, file: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("metisfl_driver.cluster.controller._QUIET_BYTES", 0)
+    server.answers = {OBJECT: federation(), PROXY: (200, {}, CONTENT)}
+    size = f"{len(CONTENT) / 1024:.1f} KiB"
+    assert metisfl("export", "digits", "-o", str(file)).stderr == f"downloading: {size} of {size}\n"
+
+
 @pytest.mark.parametrize("damage", [lambda c: c[:-700], lambda c: c[:3000] + b"\xff" + c[3001:]], ids=["cut", "byte"])
 def test_one_that_arrives_damaged_does_not_replace_the_last(
     server: ApiServer, metisfl: Metisfl, file: Path, damage: Callable[[bytes], bytes]

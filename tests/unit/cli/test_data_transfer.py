@@ -16,10 +16,11 @@ from typing import Any
 
 import pytest
 
+from metisfl_driver.cluster import Progress
 from metisfl_driver.cluster.access import ClusterError
 from metisfl_driver.cluster.put import files, receiver
 from metisfl_driver.cluster.put.files import SourceError, list_files
-from metisfl_driver.cluster.put.transfer import CopiedFiles, Progress, Receiver, transfer
+from metisfl_driver.cluster.put.transfer import CopiedFiles, Receiver, transfer
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the receiver only runs in pods")
 

@@ -7,12 +7,13 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 
+from metisfl_driver.cluster import Progress
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
 from metisfl_driver.cluster.forwarding import ForwardingError
 from metisfl_driver.cluster.pod_runtime import PodChoices, pod_runtime
 from metisfl_driver.cluster.put import job
 from metisfl_driver.cluster.put.files import Listing
-from metisfl_driver.cluster.put.transfer import CopiedFiles, Progress, Receiver, transfer
+from metisfl_driver.cluster.put.transfer import CopiedFiles, Receiver, transfer
 from metisfl_driver.cluster.volume_pods import (
     Claim,
     check_can_start,

@@ -5,12 +5,13 @@ from __future__ import annotations
 import errno
 import json
 import socket
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from metisfl.display.formatting import size
 from metisfl.text import listed, plural
+from metisfl_driver.cluster import Progress
 from metisfl_driver.cluster.access import ClusterError
 from metisfl_driver.cluster.forwarding import ForwardedPort
 from metisfl_driver.cluster.put.files import BATCH_FILES, Batch, File, Listing, batches, total_bytes
@@ -23,9 +24,6 @@ _NO_PERMISSION = (
     "`metisfl resume NAME`"
 )
 _ADVICE = {errno.ENOSPC: _MORE_SPACE, errno.EDQUOT: _MORE_SPACE, errno.EACCES: _NO_PERMISSION}
-
-Progress = Callable[[str, int, int], None]
-"""Is told the current step, how many of its bytes are done, and how many it has. A step that only waits has none."""
 
 
 @dataclass(frozen=True)
