@@ -20,7 +20,7 @@ from metisfl_controller.tracking.trackers import tracker_of
 from metisfl_driver.local.results.record import RunRecord
 
 
-async def send_run(folder: Path, record: RunRecord, spec: MlflowSpec | TensorBoardSpec) -> int:
+def send_run(folder: Path, record: RunRecord, spec: MlflowSpec | TensorBoardSpec) -> int:
     """Send the points that a tracker lacks, and return their number. Raises TrackingError."""
     document = record.document
     federation = record.federation
@@ -32,13 +32,10 @@ async def send_run(folder: Path, record: RunRecord, spec: MlflowSpec | TensorBoa
 
     points = _all_points(folder, document, ended_at)
     tracker = tracker_of(spec, federation.metadata.name, document.uid, folder)
-    try:
-        known_points = await tracker.open(federation.spec, started_at)
-        known_before = len(known_points)
-        await write_missing(tracker, points, known_points)
-        await tracker.end(outcome, document.best)
-    finally:
-        await tracker.close()
+    known_points = tracker.open(federation.spec, started_at)
+    known_before = len(known_points)
+    write_missing(tracker, points, known_points)
+    tracker.end(outcome, document.best)
     return len(known_points) - known_before
 
 

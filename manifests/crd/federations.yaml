@@ -2863,10 +2863,10 @@ spec:
                             type: string
                         required: *id006
                         type: object
-                        description: Secret with MLFLOW_TRACKING_TOKEN, or with MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD.
-                          MLFLOW_WORKSPACE, MLFLOW_TRACKING_SERVER_CERT_PATH (or else SSL_CERT_FILE), MLFLOW_TRACKING_CLIENT_CERT_PATH
-                          and MLFLOW_TRACKING_INSECURE_TLS also work as in MLflow. AWS request signing and MLflow's authentication
-                          plugins are not supported.
+                        description: Secret with the variables of MLflow's client, such as MLFLOW_TRACKING_TOKEN, or MLFLOW_TRACKING_USERNAME
+                          and MLFLOW_TRACKING_PASSWORD. Without MLFLOW_TRACKING_SERVER_CERT_PATH, SSL_CERT_FILE applies. For
+                          AWS request signing and MLflow's authentication plugins, add their packages to the controller's
+                          image.
                     required:
                     - url
                     type: object

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import os
+from unittest import mock
+
 import pytest
 
 from metisfl.backoff import Backoff
-from metisfl_controller.tracking import follower, mlflow_access, tensorboard
+from metisfl_controller.tracking import follower, tensorboard
+from metisfl_controller.tracking.mlflow_access import prepare_environment
 from tests.tracking.fake_mlflow import FakeMlflow
 
 TRACKING = {"mlflow": {"url": "http://127.0.0.1"}, "tensorBoard": {"directory": "board"}}
@@ -14,11 +18,15 @@ TRACKING = {"mlflow": {"url": "http://127.0.0.1"}, "tensorBoard": {"directory": 
 @pytest.fixture
 def server(monkeypatch):
     fake = FakeMlflow()
-    monkeypatch.setattr(mlflow_access, "ProxyTransport", lambda *_: fake)
+    monkeypatch.setattr("requests.Session.get_adapter", lambda *_, **__: fake)
     monkeypatch.setattr(follower, "BACKOFF", Backoff(first=0.01, longest=0.02))
     monkeypatch.setattr(follower, "PAUSE_SECONDS", 0.01)
     monkeypatch.setattr(follower, "_FINAL_PAUSE_SECONDS", 0.01)
-    return fake
+    with mock.patch.dict(os.environ):
+        prepare_environment()
+        import mlflow  # noqa: F401 - so that no deadline of a test includes the import
+
+        yield fake
 
 
 def in_mlflow(server, key):

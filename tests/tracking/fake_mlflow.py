@@ -4,33 +4,45 @@ from __future__ import annotations
 
 import json
 import re
+from io import BytesIO
+from urllib.parse import parse_qsl, urlsplit
 
-import httpx
+import requests
 
 
-class FakeMlflow(httpx.AsyncBaseTransport):
+def response(status: int, body: object = "") -> requests.Response:
+    answer = requests.Response()
+    answer.status_code = status
+    answer.raw = BytesIO((body if isinstance(body, str) else json.dumps(body)).encode())
+    return answer
+
+
+class FakeMlflow(requests.adapters.BaseAdapter):
     """Unlike the real server, it keeps equal points twice, so that tests notice points that are sent again."""
 
     def __init__(self) -> None:
         self.experiments, self.runs, self.authorization = [], [], None
-        self.refusal: httpx.Response | None = None
+        self.refusal: requests.Response | None = None
         self.lose_answers_to: set[str] = set()
         """The next request with such a path has its effect, and then fails."""
 
-    async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
+    def send(self, request: requests.PreparedRequest, **_) -> requests.Response:
         self.authorization = request.headers.get("Authorization")
-        path = request.url.path.removeprefix("/api/2.0/mlflow/")
-        response = self.refusal or self._answer(path, json.loads(request.content or "null") or request.url.params)
+        if self.refusal is not None:
+            return self.refusal
+        url = urlsplit(request.url)
+        path = url.path.removeprefix("/api/2.0/mlflow/")
+        answer = self._answer(path, json.loads(request.body or "null") or dict(parse_qsl(url.query)))
         if path in self.lose_answers_to:
             self.lose_answers_to.remove(path)
-            raise httpx.ReadError("connection reset")
-        return response
+            raise requests.ConnectionError("connection reset")
+        return answer
 
-    def _answer(self, path, asked) -> httpx.Response:
+    def _answer(self, path, asked) -> requests.Response:
         run, found = self.runs[int(asked["run_id"])] if "run_id" in asked else None, {}
         match path:
             case "experiments/get-by-name" if asked["experiment_name"] not in self.experiments:
-                return httpx.Response(404, json={"error_code": "RESOURCE_DOES_NOT_EXIST", "message": "no such name"})
+                return response(404, {"error_code": "RESOURCE_DOES_NOT_EXIST", "message": "no such name"})
             case "experiments/get-by-name":
                 found = {"experiment": {"experiment_id": "1"}}
             case "experiments/create":
@@ -38,7 +50,8 @@ class FakeMlflow(httpx.AsyncBaseTransport):
                 found = {"experiment_id": "1"}
             case "runs/create":
                 data = {"tags": asked["tags"], "params": [], "metrics": []}
-                self.runs.append({"info": {"run_id": str(len(self.runs)), "status": "RUNNING"}, "data": data})
+                info = {"run_id": str(len(self.runs)), "status": "RUNNING", "experiment_id": "1", "user_id": ""}
+                self.runs.append({"info": info, "data": data})
                 found = {"run": self.runs[-1]}
             case "runs/search":
                 found = {"runs": [each for each in self.runs if each["data"]["tags"][0]["value"] in asked["filter"]]}
@@ -50,6 +63,6 @@ class FakeMlflow(httpx.AsyncBaseTransport):
                 for kind, limit in {"metrics": 1000, "params": 100, "tags": 100}.items():
                     entries = asked.get(kind, [])
                     if len(entries) > limit or not all(re.fullmatch(r"[\w./ -]+", each["key"]) for each in entries):
-                        return httpx.Response(400, json={"message": "invalid batch"})
+                        return response(400, {"message": "invalid batch"})
                     run["data"][kind] += entries
-        return httpx.Response(200, json=found)
+        return response(200, found)

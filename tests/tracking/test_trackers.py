@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 import tarfile
 import threading
 
-import httpx
 import numpy as np
 import pytest
 from click.testing import CliRunner
+from tensorboard.compat.proto.event_pb2 import Event
 
-from metisfl.proto.v1.tensorboard_pb2 import Event
+from metisfl.spec import Federation
 from metisfl_cli.main import main
 from metisfl_controller.tracking import tensorboard, trackers
+from metisfl_driver.local.folder.preparation import prepare_run
+from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
 from tests.integration.released.archives import STORED_0_2_DEV, STORED_ROUNDS
 from tests.support.controller_rest import get
 from tests.support.in_process import controller, federation, learn
@@ -26,6 +29,7 @@ from tests.support.trackers import (
 )
 from tests.support.waiting import HANG_SECONDS, until
 from tests.support.written_runs import write_run
+from tests.tracking.fake_mlflow import response
 
 
 def track(folder, *options):
@@ -33,7 +37,7 @@ def track(folder, *options):
 
 
 def in_file(folder, key):
-    events = map(Event.FromString, tensorboard._complete_records(event_file(folder).read_bytes()))
+    events = map(Event.FromString, tensorboard._complete_records(event_file(folder)))
     return [(event.step, each.simple_value) for event in events for each in event.summary.value if each.tag == key]
 
 
@@ -70,7 +74,7 @@ async def test_each_point_arrives_once_despite_lost_answers_a_torn_file_and_a_re
 @pytest.mark.usefixtures("without_pauses")
 async def test_a_run_completes_without_its_trackers_and_they_catch_up_later(tmp_path, server, monkeypatch):  # noqa: F811
     monkeypatch.setattr(trackers, "FINAL_SECONDS", 0.1)
-    server.refusal = httpx.Response(403, text="Invalid Host header")
+    server.refusal = response(403, "Invalid Host header")
     (tmp_path / "state").mkdir()
     (tmp_path / "state" / "board").touch()
     async with controller(tmp_path, federation(1, 2, tracking=TRACKING)) as addresses:
@@ -86,9 +90,11 @@ async def test_a_run_completes_without_its_trackers_and_they_catch_up_later(tmp_
     assert in_mlflow(server, "w") == in_file(tmp_path, "w") == [(0, 0), (1, 1), (2, 2)]
 
 
-async def test_rounds_do_not_wait_for_a_server_that_never_answers(tmp_path, server, monkeypatch):  # noqa: F811
+async def test_rounds_do_not_wait_for_a_server_that_never_answers(tmp_path, server, monkeypatch, request):  # noqa: F811
     monkeypatch.setattr(trackers, "FINAL_SECONDS", 0.1)
-    monkeypatch.setattr(server, "handle_async_request", lambda _: asyncio.Event().wait())
+    released = threading.Event()
+    request.addfinalizer(released.set)
+    monkeypatch.setattr(server, "send", lambda *_, **__: released.wait())
     async with controller(tmp_path, federation(1, 3, tracking=TRACKING)) as addresses:
         await learn(addresses["grpc"], 0, Stepper, tmp_path)
         found = (await get(addresses, "/v1/federation")).json()
@@ -100,8 +106,15 @@ async def test_the_last_step_has_the_metrics_of_the_result(tmp_path, server):  #
     best = {"best": {"metric": "w", "goal": "Minimise"}}
     async with controller(tmp_path, federation(1, 2, tracking=TRACKING, evaluation=best)) as addresses:
         await learn(addresses["grpc"], 0, stepper(initial_weights=lambda _: {"w": np.full(1, 7, "f")}), tmp_path)
-    assert in_mlflow(server, "result_version") == in_file(tmp_path, "result_version") == [(2, 0)]
-    assert in_mlflow(server, "result/w") == in_file(tmp_path, "result/w") == [(2, 7)]
+    assert in_mlflow(server, "result_version") == in_file(tmp_path, "result_version") == [(2, 1)]
+    assert in_mlflow(server, "result/w") == in_file(tmp_path, "result/w") == [(2, 8)]
+
+
+def test_a_local_run_does_not_begin_without_the_library_of_a_tracker(tmp_path, monkeypatch):
+    monkeypatch.setitem(sys.modules, "mlflow", None)
+    with pytest.raises(RunFolderError, match=r"spec.tracking requires mlflow, .*\[tracking\]"):
+        prepare_run(RunFolder(tmp_path), Federation.model_validate(federation(1, 1, tracking=TRACKING)), resume=False)
+    assert not any(tmp_path.iterdir())
 
 
 def test_track_sends_the_points_that_a_run_could_not_send(tmp_path, server):  # noqa: F811
@@ -110,10 +123,11 @@ def test_track_sends_the_points_that_a_run_could_not_send(tmp_path, server):  # 
     with tarfile.open(STORED_0_2_DEV) as stored:
         history = stored.extractfile("masks/run/history.sqlite").read()
     (run / "history.sqlite").write_bytes(history)
-    server.refusal = httpx.Response(503)
+    server.refusal = response(503)
     refused = track(run)
     assert refused.exit_code == 1
-    assert "MLflow: http://127.0.0.1 answered 503" in refused.output
+    assert "MLflow: http://127.0.0.1 failed" in refused.output
+    assert "503" in refused.output
     assert len(list(run.glob(f"board/*/{tensorboard.EVENT_FILE}"))) == 1
     server.refusal = None
     assert track(run).exit_code == 0

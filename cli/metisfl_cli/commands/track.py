@@ -22,8 +22,6 @@ def track(run: Path, mlflow: str | None) -> None:
       metisfl track trained --mlflow http://localhost:5000
     """
     require("local", "numba")
-    import asyncio
-
     from pydantic import ValidationError
 
     from metisfl.spec.tracking import MlflowSpec, TrackingSpec
@@ -53,7 +51,7 @@ def track(run: Path, mlflow: str | None) -> None:
         name = "MLflow" if isinstance(tracker, MlflowSpec) else "TensorBoard"
         click.echo(f"sending to {name}", err=True)
         try:
-            added_points = asyncio.run(send_run(run, record, tracker))
+            added_points = send_run(run, record, tracker)
             click.echo(f"{name}: points added: {added_points}")
         except TrackingError as error:
             problems.append(f"{name}: {error}")

@@ -7,8 +7,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import threading
 from collections.abc import Callable, Mapping
+from concurrent.futures import Future
 from functools import partial
+from typing import TypeVar
 
 from metisfl.backoff import Backoff
 from metisfl.spec import FederationSpec
@@ -16,6 +19,8 @@ from metisfl.spec.termination import MetricSource
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.tracking.points import PointReader, result_points
 from metisfl_controller.tracking.tracker import Tracker, TrackingError, write_missing
+
+T = TypeVar("T")
 
 BACKOFF = Backoff(first=1.0, longest=30.0)
 PAUSE_SECONDS = 1.0
@@ -34,7 +39,7 @@ class Follower:
 
     def __init__(
         self,
-        tracker: Tracker,
+        create_tracker: Callable[[], Tracker],
         spec: FederationSpec,
         committed: CommittedState,
         settled_below: SettledBelow,
@@ -47,7 +52,8 @@ class Follower:
         """The run has ended, and the tracker has all of it."""
         self.hurry = asyncio.Event()
         """Set it while something waits for `done`."""
-        self._tracker = tracker
+        self._create_tracker = create_tracker
+        self._tracker: Tracker
         self._committed = committed
         self._settled_below = settled_below
         self._on_attempt = on_attempt
@@ -59,7 +65,6 @@ class Follower:
     async def close(self) -> None:
         self._task.cancel()
         await asyncio.gather(self._task, return_exceptions=True)
-        await self._tracker.close()
 
     async def _run(self) -> None:
         """Send new points again and again until the tracker has the whole run, with longer pauses after failures."""
@@ -91,7 +96,8 @@ class Follower:
         privacy = committed.store.privacy if spec.differential_privacy else None
         if self._opened_with != spec:
             snapshot = await committed.in_store(committed.store.snapshot)
-            self._known_points = await self._tracker.open(spec, snapshot.started_at)
+            self._tracker = await _in_thread(self._create_tracker)
+            self._known_points = await _in_thread(self._tracker.open, spec, snapshot.started_at)
             self._reader = PointReader(privacy)
             self._opened_with = spec
 
@@ -104,10 +110,28 @@ class Follower:
 
         read = partial(self._reader.read, committed.store.history, settled_below, ended=outcome is not None)
         while points := await committed.in_store(read):
-            await write_missing(self._tracker, points, self._known_points)
+            await _in_thread(write_missing, self._tracker, points, self._known_points)
         if outcome is not None:
             if outcome.published_version is not None and (result := committed.result) is not None:
                 read_result = partial(result_points, committed.store.history, result.version, outcome.completed_at)
-                await write_missing(self._tracker, await committed.in_store(read_result), self._known_points)
-            await self._tracker.end(outcome, committed.best)
+                await _in_thread(
+                    write_missing, self._tracker, await committed.in_store(read_result), self._known_points
+                )
+            await _in_thread(self._tracker.end, outcome, committed.best)
             self.done.set()
+
+
+async def _in_thread(function: Callable[..., T], *arguments: object) -> T:
+    """Call a tracker in a daemon thread. The process would wait at its exit for a thread of asyncio or AnyIO, and so
+    for a server that does not answer."""
+    result: Future[T] = Future()
+
+    def call() -> None:
+        if result.set_running_or_notify_cancel():
+            try:
+                result.set_result(function(*arguments))
+            except Exception as error:  # noqa: BLE001 - it belongs to the caller
+                result.set_exception(error)
+
+    threading.Thread(target=call, name="tracking", daemon=True).start()
+    return await asyncio.wrap_future(result)

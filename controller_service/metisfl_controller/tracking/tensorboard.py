@@ -1,32 +1,33 @@
-"""An event file of TensorBoard as a `Tracker`.
+"""An event file of TensorBoard as a `Tracker`. Only this module imports TensorBoard.
 
-The libraries that write such files import PyTorch or TensorFlow if these are installed, and cannot continue a file.
+It uses TensorBoard's records, and not a `SummaryWriter`. Those of TensorBoard and tensorboardX cannot continue a file,
+and import TensorFlow or PyTorch if these are installed, which would add hundreds of megabytes to a controller.
 """
 
 from __future__ import annotations
 
-import asyncio
 import os
-import struct
-from collections.abc import Callable, Iterator, Sequence
-from functools import cache
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TypeVar
+
+from tensorboard.compat.proto.event_pb2 import Event
+from tensorboard.compat.proto.summary_pb2 import Summary
+from tensorboard.compat.tensorflow_stub.errors import DataLossError, OutOfRangeError
+from tensorboard.compat.tensorflow_stub.pywrap_tensorflow import PyRecordReader_New
+from tensorboard.plugins.text.summary import text_pb
+from tensorboard.summary.writer.record_writer import RecordWriter
 
 from metisfl.api import BestVersion
 from metisfl.federation.guarantee import guarantee_text
-from metisfl.proto.v1.tensorboard_pb2 import Event, Metadata, Plugin, Scalar, Summary, Text
 from metisfl.spec import FederationSpec
 from metisfl_controller.state.records import Outcome
 from metisfl_controller.tracking.tracker import Point, TrackingError
 
-T = TypeVar("T")
-
 EVENT_FILE = "events.out.tfevents.metisfl"
-_HEADER_BYTES = 12
-_CHECKSUM_BYTES = 4
+_FRAME_BYTES = 16
+"""The bytes that a record has beside its data: a length and two checksums."""
 _GUARANTEE = "privacy/guarantee"
-_STRING_DTYPE = 7
 
 
 class TensorBoard:
@@ -36,102 +37,55 @@ class TensorBoard:
     def __init__(self, folder: Path) -> None:
         self._file = folder / EVENT_FILE
 
-    async def open(self, spec: FederationSpec, started_at: float | None) -> set[tuple[str, int]]:
-        """Open the event file, add the privacy guarantee once, and return the name and step of each earlier point."""
-        known_points = await self._in_thread(self._open)
-        guarantee = guarantee_text(spec)
-        if guarantee and (_GUARANTEE, 0) not in known_points:
-            await self._in_thread(lambda: self._append([_text_event(_GUARANTEE, guarantee)]))
-        return known_points
+    def open(self, spec: FederationSpec, started_at: float | None) -> set[tuple[str, int]]:
+        """Create or repair the event file, add the privacy guarantee once, and return the name and step of each earlier
+        point."""
+        with self._errors():
+            self._file.parent.mkdir(parents=True, exist_ok=True)
+            self._file.touch()
+            records = list(_complete_records(self._file))
+            # A controller that was killed may have written a part of a record.
+            os.truncate(self._file, sum(_FRAME_BYTES + len(record) for record in records))
 
-    async def write(self, points: Sequence[Point]) -> None:
-        await self._in_thread(lambda: self._append([_event(point) for point in points]))
-
-    async def end(self, outcome: Outcome, best: BestVersion | None) -> None:
-        """Do nothing, because TensorBoard has no state of a run."""
-
-    async def close(self) -> None:
-        """Do nothing, because the file is only open during a call."""
-
-    def _open(self) -> set[tuple[str, int]]:
-        """Create or repair the event file, and return the name and step of each point in it."""
-        self._file.parent.mkdir(parents=True, exist_ok=True)
-        self._file.touch()
-        records = list(_complete_records(self._file.read_bytes()))
-
-        # A controller that was killed may have written a part of a record.
-        intact_bytes = sum(_HEADER_BYTES + len(record) + _CHECKSUM_BYTES for record in records)
-        os.truncate(self._file, intact_bytes)
         if not records:
             self._append([Event(file_version="brain.Event:2")])
-        return {(value.tag, event.step) for event in map(Event.FromString, records) for value in event.summary.value}
+        known = {(value.tag, event.step) for event in map(Event.FromString, records) for value in event.summary.value}
+        guarantee = guarantee_text(spec)
+        if guarantee and (_GUARANTEE, 0) not in known:
+            self._append([Event(summary=text_pb(_GUARANTEE, guarantee))])
+        return known
 
-    def _append(self, events: Sequence[Event]) -> None:
+    def write(self, points: Sequence[Point]) -> None:
+        self._append(map(_event, points))
+
+    def end(self, outcome: Outcome, best: BestVersion | None) -> None:
+        """Do nothing, because TensorBoard has no state of a run."""
+
+    def _append(self, events: Iterable[Event]) -> None:
         # Not mode "ab", which would create a file without the earlier points if it has been deleted.
-        with self._file.open("r+b") as file:
+        with self._errors(), self._file.open("r+b") as file:
             file.seek(0, os.SEEK_END)
-            file.write(b"".join(_record(event.SerializeToString()) for event in events))
+            writer = RecordWriter(file)
+            for event in events:
+                writer.write(event.SerializeToString())
 
-    async def _in_thread(self, call: Callable[[], T]) -> T:
+    @contextmanager
+    def _errors(self) -> Iterator[None]:
         try:
-            return await asyncio.to_thread(call)
+            yield
         except OSError as error:
             raise TrackingError(f"{self._file} cannot be written: {error.strerror or error}") from error
 
 
 def _event(point: Point) -> Event:
-    summary = Summary(value=[Scalar(tag=point.key, simple_value=point.value)])
+    summary = Summary(value=[Summary.Value(tag=point.key, simple_value=point.value)])
     return Event(wall_time=point.time, step=point.step, summary=summary)
 
 
-def _text_event(tag: str, text: str) -> Event:
-    tensor = Text(dtype=_STRING_DTYPE, string_val=[text])
-    metadata = Metadata(plugin_data=Plugin(plugin_name="text"))
-    return Event(summary=Summary(value=[Scalar(tag=tag, tensor=tensor, metadata=metadata)]))
-
-
-def _record(data: bytes) -> bytes:
-    """Return data as a TFRecord: its length and the data itself, each followed by its checksum."""
-    length = struct.pack("<Q", len(data))
-    return length + _checksum(length) + data + _checksum(data)
-
-
-def _complete_records(content: bytes) -> Iterator[bytes]:
+def _complete_records(file: Path) -> Iterator[bytes]:
     """Yield the data of each record in an event file, up to the first record that is cut short or damaged."""
-    start = 0
-    while start + _HEADER_BYTES <= len(content):
-        (length,) = struct.unpack_from("<Q", content, start)
-        data_start = start + _HEADER_BYTES
-        data = content[data_start : data_start + length]
-        if len(data) < length:
-            return
-
-        # Encoding the data again and comparing the result verifies both checksums.
-        record = _record(data)
-        if not content.startswith(record, start):
-            return
-        start += len(record)
-        yield data
-
-
-def _checksum(data: bytes) -> bytes:
-    """CRC-32C, rotated and offset as TFRecord requires."""
-    table = _crc_table()
-    crc = 0xFFFFFFFF
-    for byte in data:
-        crc = table[(crc ^ byte) & 0xFF] ^ (crc >> 8)
-    crc ^= 0xFFFFFFFF
-
-    rotated = (crc >> 15) | (crc << 17)
-    mask_delta = 0xA282EAD8
-    return struct.pack("<I", (rotated + mask_delta) & 0xFFFFFFFF)
-
-
-@cache
-def _crc_table() -> list[int]:
-    """Return the CRC-32C remainder of each byte, which is computed one bit at a time."""
-    reversed_polynomial = 0x82F63B78
-    table = list(range(256))
-    for _ in range(8):
-        table = [(value >> 1) ^ (reversed_polynomial * (value & 1)) for value in table]
-    return table
+    reader = PyRecordReader_New(str(file))
+    with suppress(OutOfRangeError, DataLossError):
+        while True:
+            reader.GetNext()
+            yield reader.record()

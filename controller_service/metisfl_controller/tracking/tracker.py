@@ -27,25 +27,23 @@ class Point:
 
 
 class Tracker(Protocol):
-    """One federation's run in a tracker. All methods raise TrackingError, after which `open` is called again."""
+    """One federation's run in a tracker. All methods block, and raise TrackingError."""
 
-    async def open(self, spec: FederationSpec, started_at: float | None) -> set[tuple[str, int]]:
+    def open(self, spec: FederationSpec, started_at: float | None) -> set[tuple[str, int]]:
         """Find or create the run. Returns key and step of the points that it has. `started_at`: when the first round
         began, if it has."""
         ...
 
-    async def write(self, points: Sequence[Point]) -> None: ...
+    def write(self, points: Sequence[Point]) -> None: ...
 
-    async def end(self, outcome: Outcome, best: BestVersion | None) -> None:
+    def end(self, outcome: Outcome, best: BestVersion | None) -> None:
         """Mark the run as ended, after all points have been written. This may be called again after a restart."""
         ...
 
-    async def close(self) -> None: ...
 
-
-async def write_missing(tracker: Tracker, points: Sequence[Point], known: set[tuple[str, int]]) -> None:
+def write_missing(tracker: Tracker, points: Sequence[Point], known: set[tuple[str, int]]) -> None:
     """Write the points that are not in `known`, which `open` has returned, and add them to it."""
     missing = [point for point in points if (point.key, point.step) not in known]
     if missing:
-        await tracker.write(missing)
+        tracker.write(missing)
         known.update((point.key, point.step) for point in missing)

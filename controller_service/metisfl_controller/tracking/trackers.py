@@ -5,15 +5,17 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+from functools import partial
 from pathlib import Path
 
 from metisfl.api.warnings import WarningReason
+from metisfl.host.extras import lacking
 from metisfl.spec import Federation
 from metisfl.spec.tracking import MlflowSpec, TensorBoardSpec
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.tracking.follower import Follower, SettledBelow
-from metisfl_controller.tracking.tensorboard import TensorBoard
-from metisfl_controller.tracking.tracker import Tracker
+from metisfl_controller.tracking.mlflow_access import prepare_environment
+from metisfl_controller.tracking.tracker import Tracker, TrackingError
 
 FINAL_SECONDS = 30.0
 """How long the end of a run waits for trackers. After that, they are retried as long as the controller runs."""
@@ -40,9 +42,10 @@ class Trackers:
 
         for tracker_spec in tracker_specs:
             if tracker_spec not in self._followers:
-                tracker = tracker_of(tracker_spec, federation.metadata.name, self._uid, self._committed.store.directory)
+                directory = self._committed.store.directory
+                create_tracker = partial(tracker_of, tracker_spec, federation.metadata.name, self._uid, directory)
                 self._followers[tracker_spec] = Follower(
-                    tracker, spec, self._committed, self._settled_below, self._update_warning
+                    create_tracker, spec, self._committed, self._settled_below, self._update_warning
                 )
             self._followers[tracker_spec].spec = spec
         self._update_warning()
@@ -81,11 +84,19 @@ class Trackers:
 
 
 def tracker_of(spec: MlflowSpec | TensorBoardSpec, name: str, uid: str, state_directory: Path) -> Tracker:
-    """Create the tracker that a spec describes, for the federation with this `name` and `uid`."""
+    """Create the tracker that a spec describes, for the federation with this `name` and `uid`.
+
+    This imports the tracker's library, which can take seconds. Raises TrackingError.
+    """
+    if problem := lacking("tracking", spec.LIBRARY):
+        raise TrackingError(f"spec.tracking {problem}")
     if isinstance(spec, TensorBoardSpec):
+        from metisfl_controller.tracking.tensorboard import TensorBoard
+
         directory = state_directory / os.path.expanduser(spec.directory)  # noqa: PTH111 - never raises
         return TensorBoard(directory / f"{name}-{uid[:8]}")
-    # Imported here, because httpx takes long to import.
+
+    prepare_environment()
     from metisfl_controller.tracking.mlflow import Mlflow
 
-    return Mlflow(spec, name, uid, os.environ)
+    return Mlflow(spec, name, uid)

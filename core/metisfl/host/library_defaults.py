@@ -7,10 +7,11 @@ import os
 from collections.abc import Mapping
 
 NO_CALLS_HOME = {
-    # ONNX Runtime, the Hub's client, Flower and Ray would send telemetry.
+    # ONNX Runtime, the Hub's client, Flower, MLflow and Ray would send telemetry.
     "ORT_DISABLE_TELEMETRY": "1",
     "HF_HUB_DISABLE_TELEMETRY": "1",
     "FLWR_TELEMETRY_ENABLED": "0",
+    "MLFLOW_DISABLE_TELEMETRY": "true",
     "RAY_USAGE_STATS_ENABLED": "0",
     # On a GPU, Transformers would download compiled kernels from the Hub, and run them.
     "USE_HUB_KERNELS": "0",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, ClassVar
 
 from pydantic import StringConstraints
 
@@ -16,6 +16,8 @@ _Url = Annotated[str, StringConstraints(pattern=r"^https?://[^\s/?#@]+(/[^\s?#@]
 class MlflowSpec(SpecModel):
     """An MLflow tracking server. The federation is recorded as one MLflow run."""
 
+    LIBRARY: ClassVar[str] = "mlflow"
+
     url: _Url
     """Address of the server, such as http://mlflow.mlops:5000. The server answers 403 unless its --allowed-hosts lists
     this host name. The controller's NetworkPolicy allows this port; if a Service maps it to another port, add that port
@@ -25,14 +27,15 @@ class MlflowSpec(SpecModel):
     """Name of the experiment, which is created if it does not exist. By default, the name of the federation."""
 
     secret_ref: SecretRef | None = None
-    """Secret with MLFLOW_TRACKING_TOKEN, or with MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD.
-    MLFLOW_WORKSPACE, MLFLOW_TRACKING_SERVER_CERT_PATH (or else SSL_CERT_FILE), MLFLOW_TRACKING_CLIENT_CERT_PATH and
-    MLFLOW_TRACKING_INSECURE_TLS also work as in MLflow. AWS request signing and MLflow's authentication plugins are not
-    supported."""
+    """Secret with the variables of MLflow's client, such as MLFLOW_TRACKING_TOKEN, or MLFLOW_TRACKING_USERNAME and
+    MLFLOW_TRACKING_PASSWORD. Without MLFLOW_TRACKING_SERVER_CERT_PATH, SSL_CERT_FILE applies. For AWS request signing
+    and MLflow's authentication plugins, add their packages to the controller's image."""
 
 
 class TensorBoardSpec(SpecModel):
     """An event file for TensorBoard."""
+
+    LIBRARY: ClassVar[str] = "tensorboard"
 
     directory: Annotated[str, StringConstraints(min_length=1, max_length=1024)]
     """Directory for the event file, which is written to a subfolder named after the federation. A relative path is

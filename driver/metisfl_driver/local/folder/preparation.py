@@ -18,6 +18,7 @@ from metisfl.federation.groups import groups_of
 from metisfl.federation.partitions import PartitionPlan, PlanError
 from metisfl.federation.sources import Sources
 from metisfl.host.disks import disk_errors
+from metisfl.host.extras import lacking
 from metisfl.host.files import PRIVATE_FOLDER, make_private_folder, remove_left_overs, write_private, write_text
 from metisfl.spec import Federation
 from metisfl.spec.reading.documents import yaml_text
@@ -51,8 +52,13 @@ def prepare_run(
     be prepared, the folder is left empty. In a simulation, the controller gets `controlled` instead of `federation`.
 
     Raises DiskError, and RunFolderError if the archive cannot be used, or if the folder contains something else, or a
-    run that is not to be resumed, has nothing more to do or had other fixed fields.
+    run that is not to be resumed, has nothing more to do or had other fixed fields, or if a tracker's library is
+    missing.
     """
+    trackers = federation.spec.tracking.trackers if federation.spec.tracking else []
+    if trackers and (problem := lacking("tracking", *(tracker.LIBRARY for tracker in trackers))):
+        raise RunFolderError(f"spec.tracking {problem}")
+
     if resume:
         run = resumable_run(folder, federation, controlled or federation)
     else:
