@@ -9,7 +9,7 @@ import os
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import BinaryIO
 
 from metisfl.api.access import token_headers
 from metisfl.archive.manifest import HISTORY
@@ -28,8 +28,6 @@ from metisfl.wire.model_files import (
     origin_in,
 )
 from metisfl.wire.tensor_files import read_header
-
-_PIECE_BYTES = 1 << 20
 
 
 class GivenModelError(Exception):
@@ -172,10 +170,7 @@ async def _download(
 def _digest(file: BinaryIO) -> str:
     file.flush()
     file.seek(0)
-    digest: Any = hashlib.sha256()
-    while piece := file.read(_PIECE_BYTES):
-        digest.update(piece)
-    return str(digest.hexdigest())
+    return hashlib.file_digest(file, "sha256").hexdigest()  # type: ignore[arg-type]
 
 
 def _compare(found: str, expected: str) -> None:

@@ -43,7 +43,7 @@ def training_time(document: FederationDocument, now: datetime) -> timedelta:
 
 
 def size(count: int) -> str:
-    """Format a number of bytes, as in `812 B`, `14.2 KiB` or `3.0 GiB`."""
+    """Format a number of bytes, as in `812 B`, `14.2 KiB` or `3.0 GiB`. Rich only has decimal units."""
     amount = float(count)
     for unit in ("B", "KiB", "MiB", "GiB"):
         if amount < 1024:

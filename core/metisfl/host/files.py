@@ -85,8 +85,8 @@ def unfinished_path(path: Path) -> Path:
 def replacing(path: Path, mode: int = 0o666) -> Iterator[BinaryIO]:
     """Yield a new file that durably replaces `path` at the end of the block.
 
-    If the block raises, `path` is unchanged and no other file is left. `mode` is restricted by the umask. Raises
-    OSError.
+    If the block raises, `path` is unchanged and no other file is left. `mode` is restricted by the umask, whereas
+    `tempfile` would make every file private. Raises OSError.
     """
     unfinished = unfinished_path(path)
     descriptor = os.open(unfinished, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)

@@ -17,7 +17,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.wire.layout import Buffer, Layout
-from metisfl.wire.tensor_files import PIECE_BYTES, content
+from metisfl.wire.tensor_files import content
 from metisfl.wire.unsent import FrozenTensors
 
 _FILE = "frozen.safetensors"
@@ -80,11 +80,8 @@ class FederationCopy:
 
     def is_whole(self, file: BinaryIO) -> bool:
         """Return whether a file has the expected content."""
-        digest = hashlib.sha256()
         file.seek(0)
-        while piece := file.read(PIECE_BYTES):
-            digest.update(piece)
-        return digest.hexdigest() == self._sha256
+        return hashlib.file_digest(file, "sha256").hexdigest() == self._sha256  # type: ignore[arg-type]
 
     def keep(self) -> None:
         """Store the completely downloaded file for later processes. Raises OSError."""

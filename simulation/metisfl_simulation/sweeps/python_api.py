@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import shutil
 import sys
@@ -21,6 +20,7 @@ from metisfl.host.disks import DiskError, disk_errors
 from metisfl.host.extras import LOCAL, lacking
 from metisfl.host.files import make_private_folder
 from metisfl.host.gpus import visible_gpus
+from metisfl.host.locks import try_lock
 from metisfl.host.platforms import usable_processors
 from metisfl.spec import FederationSpec
 from metisfl.text import plural
@@ -132,10 +132,8 @@ class _Sweep:
         make_private_folder(root)
         self._lock = os.open(root, os.O_RDONLY)
         stack.callback(os.close, self._lock)
-        try:
-            fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            raise RunFolderError(f"another sweep is running in {root}; wait until it has ended") from None
+        if not try_lock(self._lock):
+            raise RunFolderError(f"another sweep is running in {root}; wait until it has ended")
         self._manifest = Manifest.read(root)
         self._manifest.save(root)
 

@@ -77,9 +77,11 @@ class Relay:
 
 
 def _await_tunnel(proxy: socket.socket) -> None:
-    """Read the proxy's response to CONNECT. Raises ConnectionError unless it reports success."""
+    """Read the proxy's response to CONNECT. Raises ConnectionError unless it reports success.
+
+    The tunnel of `http.client` reads ahead, and loses the bytes that the controller sends at once.
+    """
     answer = b""
-    # Byte by byte, because the controller's data may follow at once.
     while not answer.endswith((b"\r\n\r\n", b"\n\n")):
         if len(answer) > _MAX_ANSWER_BYTES or not (byte := proxy.recv(1)):
             raise ConnectionError("its answer is incomplete")
