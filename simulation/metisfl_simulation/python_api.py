@@ -90,6 +90,7 @@ def simulate(
     - `trace`: the name of a CSV file in the population file's folder. Each row gives the values for one client. The
       file needs the columns `batchSeconds` and `bytesPerSecond`, and can have `lostPercent`, `availablePercent`,
       `availableFromHour` and `examples`. If the file has a column named `client`, that column is ignored.
+      Reading a trace needs the extra `tables`.
 
     `batchSeconds`, `bytesPerSecond` and `examples` can each be a number, or a log-normal distribution such as `{median:
     2, sigma: 1}`, from which each client draws its own value once.

@@ -13,7 +13,7 @@ _PROJECT = "metisfl-operator"
 LOCAL = ("fastapi", "uvicorn", "numba", "prometheus_client", "threadpoolctl")
 """Modules that a controller and learners on this machine need."""
 
-TABLES = ("pandas", "pyarrow", "openpyxl")
+TABLES = ("pandas", "pyarrow", "openpyxl", "chardet")
 
 CKKS = ("tenseal",)
 

@@ -128,8 +128,10 @@ class Sheet:
     """
 
     separator: str = ""
+    """The separator of a CSV file; empty for other formats."""
+
     encoding: str = ""
-    """The separator and the encoding of a text file; empty for other formats."""
+    """The encoding of a CSV or JSON file; empty for other formats."""
 
     title: str = ""
     """The title of a workbook's sheet; empty for other formats."""

@@ -1,14 +1,19 @@
-"""Reads CSV and similar text files as cells of text. No library's guess of a type or a missing value is used."""
+"""Reads CSV and similar text files as cells of text. No library's guess of a type or a missing value is used.
+
+Every file is read piece by piece, and Arrow parses the pieces. A piece that Arrow would misread or refuse is parsed by
+the `csv` module. Arrow's streaming reader cannot replace that: it reads `"1"2` as 12, accepts a file that ends within
+quotation marks, takes a mark after a space for text, and can only skip a row with a separator too many at its end.
+"""
 
 from __future__ import annotations
 
-import codecs
 import csv
 import io
 import re
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from itertools import chain, islice, pairwise
 from typing import Any, BinaryIO, TextIO
 
@@ -17,138 +22,112 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.csv
 
-from metisfl.tables.threads import in_threads
-from metisfl_learner.tables.cells import Cells, ReaderArguments, Sheet, decoded
+from metisfl.tables.threads import LEAST_ROWS, in_threads
+from metisfl_learner.tables.cells import Cells, ReaderArguments, Sheet
 from metisfl_learner.tables.errors import TableError, shown
 from metisfl_learner.tables.headings import HEAD_ROWS, best_match, find_headings, is_number
 from metisfl_learner.tables.numbers import MISSING_NUMBERS
 from metisfl_learner.tables.options import PREFIX
+from metisfl_learner.tables.text_files import MAX_CHARACTERS, encoding_of, long_line, open_text
 
 _SEPARATORS = ",;\t|"
-_HEAD_BYTES = 1 << 20
-_CONTROL = re.compile(rb"[\x00-\x08\x0e-\x19]")
 _LINE = re.compile(r"[^\r\n]+")
 _DECIMAL_COMMA = re.compile(r"[-+]?\d+(,\d+)?")
-_END_OF_DOS_FILE = b"\x1a"
-_NOT_UTF8 = f"it is not UTF-8, and is read as Windows-1252; parameter {PREFIX}encoding names another encoding"
+_BYTE_ORDER_MARK = "\ufeff"
+_END_OF_DOS_FILE = "\x1a"
 _UNQUOTED = f"the file does not put cells in quotation marks, set parameter {PREFIX}quotes=none"
+_HEAD_BYTES = 1 << 20
+_PIECE_BYTES = 8 << 20
+"""About how much of a file is parsed at a time. Only a piece's last line can be longer than MAX_CHARACTERS."""
+
+_THREAD_BYTES = 2 << 20
+"""About how much of a piece one thread parses."""
+
 _BLOCK_BYTES_OF_COLUMN = 10 << 10
 _NARROW = 50
 _LARGEST_BLOCK_BYTES = 4 << 20
-_PIECE_BYTES = 16 << 20
-"""The size of the piece of a file that one thread parses.
 
-It is above _HEAD_BYTES, so the first piece has all lines that are skipped.
-"""
 
-_MARKS = (
-    (codecs.BOM_UTF32_LE, "utf-32"),
-    (codecs.BOM_UTF32_BE, "utf-32"),
-    (codecs.BOM_UTF16_LE, "utf-16"),
-    (codecs.BOM_UTF16_BE, "utf-16"),
-    (codecs.BOM_UTF8, "utf-8-sig"),
-)
-_WINDOWS_1252 = {byte: decoded(bytes([byte])) for byte in range(0x80, 0xA0)}
-"""The characters in which Windows-1252 differs from Latin-1. Its five undefined bytes are kept, as they may be in a
-column that is not declared."""
+@dataclass(frozen=True)
+class _Layout:
+    """What the beginning of a file shows about its rows."""
+
+    separator: str
+    headings: Sequence[str]
+    rows_before: int
+    """The number of rows before the first example."""
+
+    lines_before: int
+    """The number of lines that these rows take. A cell can have line breaks."""
 
 
 def read_delimited(content: bytes, request: ReaderArguments) -> Sheet:
     """Read the content of a CSV or similar file. Raises TableError."""
-    content, encoding = decoded_as_utf8(content, request.options.encoding, request.log)
-    content = content.removesuffix(_END_OF_DOS_FILE)
-    separator, skipped, skipped_lines, headings = _layout(content, request)
-    columns = _regular_columns(content, separator, skipped_lines, len(headings), quoted=request.options.is_quoted)
-    if columns is None:
-        columns = _irregular_columns(content, separator, skipped, headings, request)
-    return _sheet(headings, columns, skipped, separator, encoding)
+    return _joined(list(_sheets(io.BytesIO(content), request, _PIECE_BYTES)))
 
 
-def read_delimited_pieces(
-    open_file: Callable[[], BinaryIO], request: ReaderArguments, piece_bytes: int
-) -> Iterator[tuple[Sheet, bool]]:
+def read_delimited_pieces(file: BinaryIO, request: ReaderArguments, piece_bytes: int) -> Iterator[tuple[Sheet, bool]]:
     """Read a CSV or similar file in pieces of whole rows, and yield each with whether it is the last.
 
-    Raises TableError, and the errors of reading the file.
+    The last piece is never small. Closes the file. Raises TableError, and the errors of reading the file.
     """
-    with open_file() as file:
-        encoding = _stated_encoding(file.read(_HEAD_BYTES), request.options.encoding)
-    is_windows = encoding is None and not _is_utf8(open_file)
-    if is_windows:
-        request.log(_NOT_UTF8)
+    with file:
+        sheets = _sheets(file, request, piece_bytes)
+        last_two = list(islice(sheets, 2))
+        for sheet in sheets:
+            yield last_two.pop(0), False
+            last_two.append(sheet)
+    yield _joined(last_two), True
 
-    def as_utf8(text: str) -> bytes:
-        return (text.translate(_WINDOWS_1252) if is_windows else text).encode()
 
-    codec = "latin-1" if is_windows else encoding or "utf-8"
-    with _decoding(codec), io.TextIOWrapper(open_file(), codec, newline="") as text:
-        head = text.read(_HEAD_BYTES)
-        separator, skipped, skipped_lines, headings = _layout(as_utf8(head.removeprefix("\ufeff")), request)
+def _sheets(file: BinaryIO, request: ReaderArguments, piece_bytes: int) -> Iterator[Sheet]:
+    """Yield the rows of a file in one or more sheets, each from about `piece_bytes` of text."""
+    encoding = encoding_of(file, request)
+    with open_text(file, encoding) as text:
+        layout = _layout(_piece(text, _HEAD_BYTES).removeprefix(_BYTE_ORDER_MARK), request)
         text.seek(0)
-        for _ in range(skipped_lines):
+        if text.read(1) != _BYTE_ORDER_MARK:
+            text.seek(0)
+        for _ in range(layout.lines_before):
             text.readline()
-        if not skipped_lines and head.startswith("\ufeff"):
-            text.read(1)
 
-        rows_before = skipped
-        for piece, is_last in _whole_rows(text, separator, piece_bytes, quoted=request.options.is_quoted):
-            content = as_utf8(piece).removesuffix(_END_OF_DOS_FILE)
-            columns = _regular_columns(content, separator, 0, len(headings), quoted=request.options.is_quoted)
-            if columns is None:
-                columns = _irregular_columns(content, separator, 0, headings, request, rows_before)
-            yield _sheet(headings, columns, rows_before, separator, "cp1252" if is_windows else codec), is_last
-            rows_before += len(columns[0].texts)
+        separator = layout.separator
+        rows_before = layout.rows_before
+        lines_before = layout.lines_before
+        usual_decimal = "." if separator == "," else None
+        for piece in chain([_piece(text, piece_bytes)], iter(lambda: _piece(text, piece_bytes), "")):
+            if columns := _regular_columns(piece, layout, quoted=request.options.is_quoted):
+                lines_before += len(columns[0].texts)
+            else:
+                columns, lines = _irregular_columns(piece, text, layout, request, rows_before, lines_before)
+                lines_before += lines
+            rows = np.arange(len(columns[0].texts)) + rows_before + 1
+            rows_before += len(rows)
+            yield Sheet(layout.headings, columns, rows, usual_decimal, separator=separator, encoding=encoding)
 
 
-def _layout(content: bytes, request: ReaderArguments) -> tuple[str, int, int, Sequence[str]]:
-    """Return the separator, the numbers of rows and of lines before the first example, and the checked headings."""
+def _piece(text: TextIO, size: int) -> str:
+    """Read `size` characters and the rest of their last line. A line that is too long is not read to its end."""
+    return (text.read(size) + text.readline(MAX_CHARACTERS + 2)).removesuffix(_END_OF_DOS_FILE)
+
+
+def _joined(sheets: Sequence[Sheet]) -> Sheet:
+    columns = []
+    for parts in zip(*(sheet.columns for sheet in sheets), strict=True):
+        columns.append(Cells(pa.chunked_array([chunk for cells in parts for chunk in cells.texts.chunks], pa.string())))
+    return replace(sheets[0], columns=columns, rows=np.concatenate([sheet.rows for sheet in sheets]))
+
+
+def _layout(beginning: str, request: ReaderArguments) -> _Layout:
+    """Find the separator and the headings, and check the headings. Raises TableError."""
+    lines = io.StringIO(beginning, newline="").readlines()
     candidates = request.options.separator or _SEPARATORS
-    heads = {candidate: _head(content, candidate, quoted=request.options.is_quoted) for candidate in candidates}
+    heads = {candidate: _head(lines, candidate, quoted=request.options.is_quoted) for candidate in candidates}
     separator = _choose_separator({candidate: head for candidate, (head, _) in heads.items()}, request)
     head, lines_before_row = heads[separator]
     skipped, headings = find_headings(head, request.headings, request.options.names)
     request.check(headings)
-    return separator, skipped, lines_before_row[skipped], headings
-
-
-def _sheet(headings: Sequence[str], columns: Sequence[Cells], rows_before: int, separator: str, encoding: str) -> Sheet:
-    rows = np.arange(len(columns[0].texts)) + rows_before + 1
-    usual_decimal = "." if separator == "," else None
-    return Sheet(headings, columns, rows, usual_decimal=usual_decimal, separator=separator, encoding=encoding)
-
-
-def _whole_rows(text: TextIO, separator: str, size: int, *, quoted: bool) -> Iterator[tuple[str, bool]]:
-    """Yield the text in pieces of whole rows, each with whether it is the last.
-
-    A piece has at least `size` characters, unless it is the only one.
-    """
-    previous = ""
-    while lines := text.readlines(size):
-        piece = "".join(lines)
-        if quoted and '"' in piece:
-            piece += _rest_of_row(lines, text, separator)
-        if previous and len(piece) >= size:
-            yield previous, False
-            previous = ""
-        previous += piece
-    if previous:
-        yield previous, True
-
-
-def _rest_of_row(lines: list[str], text: TextIO, separator: str) -> str:
-    """Return the further lines of `text` that belong to the last row in `lines`, because a cell has line breaks."""
-    rest = []
-
-    def further_lines() -> Iterator[str]:
-        for line in text:
-            rest.append(line)
-            yield line
-
-    records = csv.reader(chain(lines, further_lines()), delimiter=separator, skipinitialspace=True)
-    with suppress(csv.Error):  # It is reported when the piece is read.
-        while records.line_num < len(lines):
-            next(records, None)
-    return "".join(rest)
+    return _Layout(separator, headings, skipped, lines_before_row[skipped])
 
 
 def _choose_separator(heads: dict[str, list[list[str]]], request: ReaderArguments) -> str:
@@ -176,161 +155,106 @@ def _choose_separator(heads: dict[str, list[list[str]]], request: ReaderArgument
     return best
 
 
-def decoded_as_utf8(content: bytes, encoding: str | None, note: Callable[[str], None]) -> tuple[bytes, str]:
-    """Return the text in UTF-8, and the encoding in which it was read."""
-    encoding = _stated_encoding(content, encoding)
-    if encoding is None:
-        if content.isascii():
-            return content, "utf-8"
-        with suppress(UnicodeDecodeError):
-            content.decode()
-            return content, "utf-8"
-        note(_NOT_UTF8)
-        return content.decode("latin-1").translate(_WINDOWS_1252).encode(), "cp1252"
-    with _decoding(encoding):
-        return content.decode(encoding).removeprefix("\ufeff").encode(), encoding
+def _records(lines: Iterable[str], lines_before: int, separator: str, *, quoted: bool, strict: bool) -> Any:
+    """Return a `csv.reader` over the lines, which raises TableError at a line that is too long."""
 
+    def checked_lines() -> Iterator[str]:
+        for number, line in enumerate(lines, lines_before + 1):
+            if len(line.rstrip("\r\n")) > MAX_CHARACTERS:
+                raise long_line(number)
+            yield line
 
-def _stated_encoding(head: bytes, option: str | None) -> str | None:
-    """Return the encoding that the option or the beginning of a file states, or None. Raises TableError if the file is
-    not text."""
-    encoding = option or next((name for mark, name in _MARKS if head.startswith(mark)), None)
-    # In UTF-16 without a byte order mark, an ASCII character at the beginning has a zero byte.
-    if encoding is None and 0 in head[:2]:
-        encoding = "utf-16-be" if head[0] == 0 else "utf-16-le"
-    # Free text can have some control characters, such as backspaces. In random bytes, they are one in twelve.
-    beginning = head[:1024]
-    if encoding is None and len(_CONTROL.findall(beginning)) > max(2, len(beginning) // 40):
-        raise TableError("it is neither text nor a table in a known format; save it as CSV, .xlsx or Parquet")
-    return encoding
-
-
-def _is_utf8(open_file: Callable[[], BinaryIO]) -> bool:
-    with suppress(UnicodeDecodeError), io.TextIOWrapper(open_file(), "utf-8", newline="") as text:
-        while text.read(_HEAD_BYTES):
-            pass
-        return True
-    return False
-
-
-@contextmanager
-def _decoding(encoding: str) -> Iterator[None]:
-    try:
-        yield
-    except UnicodeError as error:
-        raise TableError(f"it is not text in {encoding} ({error}); set parameter {PREFIX}encoding") from None
-
-
-def _records(content: bytes, separator: str, *, quoted: bool, strict: bool) -> Any:
-    """Return a `csv.reader` over the UTF-8 content."""
-    lines = io.TextIOWrapper(io.BytesIO(content), "utf-8", errors="replace", newline="")
+    # The module has one limit for the whole process, so a higher one of the user's code is kept.
+    csv.field_size_limit(max(csv.field_size_limit(), MAX_CHARACTERS))
     quotechar = '"' if quoted else None
-    return csv.reader(lines, delimiter=separator, quotechar=quotechar, skipinitialspace=True, strict=strict)
+    return csv.reader(checked_lines(), delimiter=separator, quotechar=quotechar, skipinitialspace=True, strict=strict)
 
 
-def _head(content: bytes, separator: str, *, quoted: bool) -> tuple[list[list[str]], list[int]]:
+def _head(lines: Sequence[str], separator: str, *, quoted: bool) -> tuple[list[list[str]], list[int]]:
     """Return the first rows, and the number of lines before each and after the last. A cell can have line breaks."""
     head = []
-    lines = [0]
+    lines_before_row = [0]
     with suppress(csv.Error):  # It is reported when the whole file is read.
-        records = _records(content[:_HEAD_BYTES], separator, quoted=quoted, strict=False)
+        records = _records(lines, 0, separator, quoted=quoted, strict=False)
         for row in islice(records, HEAD_ROWS):
             head.append(row)
-            lines.append(records.line_num)
-    return head, lines
+            lines_before_row.append(records.line_num)
+    return head, lines_before_row
 
 
-def _regular_columns(content: bytes, separator: str, skipped: int, width: int, *, quoted: bool) -> list[Cells] | None:
-    """Read a file in which each line after `skipped` lines is a row of `width` cells. This is the fast way, and returns
-    None for other files.
-
-    `content` must be valid UTF-8.
-    """
-    if 0 in content:  # Older versions of Arrow overlook separators and line breaks after a zero byte.
+def _regular_columns(piece: str, layout: _Layout, *, quoted: bool) -> list[Cells] | None:
+    """Parse a piece with Arrow. Returns None unless each line is a row with one cell for each heading."""
+    # Arrow drops a byte order mark at the beginning, and older versions overlook line breaks after a zero byte.
+    if not piece or _BYTE_ORDER_MARK in piece or "\0" in piece:
         return None
-    if quoted and not _quotes_enclose_cells(content, separator, skipped):
-        return None
+    content = piece.encode()
+    separator = layout.separator
+    width = len(layout.headings)
 
-    # Blocks that fit into the processor's cache are parsed faster, but a block must be longer than any row.
+    # Blocks that fit into the processor's cache are parsed faster. Arrow refuses a row that is much longer than one.
     block_bytes = min(max(width, _NARROW) * _BLOCK_BYTES_OF_COLUMN, _LARGEST_BLOCK_BYTES)
-    half_block = block_bytes // 2
-    has_long_line = any(
-        content.find(b"\n", offset, offset + half_block) < 0
-        for offset in range(0, len(content) - half_block, half_block)
-    )
-    if has_long_line:
-        block_bytes = _LARGEST_BLOCK_BYTES
     names = list(map(str, range(width)))
 
-    def parsed(piece: slice) -> Any:
-        # Each later piece begins with a line break, which Arrow would read as an empty row.
-        skip = 1 if piece.start else skipped
+    def parsed(lines: Any) -> Any:
+        if quoted and b'"' in content and not _quotes_enclose_cells(lines, separator):
+            raise pa.ArrowInvalid("irregular quotation marks")
         return pyarrow.csv.read_csv(
-            pa.BufferReader(pa.py_buffer(content)[piece]),
+            pa.BufferReader(lines),
             # Arrow's own threads would ignore the learner's limit.
-            pyarrow.csv.ReadOptions(column_names=names, skip_rows=skip, block_size=block_bytes, use_threads=False),
+            pyarrow.csv.ReadOptions(column_names=names, block_size=block_bytes, use_threads=False),
             pyarrow.csv.ParseOptions(
                 delimiter=separator, quote_char='"' if quoted else False, ignore_empty_lines=False
             ),
             pyarrow.csv.ConvertOptions(column_types=dict.fromkeys(names, pa.string()), check_utf8=False),
         ).combine_chunks()
 
-    estimated_rows = content.count(b"\n", 0, _HEAD_BYTES) * len(content) // _HEAD_BYTES
+    cuts = [0]
+    while (line_end := content.find(b"\n", cuts[-1] + _THREAD_BYTES, -1)) >= 0:
+        cuts.append(line_end + 1)
+    parts = [pa.py_buffer(content)[start:stop] for start, stop in pairwise([*cuts, len(content)])]
     try:
-        pieces = list(in_threads(parsed, _pieces(content), estimated_rows))
+        tables = list(in_threads(parsed, parts, LEAST_ROWS if len(parts) > 1 else 0))
     except pa.ArrowInvalid:
         return None
-    return [Cells(column) for column in pa.concat_tables(pieces).columns]
+    return [Cells(column) for column in pa.concat_tables(tables).columns]
 
 
-def _quotes_enclose_cells(content: bytes, separator: str, skipped: int) -> bool:
-    """Return whether all quotes after `skipped` lines enclose a whole cell within one line, or are doubled inside such
-    a cell.
-
-    Arrow accepts other quotes without an error, and reads `"1"2` as 12. Its regular expressions take linear time.
-    """
-    start = sum(map(len, content[:_HEAD_BYTES].splitlines(keepends=True)[:skipped]))
-    if content.find(b'"', start) < 0:  # Often only the headings have quotes.
-        return True
-
+def _quotes_enclose_cells(lines: Any, separator: str) -> bool:
+    """Return whether all quotes in an Arrow buffer enclose a whole cell within one line, or are doubled inside such a
+    cell. Arrow's regular expressions take linear time."""
     cell_ends = rf"\x{{{ord(separator):x}}}\r\n"
     cell = rf'(?:"(?:[^"\r\n]|"")*"|[^"{cell_ends}]*)'
 
-    # View the content from `start` on as one Arrow string, without a copy.
-    offsets = pa.py_buffer(np.array([start, len(content)], np.int64))
-    text = pa.Array.from_buffers(pa.large_string(), 1, [None, offsets, pa.py_buffer(content)])
+    # View the lines as one Arrow string, without a copy.
+    offsets = pa.py_buffer(np.array([0, len(lines)], np.int64))
+    text = pa.Array.from_buffers(pa.large_string(), 1, [None, offsets, lines])
     return bool(pc.match_substring_regex(text, rf"\A{cell}(?:[{cell_ends}]{cell})*\z")[0].as_py())
 
 
-def _pieces(content: bytes) -> list[slice]:
-    """Divide the content into pieces of whole lines. All but the first piece begin with the line break before them,
-    because Arrow would drop a byte order mark at the beginning."""
-    cuts = [0]
-    while (cut := content.find(b"\n", cuts[-1] + _PIECE_BYTES, -1)) >= 0:
-        cuts.append(cut)
-    return [slice(start, last + 1) for start, last in pairwise([*cuts, len(content) - 1])]
-
-
 def _irregular_columns(
-    content: bytes,
-    separator: str,
-    skipped: int,
-    headings: Sequence[str],
-    request: ReaderArguments,
-    rows_before: int = 0,
-) -> list[Cells]:
-    """Read any file row by row. Empty cells at the end of a row are ignored. Any other difference in length is refused,
-    because it may have shifted the values. `rows_before` is the number of the file's rows before `content`."""
+    piece: str, text: TextIO, layout: _Layout, request: ReaderArguments, rows_before: int, lines_before: int
+) -> tuple[list[Cells], int]:
+    """Parse any piece row by row, and return its columns and the number of lines that were read.
+
+    If the piece ends within a cell, the rest of that row is read from `text`. Empty cells at the end of a row are
+    ignored. Any other difference in length is refused, because it may have shifted the values.
+    """
+    separator = layout.separator
+    headings = layout.headings
     width = max(index + 1 for index, heading in enumerate(headings) if heading.strip())
+    lines = io.StringIO(piece, newline="").readlines()
+    further_lines = iter(lambda: _piece(text, 0), "")
+    records = _records(
+        chain(lines, further_lines), lines_before, separator, quoted=request.options.is_quoted, strict=True
+    )
     rows: list[list[str]] = []
-    records = _records(content, separator, quoted=request.options.is_quoted, strict=True)
-    previous_line = 0
     first_joined_row = None
     # The lines of a letter often have as many commas as a row of a narrow table, but not as many tabs.
     text_positions = [] if separator == "\t" else request.text_positions(headings)
     try:
-        for row in records:
-            if len(rows) < skipped or not any(map(str.strip, row)):
+        while (previous_line := records.line_num) < len(lines):
+            row = next(records)
+            if not any(map(str.strip, row)):
                 row = []
             elif len(row) < width or any(map(str.strip, row[width:])):
                 problem = (
@@ -349,18 +273,16 @@ def _irregular_columns(
                 and not any("\n" in row[position] for position in text_positions)
                 and _joins_rows(row, separator)
             ):
-                first_joined_row = f"row {rows_before + len(rows) + 1}"
-                if not rows_before:  # Otherwise, the number of earlier lines is not known.
-                    first_joined_row += f", lines {previous_line + 1} to {records.line_num}"
-            previous_line = records.line_num
+                line_range = f"lines {lines_before + previous_line + 1} to {lines_before + records.line_num}"
+                first_joined_row = f"row {rows_before + len(rows) + 1}, {line_range}"
             padded = row + [""] * len(headings)
             rows.append(padded[: len(headings)])
     except csv.Error as error:
         number = rows_before + len(rows) + 1
-        if request.texts and "field limit" in str(error):
+        if "field limit" in str(error):
             raise TableError(
-                f"row {number} has a cell of more than {csv.field_size_limit():,} characters. If it is one text, save "
-                f"the table as JSON Lines or Parquet. Otherwise, close its quotation mark, or if {_UNQUOTED}"
+                f"row {number} has a cell of more than {MAX_CHARACTERS:,} characters, or a quotation mark that is not "
+                f"closed. If {_UNQUOTED}"
             ) from None
         raise TableError(
             f"row {number} has a quotation mark that is not closed properly ({error}). If {_UNQUOTED}"
@@ -374,12 +296,8 @@ def _irregular_columns(
             private=f"first in {first_joined_row}",
         )
 
-    body = rows[skipped:]
-    columns = []
-    for index in range(len(headings)):
-        texts = [row[index] for row in body]
-        columns.append(Cells(pa.array(texts, pa.string())))
-    return columns
+    columns = [pa.chunked_array([[row[index] for row in rows]], pa.string()) for index in range(len(headings))]
+    return list(map(Cells, columns)), records.line_num
 
 
 def _joins_rows(row: Sequence[str], separator: str) -> bool:

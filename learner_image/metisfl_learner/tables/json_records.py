@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import json
 import re
 from collections.abc import Iterator
@@ -9,10 +10,11 @@ from dataclasses import replace
 from typing import Any
 
 import numpy as np
+import pyarrow.compute as pc
 
 from metisfl_learner.tables.cells import Cells, ReaderArguments, Sheet
-from metisfl_learner.tables.delimited import decoded_as_utf8
 from metisfl_learner.tables.errors import TableError, shown
+from metisfl_learner.tables.text_files import MAX_CHARACTERS, encoding_of, long_line, open_text
 
 # This allows for a byte order mark, and for UTF-16 without its zero bytes. A CSV file may begin with {x}.
 # JSON below a comment or a Markdown fence is recognised too, so that its error names that line.
@@ -28,8 +30,8 @@ def is_json(content: bytes) -> bool:
 
 def read_json(content: bytes, request: ReaderArguments) -> Sheet:
     """Read the content of a JSON file. A key that a record lacks is a missing value. Raises TableError."""
-    text = decoded_as_utf8(content, request.options.encoding, request.log)[0].decode()
-    records = list(records_of(text))
+    encoding = encoding_of(io.BytesIO(content), request)
+    records = list(records_of(json_text(content, encoding)))
     headings = list(dict.fromkeys(key for record in records for key in record))
     if len(records) == 1 and any(isinstance(value, list | dict) for value in records[0].values()):
         raise TableError(
@@ -44,9 +46,18 @@ def read_json(content: bytes, request: ReaderArguments) -> Sheet:
         if any(isinstance(value, list | dict) for value in values):
             unreadable[heading] = "has lists or objects; give each of their values its own key"
         cells = Cells.of(list(map(_as_cell, values)))
+        if (index := pc.index(pc.greater(pc.utf8_length(cells.texts), MAX_CHARACTERS), True).as_py()) >= 0:
+            raise TableError(
+                f"row {index + 1} has more than {MAX_CHARACTERS:,} characters in {shown(heading)}; shorten it"
+            )
         has_numbers = cells.numbers is not None and not np.isnan(cells.numbers).all()
         columns.append(cells if has_numbers else replace(cells, numbers=None))
-    return Sheet(headings, columns, np.arange(len(records)) + 1, unreadable=unreadable)
+    return Sheet(headings, columns, np.arange(len(records)) + 1, unreadable=unreadable, encoding=encoding)
+
+
+def json_text(content: bytes, encoding: str) -> str:
+    with open_text(io.BytesIO(content), encoding) as text:
+        return text.read().removeprefix("\ufeff")
 
 
 def records_of(text: str) -> Iterator[dict[str, Any]]:
@@ -55,6 +66,10 @@ def records_of(text: str) -> Iterator[dict[str, Any]]:
     decoder = json.JSONDecoder(parse_int=lambda digits: int(digits) if abs(float(digits)) < _LARGEST_EXACT else digits)
     position = 0
     while (position := _SPACE.match(text, position).end()) < len(text):  # type: ignore[union-attr]  # it always matches
+        # Only an array of records may fill a longer line.
+        limit = position + MAX_CHARACTERS
+        if text[position] != "[" and limit < len(text) and text.find("\n", position, limit + 2) < 0:
+            raise long_line(text.count("\n", 0, position) + 1)
         try:
             value, position = decoder.raw_decode(text, position)
         except json.JSONDecodeError as error:

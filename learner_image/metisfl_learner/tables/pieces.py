@@ -53,4 +53,4 @@ def _pieces_of_file(path: Path, request: ReaderArguments) -> Iterator[tuple[Shee
         return None  # `open_sheet` explains the fault.
     if len(head) < PIECE_BYTES or not is_text(head):
         return None
-    return delimited.read_delimited_pieces(open_file, request, PIECE_BYTES)
+    return delimited.read_delimited_pieces(open_file(), request, PIECE_BYTES)

@@ -5,7 +5,6 @@ Standard input: JSON with the arguments of `copy_columns`. Standard output: its 
 
 from __future__ import annotations
 
-import codecs
 import csv
 import gzip
 import json
@@ -22,13 +21,13 @@ import numpy as np
 
 from metisfl.spec.table import comparable
 from metisfl_learner.tables.cells import ReaderArguments, Sheet
-from metisfl_learner.tables.delimited import decoded_as_utf8
 from metisfl_learner.tables.errors import TableError
-from metisfl_learner.tables.json_records import records_of
+from metisfl_learner.tables.json_records import json_text, records_of
 from metisfl_learner.tables.numbers import legible_numbers
 from metisfl_learner.tables.options import PREFIX, FileOptions, column_key
 from metisfl_learner.tables.other_rows import refuse_summaries
 from metisfl_learner.tables.reading import check_options, examples_of, logged, naming
+from metisfl_learner.tables.text_files import error_handler
 
 _Writer: TypeAlias = Callable[[Path, Path, Sheet, FileOptions], None]
 """Takes the site's file, the path of the copy, and the columns to write."""
@@ -140,8 +139,7 @@ def _write_text(source: Path, target: Path, sheet: Sheet, options: FileOptions) 
     opener: Callable[..., Any] = gzip.open if source.suffix.lower() == ".gz" else open
     # For code that does not expect it, UTF-8's byte order mark would become part of another heading than before.
     encoding = sheet.encoding.removesuffix("-sig")
-    codecs.register_error("undefined_bytes", _undefined_bytes)
-    with opener(target, "wt", encoding=encoding, errors="undefined_bytes", newline="") as file:
+    with opener(target, "wt", encoding=encoding, errors=error_handler(encoding), newline="") as file:
         rows = _text_rows(sheet, options)
         if options.is_quoted:
             csv.writer(file, delimiter=sheet.separator).writerows(rows)
@@ -149,14 +147,8 @@ def _write_text(source: Path, target: Path, sheet: Sheet, options: FileOptions) 
             file.writelines(f"{sheet.separator.join(row)}\r\n" for row in rows)
 
 
-def _undefined_bytes(error: UnicodeError) -> tuple[bytes, int]:
-    """Restores the bytes that Windows-1252 lacks, and that were read as Latin-1."""
-    assert isinstance(error, UnicodeEncodeError)
-    return error.object[error.start : error.end].encode("latin-1"), error.end
-
-
 def _write_json(source: Path, target: Path, sheet: Sheet, options: FileOptions) -> None:
-    text = decoded_as_utf8(source.read_bytes(), options.encoding, ignore)[0].decode()
+    text = json_text(source.read_bytes(), sheet.encoding)
     lines = [json.dumps({key: record[key] for key in sheet.headings if key in record}) for record in records_of(text)]
     is_array = text.lstrip().startswith("[")
     target.write_text(f"[{','.join(lines)}]" if is_array else "\n".join(lines), options.encoding or "utf-8")
