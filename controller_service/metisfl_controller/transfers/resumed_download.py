@@ -1,4 +1,7 @@
-"""Downloads a file by HTTP, and resumes after interruptions."""
+"""Downloads a file by HTTP, and resumes after interruptions.
+
+httpx only repeats attempts to connect. It does not repeat a request whose body has broken off, nor ask for the rest.
+"""
 
 from __future__ import annotations
 

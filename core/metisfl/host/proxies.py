@@ -1,4 +1,8 @@
-"""Interprets the proxy variables: `http_proxy`, `https_proxy`, `all_proxy` and `no_proxy`, in either case."""
+"""Interprets the proxy variables: `http_proxy`, `https_proxy`, `all_proxy` and `no_proxy`, in either case.
+
+Neither httpx nor urllib matches networks such as 10.0.0.0/8 in `no_proxy`, which is how clusters list their own
+addresses. An IPv6 network there makes httpx fail.
+"""
 
 from __future__ import annotations
 

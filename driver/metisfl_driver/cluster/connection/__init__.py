@@ -5,5 +5,7 @@ server. `building.build_connection` combines them, for HTTP requests and websock
 
 The Kubernetes client for Python is not used for this, because it differs from kubectl in which context is current, in
 how it runs plug-ins, and in its proxies. It also ignores impersonation, and connects websockets by other rules than
-requests. tests/integration/operator/test_kubeconfigs.py compares this package with kubectl.
+requests. kr8s 0.20 takes the namespace of the current context even if another context is chosen, sends requests for a
+cluster on loopback to HTTPS_PROXY, ignores token files and impersonation, and leaves the user's private key in the
+temporary folder. tests/integration/operator/test_kubeconfigs.py compares this package with kubectl.
 """
