@@ -33,14 +33,13 @@ class ApiServer:
         self.headers: list[dict[str, str]] = []
         self.patched: list[tuple[str, bytes]] = []
         self.created: list[tuple[str, Any]] = []
-        self.sent: list[tuple[str, bytes]] = []
         self.deleted: list[str] = []
         self.preconditions: list[Any] = []
         """Of each DELETE."""
         self.silent: set[tuple[str, str]] = set()
         """Methods and paths that are done, but whose answer is lost."""
         self.refused: dict[str, Answer] = {}
-        """What comes of POST, PUT and PATCH, by path; by default they do what they should."""
+        """What comes of POST and PATCH, by path; by default they do what they should."""
         server = self
 
         class Handler(BaseHTTPRequestHandler):
@@ -80,10 +79,6 @@ class ApiServer:
                     path = f"{self.path}/{body['metadata']['name']}"
                     server.answers.setdefault(path, (200, {}, json.dumps(made).encode()))
                 self.change(made)
-
-            def do_PUT(self) -> None:
-                server.sent.append((self.path, self.rfile.read(int(self.headers["Content-Length"]))))
-                self.change({"detail": "done"})
 
             def do_DELETE(self) -> None:
                 text = self.rfile.read(int(self.headers.get("Content-Length", 0)))

@@ -58,7 +58,7 @@ def export(name: str, output: Path | None, namespace: str | None, kube_context: 
     "--size", metavar="QUANTITY", help="Size of the volume.  [default: three times the size of the archive, in Gi]"
 )
 @click.option("--storage-class", metavar="NAME", help="StorageClass of the volume.  [default: the cluster's default]")
-@click.option("--image", help="Controller image, used to unpack the archive.  [default: the operator's]")
+@click.option("--image", help="Controller image, used to write the files.  [default: the operator's]")
 @click.option("--pull-secret", metavar="NAME", help="Secret with which the pod pulls its image.")
 @click.option(
     "--timeout",
@@ -66,7 +66,7 @@ def export(name: str, output: Path | None, namespace: str | None, kube_context: 
     type=click.FloatRange(min=1),
     default=300.0,
     show_default=True,
-    help="How long to wait until the volume and the pod that unpacks the archive are ready.",
+    help="How long to wait until the volume and the pod that writes to it are ready.",
 )
 @trust_option
 @cluster_options
@@ -88,11 +88,10 @@ def restore(
     instead, use `metisfl run FILE --from ARCHIVE`. If the archive's Federation exists and has lost its volume, the
     command creates the claim of that Federation, which then continues.
 
-    The archive is verified before it is sent, and again in the temporary pod that unpacks it. If anything fails, no
+    The archive is verified before it is sent, and a temporary pod verifies what it has written. If anything fails, no
     claim is left behind.
 
-    You need the permissions of the role edit: to get, list, create and delete pods, persistentvolumeclaims and
-    federations, to list limitranges, and either to get and create pods/portforward or to update pods/proxy.
+    You need the same permissions as for `metisfl data put`, which the role edit has.
 
     \b
     Examples:
@@ -103,7 +102,8 @@ def restore(
     from metisfl.spec.fields import quantity_bytes
 
     try:
-        manifest, sha256 = verify(archive)
+        status = archive.stat()
+        manifest, _ = verify(archive)
         if not trust:
             with archive.open("rb") as file:
                 check_no_pickles(file)
@@ -112,14 +112,15 @@ def restore(
     except OSError as error:
         raise click.ClickException(f"{archive} cannot be read: {error.strerror or error}") from error
 
-    archive_bytes = archive.stat().st_size
     with connected_cluster(kube_context, namespace) as cluster:
+        from metisfl_cli.copy_progress import copy_progress
         from metisfl_driver.cluster.federations import retry
         from metisfl_driver.cluster.pod_runtime import PodChoices
+        from metisfl_driver.cluster.put.files import SourceError, stamp_of
         from metisfl_driver.cluster.restoring import Archive, lost_claim, restore
         from metisfl_driver.cluster.volume_pods import Claim
 
-        needed_gibibytes = math.ceil(3 * archive_bytes / 2**30)
+        needed_gibibytes = math.ceil(3 * status.st_size / 2**30)
         default_size = f"{needed_gibibytes}Gi"
         lost = lost_claim(cluster, manifest.federation)
         if lost is not None and claim in (None, lost.name):
@@ -128,15 +129,15 @@ def restore(
         else:
             new_claim = Claim(claim or f"{manifest.federation}-restored", size or default_size, storage_class)
 
-        verified = Archive(path=archive, bytes=archive_bytes, sha256=sha256, manifest=manifest)
-        click.echo("starting a pod, and sending the archive to it", err=True)
+        verified = Archive(archive, stamp_of(status), manifest)
         try:
-            cleanup_advice = restore(cluster, verified, new_claim, PodChoices(image, pull_secret, timeout))
+            with copy_progress() as progress:
+                restore(cluster, verified, new_claim, PodChoices(image, pull_secret, timeout), progress)
+        except SourceError as error:
+            raise click.ClickException(str(error)) from error
         except OSError as error:
             raise click.ClickException(f"{archive} cannot be read: {error.strerror or error}") from error
 
-        if cleanup_advice:
-            click.echo(cleanup_advice, err=True)
         click.echo(f"{new_claim.name} in {cluster.location}: {manifest.content} of {manifest.federation}")
         if lost is not None and new_claim.name == lost.name:
             retry(cluster, manifest.federation)

@@ -28,7 +28,7 @@ _EXTRA_CONTENT = "it contains more than its manifest lists"
 
 
 class ArchiveStream(Protocol):
-    """Where an archive is read from: a file or a request."""
+    """Where an archive is read from: a file or a response."""
 
     def read(self, size: int, /) -> bytes: ...
 
@@ -104,9 +104,8 @@ def check_no_pickles(source: ArchiveStream) -> None:
                 )
 
 
-def unpack(source: ArchiveStream, directory: Path, sha256: str | None = None) -> Manifest:
-    """Create a state directory from an archive, or leave the directory unchanged. `sha256`: expected digest of the
-    archive, if known.
+def unpack(source: ArchiveStream, directory: Path) -> Manifest:
+    """Create a state directory from an archive, or leave the directory unchanged.
 
     The unpacked files are durable when this returns. Raises ArchiveError, also if the directory already contains a
     state, and OSError if it cannot be written.
@@ -121,8 +120,6 @@ def unpack(source: ArchiveStream, directory: Path, sha256: str | None = None) ->
     (unfinished / MODELS).mkdir(parents=True)
     try:
         manifest = _read_archive(hashed, lambda member: (unfinished / member.name).open("xb"))
-        if sha256 is not None and hashed.digest != sha256:
-            raise ArchiveError(f"its SHA-256 is {hashed.digest}, expected {sha256}")
         check_history(unfinished / HISTORY, manifest)
         sync(unfinished / MODELS)
         for name in (MODELS, HISTORY):

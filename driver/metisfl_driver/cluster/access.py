@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import http.client
 import json
 import os
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import Any
 from urllib.parse import urlencode
 
 from urllib3 import Timeout
@@ -34,8 +33,6 @@ FIELD_MANAGER = "metisfl"
 
 _CHUNK_BYTES = 1 << 20
 _READ_SECONDS = 60
-_DISK_SECONDS = 600
-"""Time limit until the data that was sent, such as a large model, is on disk."""
 
 _SERVICE_ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 
@@ -105,11 +102,6 @@ class Cluster:
         }
         self._read_json(self._call("DELETE", path, {"Content-Type": "application/json"}, {}, options))
 
-    def send(self, path: str, content: BinaryIO, size: int) -> Any:
-        """PUT a file of this size. Raises as `get`."""
-        headers = {"Content-Type": "application/octet-stream", "Content-Length": str(size)}
-        return self._read_json(self._call("PUT", path, headers, {}, content))
-
     def stream(
         self, path: str, query: Mapping[str, str] | None = None, headers: Mapping[str, str] | None = None
     ) -> Stream:
@@ -129,20 +121,6 @@ class Cluster:
             with stream:
                 raise _refusal_error(response.status, str(response.reason), b"".join(stream.chunks()))
         return stream
-
-    def send_to_pod(self, pod: str, port: int, content: BinaryIO, size: int) -> None:
-        """PUT a file of this size to a server in a pod through a forwarded port. Raises as `stream_from_pod`."""
-        with self.forward(pod, port) as forwarded:
-            forwarded.settimeout(_DISK_SECONDS)
-            client = http.client.HTTPConnection("localhost", port, blocksize=_CHUNK_BYTES)
-            client.sock = forwarded
-            try:
-                client.request("PUT", "/", content, {"Content-Length": str(size)})
-                response = client.getresponse()
-                if response.status >= 400:
-                    raise _refusal_error(response.status, "", response.read())
-            except (OSError, http.client.HTTPException) as error:
-                raise ForwardingError(str(error)) from error
 
     def forward(self, pod: str, port: int) -> ForwardedPort:
         """Connect to a port of a pod. Raises ForwardingError, or ClusterError if there are no credentials."""
@@ -182,13 +160,12 @@ class Cluster:
         If the credentials are refused, the request is sent once more with a new connection.
         """
         content: Any = json.dumps(body).encode() if isinstance(body, dict) else body
-        position = content.tell() if hasattr(content, "tell") else None
         all_headers = {"Accept": "application/json, */*", **headers}
 
         def send(connection: Connection) -> Any:
             try:
                 target = _request_target(path, query)
-                response = connection.request(method, target, all_headers, content, _timeout(method, query))
+                response = connection.request(method, target, all_headers, content, _timeout(query))
                 if response.status >= 400:
                     raise _refusal_error(response.status, str(response.reason), response.read())
             except HTTPError as error:
@@ -203,8 +180,6 @@ class Cluster:
             is_from_controller = "/proxy/" in path and not error.by_api_server
             if error.code != 401 or is_from_controller:
                 raise
-        if position is not None:
-            content.seek(position)
         return send(self._connection(refused=connection))
 
     def _connection(self, refused: Connection | None = None) -> Connection:
@@ -308,11 +283,8 @@ def _request_target(path: str, query: Mapping[str, str]) -> str:
     return f"{path}?{urlencode(query)}" if query else path
 
 
-def _timeout(method: str, query: Mapping[str, str]) -> Timeout:
-    """Return the time limits of a request. Uploads get more time, and a log that is followed has no read limit."""
-    if method == "PUT":
-        # The first value also limits each write, which waits for the receiver's disk.
-        return Timeout(connect=_DISK_SECONDS, read=_DISK_SECONDS)
+def _timeout(query: Mapping[str, str]) -> Timeout:
+    """Return the time limits of a request. A log that is followed has no read limit."""
     return Timeout(connect=CONNECT_SECONDS, read=None if query.get("follow") == "true" else _READ_SECONDS)
 
 

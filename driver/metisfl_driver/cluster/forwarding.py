@@ -46,7 +46,7 @@ class UnauthorizedError(ForwardingError):
 
 
 class ForwardedPort(io.RawIOBase):
-    """A connection to a port of a pod, with the methods of a socket that `http.client` needs. Close it afterwards.
+    """A connection to a port of a pod, with the main methods of a socket. Close it afterwards.
 
     It only receives while it is read, so it holds one message at most. Reading and sending raise OSError.
     """
@@ -66,6 +66,9 @@ class ForwardedPort(io.RawIOBase):
                 self._websocket.send_binary(_DATA_CHANNEL + data[start : start + _MESSAGE_BYTES])
         except WebSocketException as error:
             raise ConnectionError(str(error)) from error
+
+    def recv(self, size: int, /) -> bytes:
+        return self.read(size) or b""
 
     def makefile(self, _mode: str, /) -> io.BufferedReader:
         """Return a buffered reader. Closing it closes the connection."""
@@ -94,7 +97,7 @@ class ForwardedPort(io.RawIOBase):
         client = http.client.HTTPConnection("localhost", self._port)
         client.sock = self
         # `client.getresponse` would close the connection at once if the server announces that it will close it.
-        response = http.client.HTTPResponse(client.sock)
+        response = http.client.HTTPResponse(self)  # type: ignore[arg-type]
         try:
             client.request("GET", target, headers=dict(headers))
             response.begin()

@@ -1,47 +1,49 @@
-"""Creates a volume claim from an archive, which a temporary pod unpacks."""
+"""Creates a volume claim from an archive, by putting its members on the volume."""
 
 from __future__ import annotations
 
-import time
+import tarfile
 from dataclasses import dataclass
 from pathlib import Path
 
 from metisfl.archive import Manifest
+from metisfl.archive.manifest import HISTORY, MODELS
+from metisfl.archive.reading import UNFINISHED
+from metisfl.archive.writing import padded
 from metisfl.federation.names import PLAN_ANNOTATION, controller_name
-from metisfl.time_limits import HANG_SECONDS
-from metisfl_driver.cluster.access import Cluster, ClusterError, Json, RefusedError
+from metisfl_driver.cluster import Progress
+from metisfl_driver.cluster.access import Cluster, ClusterError, Json
 from metisfl_driver.cluster.federations import federation
 from metisfl_driver.cluster.formatting import state_loss
-from metisfl_driver.cluster.forwarding import ForwardingError
-from metisfl_driver.cluster.pod_runtime import PodChoices, Runtime, pod_runtime
-from metisfl_driver.cluster.volume_pods import (
-    MOUNT,
-    NOT_FOUND,
-    Claim,
-    check_can_start,
-    collection,
-    create_or_roll_back,
-    labelled,
-    pod_template,
-    why_not_ready,
-)
+from metisfl_driver.cluster.pod_runtime import PodChoices, pod_runtime
+from metisfl_driver.cluster.put.files import File, Listing, Stamp
+from metisfl_driver.cluster.put.job import Placement, job_manifest
+from metisfl_driver.cluster.put.putting import receiver_of_job, temporary_job
+from metisfl_driver.cluster.put.transfer import transfer
+from metisfl_driver.cluster.volume_pods import Claim, collection, create_or_roll_back, labelled
 
-_PORT = 8080
-_POLL_SECONDS = 1.0
-_POD_SECONDS = int(HANG_SECONDS)
-"""Lifetime of the pod, so that it does not stay if the command was killed."""
 _LABELS = {"app.kubernetes.io/name": "metisfl-restore", "app.kubernetes.io/managed-by": "metisfl"}
 _ADVICE = {409: "choose another name with --claim, or delete it if its data is lost"}
 
 
 @dataclass(frozen=True)
 class Archive:
-    """A file that has been verified."""
+    """A file that has been verified. `stamp` was taken before that."""
 
     path: Path
-    bytes: int
-    sha256: str
+    stamp: Stamp
     manifest: Manifest
+
+    def listing(self) -> Listing:
+        """Return the members as parts of the file. They are located from its end, which is two blocks of zeros."""
+        size, _ = self.stamp
+        end = size - 2 * tarfile.BLOCKSIZE
+        files = []
+        for member in reversed(self.manifest.members):
+            start = end - padded(member.bytes)
+            files.append(File(self.path, member.name, member.bytes, self.stamp, start))
+            end = start - tarfile.BLOCKSIZE  # the member's header
+        return Listing(files, empty_folders=[MODELS])
 
 
 def lost_claim(cluster: Cluster, name: str) -> Claim | None:
@@ -60,49 +62,31 @@ def lost_claim(cluster: Cluster, name: str) -> Claim | None:
     return Claim(claim, storage.get("size", "1Gi"), storage.get("storageClassName"))
 
 
-def restore(cluster: Cluster, archive: Archive, claim: Claim, choices: PodChoices) -> str | None:
-    """Create the claim, and unpack the archive on its volume. If this fails, no claim is left.
+def restore(cluster: Cluster, archive: Archive, claim: Claim, choices: PodChoices, progress: Progress) -> None:
+    """Create the claim, and put the archive's members on its volume. If this fails, no claim is left.
 
-    If the pod cannot be deleted afterwards, this returns a message that says how to do that, and otherwise None. Raises
-    ClusterError, and OSError if the archive cannot be read.
+    Raises ClusterError, and SourceError or OSError if the archive has changed or cannot be read.
     """
     volume = claim.manifest(labels=_LABELS, annotations={PLAN_ANNOTATION: archive.manifest.plan.text()})
-    pod_name = f"{claim.name}-restore"
-    pod_path = f"{collection(cluster, 'pods')}/{pod_name}"
+    claims = collection(cluster, "persistentvolumeclaims")
 
+    progress("starting a pod", 0, 0)
     with pod_runtime(cluster, choices) as runtime:
-        pod = _pod_manifest(pod_name, claim, archive, runtime)
-        pod["spec"] |= _nodes_of_controller(cluster, archive.manifest.federation)
-        claims = collection(cluster, "persistentvolumeclaims")
+        # No controller starts while a folder of this name exists.
+        job = job_manifest(claim.name, runtime, Placement(), choices.start_seconds, staging=UNFINISHED)
+        job["spec"]["template"]["spec"] |= _nodes_of_controller(cluster, archive.manifest.federation)
         with (
             create_or_roll_back(cluster, claims, labelled(volume, runtime), _ADVICE),
-            create_or_roll_back(cluster, collection(cluster, "pods"), pod, _ADVICE) as uid,
+            temporary_job(cluster, job) as uid,
+            receiver_of_job(cluster, claim.name, uid, choices.start_seconds) as receiver,
         ):
-            _wait_until_ready(cluster, pod_path, choices.start_seconds)
-            try:
-                _send(cluster, pod_name, archive)
-            except RefusedError as error:
-                raise ClusterError(f"the archive could not be sent: {error}") from error
-
-    try:
-        cluster.delete(pod_path, uid)
-    except ClusterError as error:
-        is_already_gone = isinstance(error, RefusedError) and error.code in NOT_FOUND
-        if not is_already_gone:
-            return (
-                f"pod '{pod_name}' could not be deleted: {error}; kubectl delete pod {pod_name} -n {cluster.namespace}"
-            )
-    return None
-
-
-def _send(cluster: Cluster, pod: str, archive: Archive) -> None:
-    """Send the archive through a forwarded port, which no NetworkPolicy blocks, or else through the proxy."""
-    with archive.path.open("rb") as file:
-        try:
-            cluster.send_to_pod(pod, _PORT, file, archive.bytes)
-        except ForwardingError:
-            file.seek(0)
-            cluster.send(f"{collection(cluster, 'pods')}/{pod}:{_PORT}/proxy/archive", file, archive.bytes)
+            if {HISTORY, MODELS} & set(receiver.call("names")):
+                raise ClusterError(
+                    f"the volume of claim '{claim.name}' already contains the state of a federation; if a Federation "
+                    "uses this claim, delete that, and create it again afterwards"
+                )
+            transfer(receiver, archive.listing(), progress, overwrite=False)
+            receiver.call("discard")
 
 
 def _nodes_of_controller(cluster: Cluster, name: str) -> Json:
@@ -118,41 +102,3 @@ def _nodes_of_controller(cluster: Cluster, name: str) -> Json:
     if node_affinity := controller.get("affinity", {}).get("nodeAffinity"):
         fields["affinity"] = {"nodeAffinity": node_affinity}
     return fields
-
-
-def _pod_manifest(name: str, claim: Claim, archive: Archive, runtime: Runtime) -> Json:
-    """Return the manifest of the pod that receives the archive, and unpacks it on the claim's volume."""
-    command = ["python", "-m", "metisfl.archive.receiver", "--directory", MOUNT, "--port", str(_PORT)]
-    container = {
-        "name": "restore",
-        "command": [*command, "--bytes", str(archive.bytes), "--sha256", archive.sha256],
-        "readinessProbe": {"httpGet": {"path": "/", "port": _PORT}, "periodSeconds": 1},
-    }
-    template = pod_template(runtime, _LABELS, claim.name, container)
-    return {
-        "apiVersion": "v1",
-        "kind": "Pod",
-        "metadata": {"name": name, **template["metadata"]},
-        "spec": {
-            **template["spec"],
-            "activeDeadlineSeconds": _POD_SECONDS,
-            "terminationGracePeriodSeconds": 5,
-        },
-    }
-
-
-def _wait_until_ready(cluster: Cluster, path: str, seconds: float) -> None:
-    """Wait until the pod at `path` is ready. Raises ClusterError if it ends, or is not ready within `seconds`."""
-    name = path.rpartition("/")[2]
-    deadline = time.monotonic() + seconds
-    while True:
-        pod: Json = cluster.get(path)
-        conditions = {condition["type"]: condition for condition in pod.get("status", {}).get("conditions", [])}
-        if conditions.get("Ready", {}).get("status") == "True":
-            return
-        check_can_start(pod, f"pod '{name}'")
-        if time.monotonic() > deadline:
-            raise ClusterError(
-                f"pod '{name}' was not ready within {seconds:g} s: {why_not_ready(pod)}; to wait longer, set --timeout"
-            )
-        time.sleep(_POLL_SECONDS)

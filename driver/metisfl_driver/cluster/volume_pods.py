@@ -14,8 +14,6 @@ from metisfl_operator.resources.metadata import decorated
 
 MOUNT = "/var/lib/metisfl"
 """The folder in which the pod mounts the volume."""
-NOT_FOUND = (404, 409)
-"""Responses to a DELETE if there is no object of this name, or another one than the given uid says."""
 
 _RUN_LABEL = "metisfl.dev/command"
 """Identifies the objects that this run of a command has created."""

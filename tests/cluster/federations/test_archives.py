@@ -42,8 +42,7 @@ def test_a_federation_goes_on_from_an_archive(
 
     message = metisfl(kubeconfig, lab.namespace, "restore", str(file), "--image", images["controller"])
     assert message.rstrip().endswith("spec.controller.storage.existingClaim: kept-restored")
-    pods = ("get", "pods", "-n", lab.namespace, "-o", "name")
-    lab.until("what restored it is gone", lambda: "pod/kept-restored-restore" not in lab.kubectl(*pods).split())
+    assert "metisfl-put" not in lab.kubectl("get", "jobs", "-n", lab.namespace, "-o", "name")
     claim = json.loads(lab.kubectl("get", "pvc", "kept-restored", "-n", lab.namespace, "-o", "json"))
     plan = json.loads(claim["metadata"]["annotations"]["metisfl.dev/partition-plan"])
     assert plan == {"count": 3, "offsets": {"silo": 0}, "sizes": {"silo": 1}}

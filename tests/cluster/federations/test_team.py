@@ -110,6 +110,5 @@ def test_a_member_puts_data_trains_exports_and_restores(team, operator, monkeypa
 
     pulls = json.loads(team.kubectl("get", "events", "-n", team.namespace, "--field-selector=reason=Pulled", "-ojson"))
     messages = {event["involvedObject"]["fieldPath"]: event["message"] for event in pulls["items"]}
-    for container in ("put", "restore"):
-        assert operator.values["images"]["controller"] in messages[f"spec.containers{{{container}}}"]
+    assert operator.values["images"]["controller"] in messages["spec.containers{put}"]
     assert "metisfl-command" not in metisfl("status")

@@ -137,6 +137,7 @@ class Namespace:
         groups = {
             "federations": "/apis/metisfl.dev/v1alpha1",
             "statefulsets": "/apis/apps/v1",
+            "jobs": "/apis/batch/v1",
             "networkpolicies": "/apis/networking.k8s.io/v1",
             "poddisruptionbudgets": "/apis/policy/v1" if self.server.minor >= 21 else "/apis/policy/v1beta1",
         }

@@ -88,12 +88,12 @@ def test_a_gateway_that_is_not_there_is_told(world: World) -> None:
 
 
 def test_a_restore_that_fails_leaves_nothing(world: World, metisfl: Metisfl, tmp_path: Path) -> None:
-    """There is no kubelet here, so that the pod never gets ready."""
+    """Nothing runs Jobs here, so the pod never starts."""
     (tmp_path / "demo.tar").write_bytes(archive())
     message = metisfl("restore", "demo.tar", "--claim", "restored", "--timeout", "2")
-    assert "pod 'restored-restore' was not ready within 2 s" in message
+    assert "the pod that receives the files did not start in time" in message
     eventually(lambda: "restored" not in world.space.names("persistentvolumeclaims"), "the claim is gone")
-    eventually(lambda: "restored-restore" not in world.space.names("pods"), "the pod is gone")
+    assert world.space.names("jobs") == []
 
 
 def test_a_federation_of_another_manager_is_not_blamed_on_the_operator(world: World, metisfl: Metisfl) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import io
 import json
 import os
 import subprocess
@@ -204,7 +203,7 @@ class Laptop:
         """Exchange data through a forwarded port, and return what the API server knows of its caller."""
         with cluster.forward("pod", 8080) as connection:
             connection.sendall(b"ping")
-            assert connection.read(4) == b"ping"
+            assert connection.recv(4) == b"ping"
         return dict(self.servers["api"].seen[-1])
 
 
@@ -263,7 +262,6 @@ def test_a_request_is_repeated_while_the_server_is_busy_but_not_for_ever(laptop:
         (laptop.kubectl, TOKEN),
         (lambda: cluster.get(CALLER), TOKEN),
         (lambda: cluster.create(CALLER, {}), TOKEN | {"body": "{}"}),
-        (lambda: cluster.send(CALLER, io.BytesIO(b"content"), 7), TOKEN | {"body": "content"}),
     ]
     for call, expected in calls:
         api.busy_for = 10
@@ -356,12 +354,12 @@ def test_every_kind_of_call_gets_a_new_certificate_after_a_refusal(renewing: Lap
         with cluster.stream(CALLER, {"follow": "true"}) as response:
             return json.loads(next(response.lines()))
 
-    def upload() -> Any:
-        caller = cluster.send("/api/v1/pods/pod/proxy/archive", io.BytesIO(b"content"), 7)
-        assert caller.pop("body") == "content"
+    def create() -> Any:
+        caller = cluster.create(CALLER, {})
+        assert caller.pop("body") == "{}"
         return caller
 
-    for number, call in enumerate([lambda: cluster.get(CALLER), stream, upload, lambda: renewing.forward(cluster)]):
+    for number, call in enumerate([lambda: cluster.get(CALLER), stream, create, lambda: renewing.forward(cluster)]):
         issue(f"number-{number}")
         assert call() == call() == {"certificate": f"number-{number}"}
         assert runs() == number + 2

@@ -5,6 +5,9 @@
 - step: Replace `Correction.add_to_gradients` with `Correction.add_to_weights`
   lines:
     - metisfl_learner.adapters.torch.Correction.add_to_gradients is missing
+- step: Upgrade the command `metisfl` before you run `metisfl restore`
+  lines:
+    - python -m metisfl.archive.receiver is missing
 - step: Leave out `--client` of `metisfl bench round`
   lines:
     - metisfl bench round no longer has --client *

@@ -70,9 +70,11 @@ def test_names_in_released_pages_examples_templates_and_pods_can_be_imported(rel
 def test_modules_that_released_pages_and_pods_run_are_still_programs(released):
     modules = released["run"]
     assert "metisfl_controller.kernel_cache" in modules
-    for module in modules:
-        spec = find_spec(module)
-        assert spec, f"{module} is missing"
+    specs = {module: find_spec(module) for module in modules}
+    assert_intended([f"python -m {module} is missing" for module, spec in specs.items() if spec is None])
+    for module, spec in specs.items():
+        if spec is None:
+            continue
         if spec.submodule_search_locations:
             assert find_spec(f"{module}.__main__"), module
         elif module != "metisfl_operator.main":  # kopf only imports this one.

@@ -82,10 +82,10 @@ async def test_a_controller_goes_on_from_its_state(served: Callable[..., Any], s
 async def test_another_federation_goes_on_from_its_archive(
     served: Callable[..., Any], stored: Path, tmp_path: Path
 ) -> None:
-    manifest, sha256 = verify(stored / "archive.tar")
+    manifest, _ = verify(stored / "archive.tar")
     assert (manifest.format, manifest.version, manifest.plan.sizes) == (1, 5, {"silo": 2})
     with (stored / "archive.tar").open("rb") as file:
-        unpack(file, tmp_path / "state", sha256)
+        unpack(file, tmp_path / "state")
     async with served(settings={"METISFL_ADOPT_STATE": "true"}, **spec_of(stored)) as table:
         assert (await table.status())["committedRounds"] == 5
         await check_history(table, stored)

@@ -10,8 +10,8 @@ _FOR_USERS = ("README.md", "docs", "examples", "charts", "*Dockerfile*", "*/temp
 _MODULE = r"\bmetisfl(?:_[a-z]+)?(?:\.\w+)*"
 
 _ALSO_IMPORTED = ("metisfl:run", "metisfl:simulate", "metisfl:submit", "metisfl_start:main")
-_ALSO_RUN = ("metisfl.archive.receiver", "metisfl.workspace")
-"""The commands of their pods are assembled in code that is not searched."""
+_ALSO_RUN = ("metisfl.workspace",)
+"""The command of its pod is assembled in code that is not searched."""
 
 
 def imported(commit: str) -> list[str]:

@@ -67,7 +67,7 @@ def flipped(position: int) -> bytes:
 def test_what_is_written_is_unpacked(tmp_path: Path) -> None:
     whole = archive()
     assert len(whole) == archive_bytes(MANIFEST)
-    found = unpack(io.BytesIO(whole), tmp_path, hashlib.sha256(whole).hexdigest())
+    found = unpack(io.BytesIO(whole), tmp_path)
     assert found == MANIFEST
     (tmp_path / "archive").write_bytes(whole)
     assert verify(tmp_path / "archive") == (MANIFEST, hashlib.sha256(whole).hexdigest())
@@ -179,12 +179,6 @@ def test_a_version_that_is_no_number_is_refused(tmp_path: Path) -> None:
         tmp_path,
     )
     assert "lists file '../../x' for version '../../x'" in told
-
-
-def test_another_archive_than_the_expected_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(ArchiveError, match="SHA-256"):
-        unpack(io.BytesIO(archive()), tmp_path, "0" * 64)
-    assert list(tmp_path.iterdir()) == []
 
 
 def test_a_state_that_is_there_is_left_alone(tmp_path: Path) -> None:

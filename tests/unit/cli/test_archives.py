@@ -6,19 +6,23 @@ import hashlib
 import io
 import json
 import re
-from collections.abc import Callable
+import socket
+import threading
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 from click.testing import Result
 
-from metisfl.archive import write
+from metisfl.archive import unpack, write
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.user_code.kept_code import CodeCopy, CodeFiles
-from metisfl_driver.cluster.access import ClusterError, connect
+from metisfl_driver.cluster.access import Cluster, ClusterError, connect
 from metisfl_driver.cluster.controller import kept_code
 from metisfl_driver.cluster.install import default_image
+from metisfl_driver.cluster.put import putting, receiver
+from metisfl_driver.cluster.put.job import job_name
 from tests.support.archives import MANIFEST, MODELS, archive_with_rule_state, history, member
 from tests.support.cluster_answers import answer
 from tests.support.scripted_api_server import Answer, ApiServer, federation, status
@@ -27,18 +31,21 @@ from tests.unit.cli.archive_paths import CONTENT, OBJECT, PROXY
 pytestmark = pytest.mark.extended
 
 CLAIMS, PODS = "/api/v1/namespaces/lab/persistentvolumeclaims", "/api/v1/namespaces/lab/pods"
-POD = f"{PODS}/digits-restored-restore"
-RECEIVER = f"{POD}:8080/proxy/archive"
+JOBS = "/apis/batch/v1/namespaces/lab/jobs"
+JOB = f"{JOBS}/{job_name('digits-restored')}"
+JOB_PODS = f"{PODS}?labelSelector=job-name={job_name('digits-restored')}"
+CLAIM = f"{CLAIMS}/digits-restored"
 DIGEST = hashlib.sha256(CONTENT).hexdigest()
 
 Metisfl = Callable[..., Result]
 
 
 def pod(**found: Any) -> Answer:
-    return 200, {"Content-Type": "application/json"}, json.dumps({"status": found}).encode()
+    metadata = {"name": "put", "uid": "pod", "ownerReferences": [{"uid": "uid-2"}]}
+    return answer({"items": [{"metadata": metadata, "status": found}]})
 
 
-READY = pod(conditions=[{"type": "Ready", "status": "True"}])
+RUNNING = pod(phase="Running")
 
 
 @pytest.fixture
@@ -135,39 +142,67 @@ def test_the_code_of_a_federation_comes_from_the_beginning_of_its_archive(server
 # ---- restore
 
 
+@pytest.fixture
+def volume(server: ApiServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    """The folder to which the Job's receiver writes. It runs in a thread."""
+    folder = tmp_path / "volume"
+    folder.mkdir()
+    ours, theirs = socket.socketpair()
+    thread = threading.Thread(target=receiver.serve, args=(theirs, receiver.Volume(folder, "restoring")))
+    thread.start()
+    monkeypatch.setattr(Cluster, "forward", lambda *_: ours.dup())
+    monkeypatch.setattr(receiver, "_sync", lambda _: None)
+    monkeypatch.setattr(putting, "_REMOVAL_SECONDS", 0)
+    server.answers = {JOB_PODS: RUNNING}
+    with ours, theirs:
+        yield folder
+        ours.shutdown(socket.SHUT_RDWR)
+        thread.join()
+
+
+def content_of(folder: Path) -> dict[Path, bytes | None]:
+    return {path.relative_to(folder): None if path.is_dir() else path.read_bytes() for path in folder.rglob("*")}
+
+
+def created_pod(server: ApiServer) -> Any:
+    return server.created[1][1]["spec"]["template"]["spec"]
+
+
 def test_an_archive_becomes_a_claim_that_a_federation_can_go_on_from(
-    server: ApiServer, metisfl: Metisfl, file: Path
+    server: ApiServer, metisfl: Metisfl, file: Path, volume: Path, tmp_path: Path
 ) -> None:
-    server.answers = {POD: READY}
     result = metisfl("restore", str(file))
     assert result.exit_code == 0, result.output
     assert result.output.endswith("spec.controller.storage.existingClaim: digits-restored\n")
-    (claims, claim), (pods, made) = server.created
-    assert (claims, pods) == (CLAIMS, PODS)
+    unpack(io.BytesIO(CONTENT), tmp_path / "unpacked")
+    assert content_of(volume) == content_of(tmp_path / "unpacked")
+    (claims, claim), (jobs, _) = server.created
+    assert (claims, jobs) == (CLAIMS, JOBS)
     assert claim["spec"] == {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
     # The operator reads it as the plan that it once wrote.
     plan = PartitionPlan.parse(claim["metadata"]["annotations"]["metisfl.dev/partition-plan"])
     assert plan == PartitionPlan(count=4, offsets={"a": 0, "b": 2}, sizes={"a": 2, "b": 1})
-    (container,) = made["spec"]["containers"]
+    (container,) = created_pod(server)["containers"]
     assert container["image"] == default_image("controller")
-    assert container["command"][-4:] == ["--bytes", str(len(CONTENT)), "--sha256", DIGEST]
-    assert made["spec"]["volumes"] == [{"name": "state", "persistentVolumeClaim": {"claimName": "digits-restored"}}]
-    assert server.sent == [(RECEIVER, CONTENT)]
-    assert server.deleted == [POD]
+    assert container["command"][-1] == "restoring", "no controller starts while the files arrive"
+    assert created_pod(server)["volumes"][0]["persistentVolumeClaim"] == {"claimName": "digits-restored"}
+    assert server.deleted == [JOB]
 
 
+@pytest.mark.usefixtures("volume")
 def test_claim_image_and_size_can_be_chosen(server: ApiServer, metisfl: Metisfl, file: Path) -> None:
-    server.answers = {f"{PODS}/two-restore": READY}
+    server.answers = {f"{PODS}?labelSelector=job-name={job_name('two')}": RUNNING}
     options = ["--claim", "two", "--size", "20Gi", "--storage-class", "fast", "--image", "mine:1"]
     result = metisfl("restore", str(file), *options)
     assert result.exit_code == 0, result.output
-    (_, claim), (_, made) = server.created
+    (_, claim), _ = server.created
     assert claim["metadata"]["name"] == "two"
     assert claim["spec"]["resources"]["requests"]["storage"] == "20Gi"
     assert claim["spec"]["storageClassName"] == "fast"
-    assert made["spec"]["containers"][0]["image"] == "mine:1"
+    assert created_pod(server)["containers"][0]["image"] == "mine:1"
 
 
+@pytest.mark.usefixtures("volume")
 def test_the_volume_is_filled_on_a_node_where_the_controller_can_run(
     server: ApiServer, metisfl: Metisfl, file: Path
 ) -> None:
@@ -175,26 +210,28 @@ def test_the_volume_is_filled_on_a_node_where_the_controller_can_run(
     affinity = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}}}
     nodes = {"nodeSelector": {"disk": "fast"}, "tolerations": [{"operator": "Exists"}], "affinity": affinity}
     controller = nodes | {"affinity": affinity | {"podAntiAffinity": {}}}
-    server.answers = {OBJECT: answer({"spec": {"controller": controller}, "status": {}}), POD: READY}
+    server.answers[OBJECT] = answer({"spec": {"controller": controller}, "status": {}})
     result = metisfl("restore", str(file))
     assert result.exit_code == 0, result.output
-    _, (_, made) = server.created
-    assert {name: made["spec"][name] for name in nodes} == nodes
+    assert {name: created_pod(server)[name] for name in nodes} == nodes
 
 
-def test_the_pod_meets_the_restricted_level(server: ApiServer, metisfl: Metisfl, file: Path) -> None:
-    """Every field that the Pod Security Standards ask for, and no token of a service account."""
-    server.answers = {POD: READY}
-    assert metisfl("restore", str(file)).exit_code == 0
-    spec = server.created[1][1]["spec"]
-    (container,) = spec["containers"]
-    assert spec["securityContext"]["runAsNonRoot"] is True
-    assert spec["securityContext"]["seccompProfile"] == {"type": "RuntimeDefault"}
-    assert container["securityContext"]["allowPrivilegeEscalation"] is False
-    assert container["securityContext"]["capabilities"] == {"drop": ["ALL"]}
-    assert container["securityContext"]["readOnlyRootFilesystem"] is True
-    assert spec["automountServiceAccountToken"] is False
-    assert spec["activeDeadlineSeconds"] > 0
+def test_a_volume_with_a_state_is_not_written(server: ApiServer, metisfl: Metisfl, file: Path, volume: Path) -> None:
+    (volume / "models").mkdir()
+    assert "already contains the state of a federation" in metisfl("restore", str(file)).output
+    assert content_of(volume) == {Path("models"): None}
+    assert server.deleted[-1] == CLAIM
+
+
+def test_an_archive_that_changes_after_its_verification_is_not_restored(
+    server: ApiServer, metisfl: Metisfl, file: Path, volume: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def change(*_: object) -> None:
+        file.write_bytes(CONTENT + b"more")
+
+    monkeypatch.setattr("metisfl_driver.cluster.restoring.lost_claim", change)
+    assert "has changed while it was read" in metisfl("restore", str(file)).output
+    assert (content_of(volume), server.deleted[-1]) == ({}, CLAIM)
 
 
 def test_a_damaged_archive_reaches_no_cluster(server: ApiServer, metisfl: Metisfl, file: Path) -> None:
@@ -210,53 +247,27 @@ PULLING = pod(
     phase="Pending",
     containerStatuses=[{"state": {"waiting": {"reason": "ImagePullBackOff", "message": "no such image"}}}],
 )
-UNSCHEDULABLE = pod(conditions=[{"type": "PodScheduled", "status": "False", "message": "0/3 nodes are available"}])
 ENDED = pod(phase="Failed", containerStatuses=[{"state": {"terminated": {"reason": "Error", "message": "no room"}}}])
 
 
+@pytest.mark.usefixtures("volume")
 @pytest.mark.parametrize(
-    ("answer", "refused", "expected", "deleted"),
+    ("found", "refused", "expected", "deleted"),
     [
-        pytest.param(
-            READY,
-            {CLAIMS: REFUSED},
-            "PersistentVolumeClaim 'digits-restored' cannot be created in namespace 'lab' (context 'here'): "
-            'persistentvolumeclaims "digits-restored" already exists; choose another name with --claim',
-            [],
-            id="claim there",
-        ),
-        pytest.param(
-            READY, {PODS: status(403, "exceeded quota")}, "exceeded quota", [f"{CLAIMS}/digits-restored"], id="quota"
-        ),
-        pytest.param(PULLING, {}, "cannot get its image: ImagePullBackOff: no such image", None, id="image"),
-        pytest.param(UNSCHEDULABLE, {}, "was not ready within 1 s: 0/3 nodes are available", None, id="nodes"),
-        pytest.param(ENDED, {}, "ended: Error: no room", None, id="ended"),
-        pytest.param(
-            READY,
-            {RECEIVER: (507, {}, b'{"detail": "the volume cannot be written: No space left on device"}')},
-            "the archive could not be sent: the volume cannot be written: No space left",
-            None,
-            id="disk",
-        ),
+        (RUNNING, {CLAIMS: REFUSED}, "already exists; choose another name with --claim", {}),
+        (RUNNING, {JOBS: status(403, "exceeded quota")}, "exceeded quota", {CLAIM: "uid-1"}),
+        (PULLING, {}, "cannot get its image: ImagePullBackOff: no such image", {JOB: "uid-2", CLAIM: "uid-1"}),
+        (ENDED, {}, "ended: Error: no room", {JOB: "uid-2", CLAIM: "uid-1"}),
     ],
 )
-def test_when_it_fails_nothing_is_left(
-    server: ApiServer,
-    metisfl: Metisfl,
-    file: Path,
-    answer: Answer,
-    refused: dict[str, Answer],
-    expected: str,
-    deleted: list[str] | None,
+def test_when_it_fails_what_was_made_is_removed_by_its_uid(
+    server: ApiServer, metisfl: Metisfl, file: Path, found: Answer, refused: Any, expected: str, deleted: dict[str, str]
 ) -> None:
-    server.answers, server.refused = {POD: answer}, refused
-    result = metisfl("restore", str(file), "--timeout", "1")
+    server.answers, server.refused = {JOB_PODS: found}, refused
+    result = metisfl("restore", str(file))
     assert result.exit_code == 1
     assert expected in re.sub(r"\s+", " ", result.output)
-    assert server.deleted == ([POD, f"{CLAIMS}/digits-restored"] if deleted is None else deleted)
-
-
-CLAIM = f"{CLAIMS}/digits-restored"
+    assert {path: given["uid"] for path, given in zip(server.deleted, server.preconditions, strict=True)} == deleted
 
 
 def test_an_object_whose_making_was_not_answered_is_removed(server: ApiServer, metisfl: Metisfl, file: Path) -> None:
@@ -284,24 +295,14 @@ def test_an_object_of_somebody_else_is_left_alone(
     assert server.deleted == []
 
 
-def test_only_what_was_made_is_removed(server: ApiServer, metisfl: Metisfl, file: Path) -> None:
-    """By its uid: the name may be somebody else's by then."""
-    server.answers = {POD: ENDED}
-    assert metisfl("restore", str(file)).exit_code == 1
-    assert server.deleted == [POD, CLAIM]
-    assert server.preconditions == [{"uid": "uid-2"}, {"uid": "uid-1"}]
+@pytest.mark.usefixtures("volume")
+def test_a_whole_claim_stays_when_its_job_cannot_be_removed(server: ApiServer, metisfl: Metisfl, file: Path) -> None:
+    server.silent = {("DELETE", JOB)}
+    assert "existingClaim: digits-restored" in metisfl("restore", str(file)).output
+    assert server.deleted == [JOB]
 
 
-def test_a_whole_claim_stays_when_its_pod_cannot_be_removed(server: ApiServer, metisfl: Metisfl, file: Path) -> None:
-    server.answers, server.silent = {POD: READY}, {("DELETE", POD)}
-    result = metisfl("restore", str(file))
-    assert result.exit_code == 0, result.output
-    assert "pod 'digits-restored-restore' could not be deleted" in result.output
-    assert "kubectl delete pod digits-restored-restore -n lab" in re.sub(r"\s+", " ", result.output)
-    assert "existingClaim: digits-restored" in result.output
-    assert server.deleted == [POD]
-
-
+@pytest.mark.usefixtures("volume")
 def test_pickles_reach_the_cluster_only_with_trust(server: ApiServer, metisfl: Metisfl, file: Path) -> None:
     file.write_bytes(archive_with_rule_state("custom.strategy"))
     refused = metisfl("restore", str(file))

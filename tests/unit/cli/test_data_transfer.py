@@ -63,7 +63,6 @@ def connected(volume: Path) -> Iterator[socket.socket]:
     try:
         yield ours
     finally:
-        ours.shutdown(socket.SHUT_RDWR)
         ours.close()
         thread.join()
         theirs.close()

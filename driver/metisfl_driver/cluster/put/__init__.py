@@ -1,4 +1,4 @@
-"""Copies files to a volume claim, for `metisfl data put`.
+"""Copies files to a volume claim, for `metisfl data put`, `submit` and `restore`.
 
 `files` lists what is sent. `job` describes the temporary Job, whose pod runs `receiver`, and `transfer` talks to the
 receiver through a forwarded port. `putting` runs these steps.

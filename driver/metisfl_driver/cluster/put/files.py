@@ -14,6 +14,9 @@ from metisfl_driver.cluster.put.receiver import STAGING, Piece
 BATCH_BYTES = 4 << 20
 BATCH_FILES = 500
 
+Stamp = tuple[int, int]
+"""A file's size and its time of modification in nanoseconds, which show whether it has changed."""
+
 
 class SourceError(Exception):
     """The files cannot be sent. The message says why and what to do."""
@@ -21,12 +24,16 @@ class SourceError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class File:
-    """A file on this machine, as it was when it was listed. `target` is its path on the volume."""
+    """A file on this machine, as it was when it was listed. `target` is its path on the volume.
+
+    Its content is the `size` bytes of `source` from `start` on, so it may also be a member of an archive.
+    """
 
     source: Path
     target: str
     size: int
-    modified_ns: int
+    stamp: Stamp
+    start: int = 0
 
 
 @dataclass
@@ -60,6 +67,10 @@ def list_files(source: Path, target: PurePosixPath) -> Listing:
     return listing
 
 
+def stamp_of(status: os.stat_result) -> Stamp:
+    return status.st_size, status.st_mtime_ns
+
+
 def total_bytes(files: Iterable[File]) -> int:
     return sum(file.size for file in files)
 
@@ -84,7 +95,7 @@ def _add(listing: Listing, source: Path, target: PurePosixPath, parents: tuple[o
     if target.parts == (STAGING,) or target.parent.parts[:1] == (STAGING,):
         raise SourceError(f"the name {STAGING} is reserved for unfinished files; choose another name")
     if stat.S_ISREG(status.st_mode):
-        listing.files.append(File(source, str(target), status.st_size, status.st_mtime_ns))
+        listing.files.append(File(source, str(target), status.st_size, stamp_of(status)))
         return
     if not stat.S_ISDIR(status.st_mode):
         raise SourceError(f"{source} is neither a regular file nor a folder, so it cannot be copied")
@@ -101,8 +112,9 @@ def _add(listing: Listing, source: Path, target: PurePosixPath, parents: tuple[o
 def _parts(file: File) -> Iterator[tuple[int, bytes]]:
     """Yield the offset and the content of each part of a file. An empty file has one empty part."""
     with file.source.open("rb") as opened:
+        opened.seek(file.start)
         for offset in range(0, max(file.size, 1), BATCH_BYTES):
             yield offset, opened.read(min(BATCH_BYTES, file.size - offset))
         status = os.fstat(opened.fileno())
-    if (status.st_size, status.st_mtime_ns) != (file.size, file.modified_ns):
+    if stamp_of(status) != file.stamp:
         raise SourceError(f"{file.source} has changed while it was read; try again when nothing writes to it")

@@ -62,9 +62,14 @@ def job_name(claim: str) -> str:
     return f"metisfl-put-{hashlib.sha256(claim.encode()).hexdigest()[:10]}"
 
 
-def job_manifest(claim: str, runtime: Runtime, place: Placement, start_seconds: float) -> Json:
-    """Return the Job. It ends after `start_seconds`, unless that deadline is removed once its pod runs."""
-    command = ["python", "-I", "-X", "utf8", "-c", inspect.getsource(receiver), MOUNT, str(PORT)]
+def job_manifest(
+    claim: str, runtime: Runtime, place: Placement, start_seconds: float, staging: str = receiver.STAGING
+) -> Json:
+    """Return the Job. It ends after `start_seconds`, unless that deadline is removed once its pod runs.
+
+    `staging` is the folder of the volume that holds the files until all have arrived.
+    """
+    command = ["python", "-I", "-X", "utf8", "-c", inspect.getsource(receiver), MOUNT, str(PORT), staging]
     template = pod_template(runtime, LABELS, claim, {"name": "put", "command": command})
     pod = template["spec"]
     pod["tolerations"] = list(place.tolerations)

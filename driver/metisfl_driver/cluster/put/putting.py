@@ -64,7 +64,7 @@ def _put(cluster: Cluster, listing: Listing, request: PutRequest, progress: Prog
     # The Job comes first, so that a command that finds another one at work does not delete the claim that both need.
     with (
         pod_runtime(cluster, request.pod) as runtime,
-        _temporary_job(cluster, job.job_manifest(request.claim, runtime, place, request.pod.start_seconds)) as uid,
+        temporary_job(cluster, job.job_manifest(request.claim, runtime, place, request.pod.start_seconds)) as uid,
         ExitStack() as stack,
     ):
         if existing is None:
@@ -72,11 +72,7 @@ def _put(cluster: Cluster, listing: Listing, request: PutRequest, progress: Prog
             if any(job.uses_claim(pod, request.claim) for pod in pods):
                 # Keep the claim in any case. These pods would block its deletion, and so a second attempt.
                 stack.close()
-        deadline = time.monotonic() + request.pod.start_seconds
-        pod = _running_pod(cluster, request.claim, uid, deadline)
-        # From now on, the receiver ends by itself when the connection closes or is silent.
-        cluster.merge(f"{_jobs(cluster)}/{job.job_name(request.claim)}", {"spec": {"activeDeadlineSeconds": None}})
-        receiver = stack.enter_context(_receiver(cluster, pod))
+        receiver = stack.enter_context(receiver_of_job(cluster, request.claim, uid, request.pod.start_seconds))
         return transfer(receiver, listing, progress, overwrite=request.overwrite)
 
 
@@ -91,7 +87,7 @@ def _new_claim(cluster: Cluster, request: PutRequest) -> Json:
 
 
 @contextmanager
-def _temporary_job(cluster: Cluster, manifest: Json) -> Iterator[str]:
+def temporary_job(cluster: Cluster, manifest: Json) -> Iterator[str]:
     """Create the Job and yield its uid. Afterwards, delete it, and wait until its pod has released the volume."""
     name = manifest["metadata"]["name"]
     path = f"{_jobs(cluster)}/{name}"
@@ -160,8 +156,12 @@ def _last_warning(cluster: Cluster, uid: str) -> str | None:
 
 
 @contextmanager
-def _receiver(cluster: Cluster, pod: str) -> Iterator[Receiver]:
-    """Connect to the receiver, which only listens a moment after its pod has started. Raises ClusterError."""
+def receiver_of_job(cluster: Cluster, claim: str, job_uid: str, start_seconds: float) -> Iterator[Receiver]:
+    """Wait until the Job's pod runs, and connect to its receiver. Raises ClusterError."""
+    pod = _running_pod(cluster, claim, job_uid, time.monotonic() + start_seconds)
+    # From now on, the receiver ends by itself when the connection closes or is silent.
+    cluster.merge(f"{_jobs(cluster)}/{job.job_name(claim)}", {"spec": {"activeDeadlineSeconds": None}})
+    # It only listens a moment after its pod has started.
     deadline = time.monotonic() + _LISTENING_SECONDS
     while True:
         try:

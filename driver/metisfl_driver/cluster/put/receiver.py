@@ -34,14 +34,18 @@ Piece = tuple[str, int, int, str]
 class Volume:
     """The operations that the sender can request. Paths are relative to `root`. All methods raise OSError."""
 
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, staging: str = STAGING) -> None:
         self._root = root
-        self._staging = root / STAGING
+        self._staging = root / staging
 
     def free_bytes(self) -> int | None:
         """Return the free space, or None if the file system does not report its size."""
         usage = shutil.disk_usage(self._root)
         return usage.free if usage.total else None
+
+    def names(self) -> list[str]:
+        """Return the names of the files and folders at the root."""
+        return [path.name for path in self._root.iterdir()]
 
     def sizes(self, paths: list[str]) -> list[int | None]:
         """Return the size of each file, or None if it does not exist."""
@@ -150,7 +154,7 @@ def _sync(folder: Path) -> None:
         os.close(descriptor)
 
 
-def main(folder: str, port: str) -> None:
+def main(folder: str, port: str, staging: str) -> None:
     # A learner group may run as another user, so everybody who can mount the volume may read the files.
     os.umask(0o002)
     os.chdir(folder)
@@ -166,7 +170,7 @@ def main(folder: str, port: str) -> None:
     # An exception from the handler could interrupt a commit, or the removal of the staged files.
     signal.signal(signal.SIGTERM, end_connection)
     with connection:
-        serve(connection, Volume(Path()))
+        serve(connection, Volume(Path(), staging))
 
 
 if __name__ == "__main__":

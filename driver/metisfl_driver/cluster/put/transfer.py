@@ -40,7 +40,6 @@ class Receiver:
 
     def __init__(self, connection: ForwardedPort | socket.socket) -> None:
         self._connection = connection
-        self._responses = connection.makefile("rb")
         connection.settimeout(_RESPONSE_SECONDS)
 
     def ping(self) -> None:
@@ -62,9 +61,12 @@ class Receiver:
         """Send a request, and return the decoded response. Raises OSError."""
         request = {"method": method, "arguments": arguments, "bytes": None if content is None else len(content)}
         self._connection.sendall(json.dumps(request).encode() + b"\n" + (content or b""))
-        line = self._responses.readline()
-        if not line.endswith(b"\n"):
-            raise ConnectionError("the pod has closed it")
+        line = b""
+        while not line.endswith(b"\n"):
+            received = self._connection.recv(1 << 16)
+            if not received:
+                raise ConnectionError("the pod has closed it")
+            line += received
         return json.loads(line)
 
 
