@@ -13,6 +13,7 @@ from metisfl import faults
 from metisfl.disclosure import persons
 from metisfl.host.extras import TABLES, lacking
 from metisfl.logs import ContextLogger
+from metisfl.text import listed
 from metisfl.wire.input_names import CLASSES, COLUMNS, NO_NAMES, InputNames
 from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_learner.tables.group_rows import GroupRows
