@@ -85,9 +85,11 @@ class FinalReview:
             return ""
 
         if training_loss is not None and training_loss.last < training_loss.first / 2:
+            advice = "use an earlier version, which evaluation.best can keep"
+            if self.plan.keeps_best:
+                advice = "train a simpler model, or on more examples or persons"
             return (
                 f"{rise}, while the training loss has fallen to {number(training_loss.last, 3)}: the model has "
-                "overfitted, or the learning rates or the noise are too high; use an earlier version, which "
-                "evaluation.best can keep"
+                f"overfitted, or the learning rates or the noise are too high; {advice}"
             )
         return f"{rise}, so {_UNUSABLE}"
