@@ -166,6 +166,10 @@ class TableAccess:
         by_position = self.splitting.by_position and spec.person is None and spec.time is None
         own_rows, excluded = self._own_rows(self._partition(rows, part, log), spec, log)
         split = TableSplit.of(own_rows, spec, share, self.split_key, by_position=by_position)
+        # The few rows of a site can all be held out by chance. With noise, a row's side must not depend on the others.
+        is_by_chance = share.divides and spec.time is None and not len(split.train)
+        if is_by_chance and not (self.evaluator or self.clips or self._divided):
+            split = split.without_held_out()
         site = SiteRows(spec, split, log, self.by_person, excluded, partial(varies, rows, spec))
         if self.group is not None:
             self.group.add(split)

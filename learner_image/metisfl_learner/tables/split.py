@@ -7,7 +7,7 @@ With `table.time`, the date decides instead, or together with the places of pers
 from __future__ import annotations
 
 import hashlib
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
@@ -71,6 +71,11 @@ class TableSplit:
             train, test = usable[for_training[usable]], usable[held_out[usable]]
         unused = len(usable) - len(train) - len(test)
         return cls(rows, names, train, test, counted=np.flatnonzero(for_training), unused=unused)
+
+    def without_held_out(self) -> TableSplit:
+        """Return the split in which the held-out rows are trained on too."""
+        train = np.union1d(self.train, self.test)
+        return replace(self, train=train, test=self.test[:0], counted=np.arange(len(self.names)))
 
 
 def required_columns(table: TableSpec) -> list[str]:

@@ -147,10 +147,9 @@ def test_a_number_that_may_have_no_statistics_is_optional_so_that_the_run_goes_o
     assert [column.name for column in spec.table.columns if column.optional] == ["drinks"] * is_optional
 
 
-def test_a_site_whose_only_row_is_held_out_is_told_what_to_do():
+def test_a_site_whose_only_row_is_held_out_trains_on_it():
     new([table(DIED), table(DIED)])
     terms = learners_of(FederationFile.read(Path("project/federation.yaml")).checked())[0]
     context = local_context(terms, {})
-    context.tables.alone = False
-    with pytest.raises(ValueError, match="by chance, there are no training rows; make this learner an evaluator"):
-        context.table(table(DIED)[:1], held_out=0.999)
+    prepared = context.table(table(DIED)[:1], held_out=0.999)
+    assert (len(prepared.train.y), len(prepared.test.y)) == (1, 0)
