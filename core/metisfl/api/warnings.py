@@ -182,8 +182,8 @@ class WarningReason(StrEnum):
     """More than half of the values in a column of a site's table are missing. A column that is empty at a site causes
     `ValuesWithheld` instead, if statistics are collected."""
     VALUES_DIFFER = "ValuesDiffer"
-    """A site's values in a numeric column lie so far from those of the other sites that it may use another unit, unless
-    it is just larger or has other cases. A site with a policy sends this only with `table.reportUnits`."""
+    """A site's values in a numeric column look like those of the other sites in another unit, although it may just be
+    larger or have other cases. A site with a policy sends this only with `table.reportUnits`."""
     COLUMN_CONSTANT = "ColumnConstant"
     """A numeric column has the same value in all rows of a site. That value may be a placeholder for something that the
     site does not measure. The warning never includes the value. A column with a heading such as site or hospital is

@@ -1,7 +1,7 @@
 """Decides whether a site records one input in another unit, on evidence that is strong enough to stop it. Pure.
 
 A larger site, or one with other cases, can differ tenfold too, but then it differs in several columns or in the
-outcome. Weaker evidence, including that of `units`, is a mere suspicion.
+outcome. Weaker evidence is a mere suspicion. Values that only lie far from the others are none, because sites differ.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import NamedTuple, Self
 import numpy as np
 from numpy.typing import NDArray
 
-from metisfl.tables.units import Spread, are_serial_numbers, differs, has_other_unit
+from metisfl.tables.units import Spread, are_serial_numbers
 
 _LEAST_VALUES = 30
 """The number of values that a site, and the other sites together, need for a comparison."""
@@ -62,7 +62,14 @@ class _Evidence(NamedTuple):
 
 
 _STRONG = _Evidence(shape=1.5, mixture=1.1, factor=7.0, factor_separation=3.0, most_variation=1.25, separation=5.0)
-_WEAK = _Evidence(shape=2.0, mixture=1.5, factor=6.0, factor_separation=0.0, most_variation=math.inf, separation=2.5)
+_WEAK = (
+    _Evidence(shape=1.5, mixture=1.5, factor=7.0, factor_separation=0.0, most_variation=math.inf, separation=3.0),
+    _Evidence(shape=1.15, mixture=1.5, factor=2.0, factor_separation=1.5, most_variation=math.inf, separation=3.0),
+)
+"""The limits of a suspicion: a large factor with a similar shape, or a small one with the same shape."""
+
+_HOTTEST = 45
+"""No mean temperature of the air or of a body is higher, in degrees Celsius."""
 
 
 class Comparison(NamedTuple):
@@ -87,9 +94,9 @@ class Comparison(NamedTuple):
         own_count = len(values) if is_counted else 0
         others = _without(total, total_count, own, own_count)
         has_enough_values = min(len(values), total_count - own_count) >= _LEAST_VALUES
-        is_multiple = has_enough_values and _is_multiple(own, others, _WEAK) and not are_serial_numbers(values)
-        is_rescaled = is_multiple and _is_multiple(own, others, _STRONG)
-        is_suspect = is_multiple or (differs(own, others) and has_other_unit(values, others))
+        has_other_unit = any(_is_multiple(own, others, limits) for limits in _WEAK) or _are_temperatures(own, others)
+        is_suspect = has_enough_values and has_other_unit and not are_serial_numbers(values)
+        is_rescaled = is_suspect and _is_multiple(own, others, _STRONG)
         return cls(own, others, has_enough_values, is_rescaled, is_suspect)
 
     @property
@@ -135,6 +142,14 @@ def _is_multiple(own: Spread, others: Spread, limits: _Evidence) -> bool:
     is_large = ratio >= limits.factor and most_variation <= min(limits.most_variation, limits.shape * least_variation)
     separation = limits.factor_separation if is_large else limits.separation
     return ratio >= _LEAST_FACTOR and math.log(ratio) >= separation * log_deviation
+
+
+def _are_temperatures(own: Spread, others: Spread) -> bool:
+    """Return whether the means lie far apart, but agree if the smaller is in Celsius and the larger in Fahrenheit."""
+    celsius, fahrenheit = sorted((own, others), key=lambda spread: spread.mean)
+    are_apart = 0 < celsius.deviation < fahrenheit.deviation < (fahrenheit.mean - celsius.mean) / 2
+    agree = abs(1.8 * celsius.mean + 32 - fahrenheit.mean) < 1.5 * fahrenheit.deviation
+    return are_apart and agree and celsius.mean < _HOTTEST
 
 
 def _without(total: Spread, total_count: int, own: Spread, own_count: int) -> Spread:

@@ -111,8 +111,7 @@ def test_every_row_is_used_once_and_the_model_is_that_of_a_plain_loop(restricted
     counts = {each.group: (each.usable_rows, each.train_examples, each.test_examples) for each in status.learners}
     assert counts == {site: (ROWS[site], ROWS[site], 0) for site in ("north", "south", "east")}
     assert [(each.usable_rows, each.test_examples) for each in status.evaluators] == [(ROWS["judge"], ROWS["judge"])]
-    # The sites' doses are several standard deviations apart.
-    assert ({warning.reason for warning in status.warnings}, status.incarnation) == ({"ValuesDiffer"}, 1)
+    assert ({warning.reason for warning in status.warnings}, status.incarnation) == (set(), 1)
 
     model = torch.nn.Sequential(torch.nn.Linear(2, 64), torch.nn.ReLU(), torch.nn.Linear(64, 2)).double()
     model.load_state_dict(version(0))

@@ -54,6 +54,11 @@ def in_months(rows):
     return rows.assign(age=rows.age * 12)
 
 
+def roughly_doubled(rows):
+    """These ages are too spread out to stop the site."""
+    return rows.assign(age=rows.age * 3.2 - 45)
+
+
 POLICIES = pytest.mark.parametrize(
     ("rules", "is_told"), [(None, True), ({}, False), ({"table": {"reportUnits": True}}, True)]
 )
@@ -62,7 +67,7 @@ POLICIES = pytest.mark.parametrize(
 @POLICIES
 async def test_the_policy_decides_who_hears_of_a_suspected_unit_under_masks(rules, is_told, tmp_path, caplog):
     gate = None if rules is None else policy(tmp_path / "site", **rules)
-    frames = [same_cases(0).assign(age=lambda rows: rows.age * 1.6), *map(same_cases, (1, 2, 3))]
+    frames = [roughly_doubled(same_cases(0)), *map(same_cases, (1, 2, 3))]
     warnings = await warnings_of(tmp_path, frames, gate, **MASKS)
     assert caplog.text.count("check its unit") == 1
     assert ("ValuesDiffer" in warnings) == is_told
@@ -116,7 +121,7 @@ async def test_a_site_with_another_unit_stops_a_regression_until_it_is_accepted(
 )
 async def test_a_regression_warns_of_a_suspected_unit(terms, outcome, shares, named, tmp_path, caplog):
     model = {"name": "fit", "type": "Glm", "family": "Gaussian", "outcome": outcome, "terms": terms}
-    frames = [same_cases(0).assign(age=lambda rows: rows.age * 1.6), same_cases(1), same_cases(2)]
+    frames = [roughly_doubled(same_cases(0)), same_cases(1), same_cases(2)]
     study = analysis_sites.study(model | {"sites": "Intercepts"})
     async with analysis_sites.federation_of(tmp_path, 3, study) as (start, api):
         await asyncio.gather(*(start(n, rows, share_errors=shares) for n, rows in enumerate(frames)))

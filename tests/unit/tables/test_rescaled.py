@@ -83,6 +83,25 @@ def test_a_smaller_factor_is_a_suspicion_in_both_directions(factor, is_suspect):
 
 
 @pytest.mark.parametrize(
+    ("own", "others", "is_suspect"),
+    [
+        ((12.5, 4.0), (55.6, 18.6), True),
+        ((56.3, 20.5), (13.5, 11.4), True),
+        ((98.6, 0.9), (37.0, 0.5), True),
+        ((30, 10), (76.2, 25.4), True),
+        ((12.65, 0.7), (17.3, 1.7), False),
+        ((242, 98), (106, 24), False),
+        ((791, 242), (5447, 4040), False),
+        ((1.33, 0.37), (0.51, 0.2), False),
+    ],
+    ids=["Celsius", "Fahrenheit", "fever", "inches", "earlier hours", "larger engines", "cheap stones", "large stones"],
+)
+def test_only_what_a_unit_explains_is_a_suspicion(own, others, is_suspect):
+    values = own[0] + own[1] * np.tile([-1.0, 1.0], 100)
+    assert Comparison.of(values, Spread(*others), 1000, is_counted=False).is_suspect == is_suspect
+
+
+@pytest.mark.parametrize(
     "change",
     [
         lambda rows: rows,
