@@ -299,10 +299,22 @@ spec:
                       allow this with table.splitByTime.
                     properties:
                       column:
-                        description: Name of one of the columns, with the type Date. Rows without a date are not used.
+                        description: Name of one of the columns, which has the type Date, or else has years. Rows without
+                          a date are not used.
                         maxLength: 100
                         minLength: 1
                         type: string
+                      month:
+                        maxLength: 100
+                        minLength: 1
+                        type: string
+                        description: 'If column has years: the name of a column with months, from 1 to 12 or in English. Default:
+                          January.'
+                      day:
+                        maxLength: 100
+                        minLength: 1
+                        type: string
+                        description: 'With month: the name of a column with the days of the month. Default: the first.'
                       heldOutFrom:
                         description: A date as YYYY-MM-DD. Only rows before that day are trained on, and only the others are
                           held out.

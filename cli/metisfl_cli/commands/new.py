@@ -86,7 +86,8 @@ from metisfl_cli.projects.texts import DEFAULT_ENCODER
 @click.option(
     "--time",
     metavar="COLUMN",
-    help="A column of dates. The latest fifth of the rows is held out, so that the metrics describe a forecast.",
+    help="A column of dates, or of years beside those of months and days. The latest fifth of the rows is held out, so "
+    "that the metrics describe a forecast.",
 )
 @click.option(
     "--no-time",

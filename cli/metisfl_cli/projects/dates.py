@@ -50,8 +50,8 @@ def with_date_parts(
             continue
         training_days = [each.days for each in read.values()]
         if is_time:
-            time = _choose_time(name, read)
-            completed["time"] = time.model_dump(by_alias=True)
+            time = choose_time(name, np.concatenate(training_days))
+            completed["time"] = time.model_dump(by_alias=True, exclude_none=True)
             training_days = [days[sides_of(days, time)[0]] for days in training_days]
 
         useful = useful_parts(training_days, is_time=is_time)
@@ -101,9 +101,10 @@ def _read_all(name: str, dates: Mapping[Path, DateColumn], note: _AddNote, *, is
     return read if len(read) == len(dates) else {}
 
 
-def _choose_time(name: str, read: Mapping[Path, ReadDates]) -> TimeSpec:
+def choose_time(name: str, days: NDArray[np.float64]) -> TimeSpec:
+    """Return the split that holds out the latest of these dates. Raises click.ClickException."""
     try:
-        first_day = first_held_out_day(np.concatenate([each.days for each in read.values()]))
+        first_day = first_held_out_day(days)
     except TableError as error:
         raise click.ClickException(f"--time cannot divide the rows by column '{name}': {error}") from None
     return TimeSpec(column=name, held_out_from=first_day)

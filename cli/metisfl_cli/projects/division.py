@@ -8,7 +8,7 @@ from typing import NamedTuple
 import numpy as np
 
 from metisfl.spec.table import TableSpec
-from metisfl.tables.date_parts import sides_of
+from metisfl.tables.date_parts import dates_of, sides_of
 from metisfl_learner.tables.errors import TableError
 from metisfl_learner.tables.reading import TableRows
 from metisfl_learner.tables.split import TableSplit
@@ -42,7 +42,7 @@ def _only_evaluates(split: TableSplit, table: TableSpec, files: Sequence[TableRo
     """Return whether these are the rows of one of several sites, and none of them is before `table.time`."""
     if table.time is None or len(files) == 1:
         return False
-    earlier, _ = sides_of(split.rows.columns[table.time.column], table.time)
+    earlier, _ = sides_of(dates_of(split.rows.columns, table), table.time)
     return not earlier.any()
 
 

@@ -9,6 +9,7 @@ from typing import Any, TypeAlias
 import numpy as np
 
 from metisfl.spec.table import DatePart, TableSpec, comparable
+from metisfl.tables.date_parts import dates_of
 from metisfl.text import plural
 from metisfl_cli.projects.notes import Notes
 from metisfl_cli.projects.persons import PersonColumn, find_person
@@ -64,7 +65,7 @@ def describe_time_split(
         elif not len(split.test):
             notes.add(Note(f"there are no held-out rows from {date} on, so the metrics do not cover this site"), file)
 
-    days = np.concatenate([split.rows.columns[table.time.column][split.train] for split in splits.values()])
+    days = np.concatenate([dates_of(split.rows.columns, table)[split.train] for split in splits.values()])
     if len(days) and np.ptp(days) < LEAST_DAYS[DatePart.MONTH]:
         text = (
             "the training rows cover less than a year, so the model cannot learn the seasons. If these matter, its "

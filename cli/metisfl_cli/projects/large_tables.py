@@ -70,7 +70,7 @@ def with_listed_numbers(table: Json) -> Json:
     listed: dict[bool, list[str]] = {}
     for column in table["columns"]:
         is_numeric = column["type"] == "Number" or column.get("values") == ["0", "1"]
-        if is_numeric and column["name"] != table.get("target"):
+        if is_numeric and column["name"] != table.get("target") and "auxiliary" not in column:
             listed.setdefault("optional" in column, []).append(column["name"])
         else:
             columns.append(column)

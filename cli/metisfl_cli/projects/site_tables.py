@@ -25,6 +25,7 @@ from metisfl_cli.projects.large_tables import with_common_values, with_listed_nu
 from metisfl_cli.projects.notes import Notes
 from metisfl_cli.projects.pooled_rows import PooledRows
 from metisfl_cli.projects.spellings import describe_spellings, separate_spellings, with_one_pair
+from metisfl_cli.projects.spread_dates import names_year, spread_dates, with_spread_time
 from metisfl_cli.projects.tables import Choices, check_draft, check_named, show_note, unchecked_draft
 from metisfl_cli.projects.target_checks import refuse_other_spellings, refuse_repeated_target, require_choice_of_split
 from metisfl_cli.projects.units import note_other_units
@@ -94,7 +95,7 @@ def draft_for_sites(
     types = _chosen_types(target, target_type, choices)
     drafts, notes = _draft_each_file(files, target, types, parameters, choices)
     for file, drafted in drafts.items():
-        if choices.time and comparable(choices.time) not in drafted.dates:
+        if choices.time and not names_year(choices.time) and comparable(choices.time) not in drafted.dates:
             raise click.UsageError(f"--time: {file} has no column '{choices.time}' with dates")
     if disputed := _disputed_types([drafted.table for drafted in drafts.values()]):
         drafts, notes = _draft_each_file(files, target, types | disputed, parameters, choices)
@@ -116,11 +117,14 @@ def draft_for_sites(
         found_parameters = {file: formats[file] | mappings[file] for file in files}
         table = with_common_values(table, list(drafts.values()), notes.add)
         check_draft(with_listed_numbers(table), listed(map(str, files)))
-        rows = _read_files(table, {file: {**parameters, **found_parameters[file]} for file in files})
+        rows = _read_files(table, {file: {**parameters, **found_parameters[file]} for file in files}, choices)
+        spread = spread_dates(table, rows)
+        if choices.time and "time" not in table:
+            table = with_spread_time(table, spread, choices.time)
         _discard_refuted_notes(table, dict(zip(files, rows, strict=True)), notes)
         table = _with_rare_class_last(_without_constant_inputs(table, rows, notes), rows)
 
-        described = [*choices.categories, *choices.excluded]
+        described = [*choices.categories, *choices.excluded, *_time_columns(table)]
         if "person" in table:
             notes.discard([table["person"]])
             if choices.person is None:
@@ -147,7 +151,7 @@ def draft_for_sites(
                 spec, dict(zip(files, rows, strict=True)), division.held_out, notes
             )
         elif not choices.no_time:
-            require_choice_of_split(table, list(drafts.values()), rows, pooled)
+            require_choice_of_split(table, list(drafts.values()), rows, pooled, spread)
     finally:
         for text in notes.summary():
             show_note(text)
@@ -181,11 +185,15 @@ def _chosen_types(target: str | None, target_type: ColumnType | None, choices: C
         raise click.UsageError("--exclude must name other columns than --target, --time and --text")
     types = dict.fromkeys(map(comparable, choices.categories), ColumnType.CATEGORY)
     types |= dict.fromkeys(map(comparable, choices.texts), ColumnType.TEXT)
-    if choices.time:
+    if choices.time and not names_year(choices.time):
         types[comparable(choices.time)] = ColumnType.DATE
     if target and target_type:
         types[comparable(target)] = target_type
     return types
+
+
+def _time_columns(table: Json) -> list[str]:
+    return [name for field, name in table.get("time", {}).items() if field != "heldOutFrom"]
 
 
 def _show_person(name: str, evidence: str) -> None:
@@ -225,7 +233,10 @@ def _with_sparse_numbers_optional(table: Json, files: Sequence[TableRows], divis
         return sites_with_enough < min(_CONTRIBUTORS, len(files)) and any(2 * values < rows for values, rows in counts)
 
     numbers = [column for column in table["columns"] if column["type"] == "Number"]
-    sparse = {column["name"] for column in numbers if is_sparse(column["name"])} - {table["target"]}
+    sparse = {column["name"] for column in numbers if is_sparse(column["name"])} - {
+        table["target"],
+        *_time_columns(table),
+    }
     columns = [{**column, "optional": True} if column["name"] in sparse else column for column in table["columns"]]
     return {**table, "columns": columns}
 
@@ -272,10 +283,10 @@ def _with_rare_class_last(table: Json, files: Sequence[TableRows]) -> Json:
     return {**table, "columns": columns}
 
 
-def _read_files(drafted: Json, parameters: Mapping[Path, Mapping[str, str]]) -> list[TableRows]:
+def _read_files(drafted: Json, parameters: Mapping[Path, Mapping[str, str]], choices: Choices) -> list[TableRows]:
     """Read each file with its parameters as the learners will, so that no project has a table that they refuse."""
     table = TableSpec.model_validate(with_listed_numbers(drafted))
-    identify = partial(row_digests, person=table.person) if table.person or table.time else None
+    identify = partial(row_digests, person=table.person) if table.person or choices.time else None
     try:
         files = [
             read_rows(
@@ -304,7 +315,7 @@ def _without_constant_inputs(table: Json, files: Sequence[TableRows], notes: Not
 
     They tell no two rows of a site apart, and each learner would warn that their value may stand for a missing one.
     """
-    needed = (table["target"], table.get("time", {}).get("column"))
+    needed = (table["target"], *_time_columns(table))
     columns = []
     constant = []
     for column in table["columns"]:

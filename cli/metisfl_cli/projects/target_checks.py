@@ -15,6 +15,7 @@ from metisfl_cli.projects.notes import Notes
 from metisfl_cli.projects.pooled_rows import PooledRows
 from metisfl_cli.projects.repeated_target import how_repeated, separates_classes
 from metisfl_cli.projects.spellings import describe_spellings
+from metisfl_cli.projects.spread_dates import SpreadDate
 from metisfl_cli.projects.time_dependence import DatedRows, follows_date, names_birth
 from metisfl_learner.tables.draft import Draft, Note
 from metisfl_learner.tables.options import ARROW, PREFIX, column_key
@@ -55,23 +56,31 @@ def refuse_repeated_target(table: Json, rows: PooledRows, notes: Notes) -> None:
             )
 
 
-def require_choice_of_split(table: Json, drafts: Sequence[Draft], files: Sequence[TableRows], rows: PooledRows) -> None:
+def require_choice_of_split(
+    table: Json, drafts: Sequence[Draft], files: Sequence[TableRows], rows: PooledRows, spread: Sequence[SpreadDate]
+) -> None:
     """Stop if the target follows one of the files' dates, also one that is no input."""
     inputs = [column["name"] for column in table["columns"] if "values" in column and column["name"] != table["target"]]
     categories = [rows.column(name) for name in inputs[:_MOST_CATEGORIES]]
     headings = {key: column.notation.own.name for drafted in drafts for key, column in drafted.dates.items()}
+    dates = []
     for key, heading in headings.items():
-        if names_birth(heading):
-            continue
         columns = [drafted.dates.get(key) for drafted in drafts]
-        days = rows.sampled([days_of_rows(column, each.numbers) for column, each in zip(columns, files, strict=True)])
-        if follows_date(DatedRows(days, rows.target, rows.files, rows.persons), categories):
+        days = [days_of_rows(column, each.numbers) for column, each in zip(columns, files, strict=True)]
+        dates.append(SpreadDate([heading], days))
+    # A year alone mostly stands for an age, such as that of a house or a car.
+    dates += [date for date in spread if len(date.names) > 1]
+
+    for names, days in dates:
+        if names_birth(names[0]):
+            continue
+        if follows_date(DatedRows(rows.sampled(days), rows.target, rows.files, rows.persons), categories):
             raise click.ClickException(
-                f"the target '{table['target']}' follows the date '{heading}', so a model seems better on rows from "
-                "the period of its training than it will be later. Run the command again with one of these:\n"
-                f"  {_options('--time', [heading])}, to test on the latest rows, if the model will predict later ones\n"
+                f"the target '{table['target']}' follows the date '{'/'.join(names)}', so a model seems better on rows "
+                "from the period of its training than it will be later. Run the command again with one of these:\n"
+                f"  {_options('--time', names[:1])}, to test on the latest rows, if the model will predict later ones\n"
                 "  --no-time, to test on rows of the whole period\n"
-                f"  {_options('--exclude', [heading])}, if the date is only known together with the target"
+                f"  {_options('--exclude', names)}, if the date is only known together with the target"
             )
 
 

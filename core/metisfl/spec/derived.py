@@ -314,9 +314,15 @@ def read_table(text: str) -> TableSpec:
 def _check_time(table: TableSpec) -> None:
     """Check that `table.time` names a date that all files have, and that no other date has the part Elapsed."""
     time_column = table.time and table.time.column
-    dates = [column.name for column in table.columns if column.type is ColumnType.DATE and not column.optional]
-    if time_column is not None and time_column not in dates:
-        raise _field_error("table.time.column", f"'{time_column}' must be a column of type Date that is not optional")
+    if table.time is not None:
+        usable = {column.name: column for column in table.inputs if not (column.optional or column.is_text)}
+        for name in table.time.columns:
+            if name not in usable:
+                raise _field_error("table.time", f"'{name}' must be a column that is not optional, a text or predicted")
+            if usable[name].type is ColumnType.DATE and table.time.month is not None:
+                raise _field_error(
+                    "table.time.month", f"it requires columns of years and months, and '{name}' has dates"
+                )
     for index, column in enumerate(table.columns):
         if DatePart.ELAPSED in (column.parts or ()) and column.name != time_column:
             raise _field_error(f"table.columns[{index}].parts", "only the column of table.time can have Elapsed")

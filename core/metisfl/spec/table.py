@@ -227,10 +227,26 @@ class TimeSpec(SpecModel):
     """Divides the rows of all sites at one date."""
 
     column: Text
-    """Name of one of the columns, with the type Date. Rows without a date are not used."""
+    """Name of one of the columns, which has the type Date, or else has years. Rows without a date are not used."""
+
+    month: Text | None = None
+    """If column has years: the name of a column with months, from 1 to 12 or in English. Default: January."""
+
+    day: Text | None = None
+    """With month: the name of a column with the days of the month. Default: the first."""
 
     held_out_from: Annotated[str, StringConstraints(pattern=r"^[0-9]{4}-[0-9]{2}-[0-9]{2}$", max_length=10)]
     """A date as YYYY-MM-DD. Only rows before that day are trained on, and only the others are held out."""
+
+    @property
+    def columns(self) -> list[str]:
+        """The names of the columns that together give the date."""
+        return [name for name in (self.column, self.month, self.day) if name is not None]
+
+    @property
+    def label(self) -> str:
+        """What messages call the date, such as year/month."""
+        return "/".join(self.columns)
 
     @property
     def first_day(self) -> datetime.date:
@@ -239,6 +255,8 @@ class TimeSpec(SpecModel):
 
     @model_validator(mode="after")
     def _is_date(self) -> Self:
+        if self.day is not None and self.month is None:
+            raise ValueError("day requires month")
         try:
             self.first_day  # noqa: B018 - raises if there is no such day
         except ValueError:

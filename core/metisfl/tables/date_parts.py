@@ -5,15 +5,23 @@ A date is a number of days since 1970 on the local calendar, so no time zone is 
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
+from typing import Any
+
 import numpy as np
 from numpy.typing import NDArray
 
+from metisfl.spec.derived import recipe_of
 from metisfl.spec.expressions import day_of
-from metisfl.spec.table import DatePart, TimeSpec
+from metisfl.spec.table import ColumnSpec, ColumnType, DatePart, TableSpec, TimeSpec
 
 _FIRST_YEAR = 1970
 _FIRST_WEEKDAY = 3
 """1 January 1970 was a Thursday, and Monday is 0."""
+
+_MONTHS = {name: number for number, name in enumerate(DatePart.MONTH.values or (), 1)}
+_RANGES = (range(1800, 2200), range(1, 13), range(1, 32))
+"""The possible years, months and days. Other numbers are codes for a missing value."""
 
 
 def part_of(dates: NDArray[np.float64], part: DatePart, time: TimeSpec | None = None) -> NDArray[np.float64]:
@@ -37,6 +45,32 @@ def part_of(dates: NDArray[np.float64], part: DatePart, time: TimeSpec | None = 
             last_day = np.inf if time is None else day_of(time.first_day) - 1
             values = _months_since_1970(np.minimum(days, last_day)) / 12 + _FIRST_YEAR
     return np.where(np.isnan(dates), np.nan, values)
+
+
+def dates_of(columns: Mapping[str, NDArray[Any]], table: TableSpec) -> NDArray[np.float64]:
+    """Return the date of `table.time` in each row, or NaN where it is missing."""
+    assert table.time is not None
+    declared = [recipe_of(table).columns[name] for name in table.time.columns]
+    if declared[0].type is ColumnType.DATE:
+        return columns[table.time.column]
+    return joined_dates(columns, declared)
+
+
+def joined_dates(columns: Mapping[str, NDArray[Any]], declared: Sequence[ColumnSpec]) -> NDArray[np.float64]:
+    """Return the dates that are spread over the columns `declared`: the year, and then perhaps the month and the day.
+
+    A row that lacks one of them, or has an impossible one, gets NaN.
+    """
+    numbers = np.ones((len(_RANGES), len(columns[declared[0].name])))
+    for index, column in enumerate(declared):
+        values = columns[column.name]
+        if column.values is not None:
+            meanings = [int(text) if text.isdecimal() else _MONTHS.get(text[:3].title(), 0) for text in column.values]
+            values = np.where(values < 0, np.nan, np.take(meanings, values, mode="clip"))
+        numbers[index] = np.where(np.isin(values, _RANGES[index]), values, np.nan)
+    year, month, day = np.nan_to_num(numbers)
+    months = (12 * (year - _FIRST_YEAR) + month - 1).astype(np.int64).astype("datetime64[M]")
+    return np.where(np.isnan(numbers).any(axis=0), np.nan, months.astype("datetime64[D]").astype(np.float64) + day - 1)
 
 
 def sides_of(dates: NDArray[np.float64], time: TimeSpec) -> tuple[NDArray[np.bool_], NDArray[np.bool_]]:

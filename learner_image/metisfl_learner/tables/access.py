@@ -310,7 +310,7 @@ class TableAccess:
         part = self._part_in_group(rows)
         part_derivation = file_derivation if part is rows else Derivation(part, recipe, clips=self.clips)
         part_persons = None if spec.person is None else part.digests
-        hidden = [*recipe.texts, spec.time.column] if spec.time else recipe.texts
+        hidden = [*recipe.texts, *spec.time.columns] if spec.time else recipe.texts
         return part_derivation.table([*names, *hidden]), flow.counts(part_derivation.selection.excluded, part_persons)
 
     def _part_in_group(self, rows: TableRows) -> TableRows:

@@ -68,6 +68,9 @@ _NAMES_DATE = re.compile(r"(\b(date|day|time)|datetime|timestamp)$|^date\b")
 _LEAST_DATE = 20_000
 """A recent date is a larger number than this, whether it counts a spreadsheet's days or seconds, or is YYYYMMDD."""
 
+_NAMES_ROW_NUMBER = re.compile(r"(no|nr|index)\.?|#")
+"""These headings count only if each row has another whole number. NO is also a gas."""
+
 _PERSON = "patient|pat|subject|participant|person|record|case|study|row|sample|customer|client"
 _ONLY_PERSON = re.compile(r"(patient|pa?t|u?subj(ect)?|participant|person|mrn|ssn)\W?(id|no|nb?r|num|number|#)?$")
 _NAMES_PERSON = re.compile(rf"{_PERSON}|u?subj|user|student|child|animal|mrn|ssn|id$")
@@ -333,7 +336,7 @@ class _Column:
         if self.error or not self._differs_in_each_row:
             return False
         is_counter = self.filled[0] in (0, 1) and bool((np.diff(self.filled) == 1).all())
-        return is_counter or has_leading_zeros(self.cells)
+        return is_counter or has_leading_zeros(self.cells) or bool(_NAMES_ROW_NUMBER.fullmatch(comparable(self.name)))
 
     @property
     def is_repeated_identifier(self) -> bool:

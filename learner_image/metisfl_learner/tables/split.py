@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from numpy.typing import NDArray
 
 from metisfl.spec.table import TableSpec
-from metisfl.tables.date_parts import sides_of
+from metisfl.tables.date_parts import dates_of, sides_of
 from metisfl.tables.preparation import is_missing
 from metisfl_learner.tables.digests import Digests
 from metisfl_learner.tables.errors import TableError
@@ -64,6 +64,10 @@ class TableSplit:
             usable = usable[~is_missing(rows.columns[name][usable])]
             if not len(usable):
                 raise TableError(f"{rows.name}: column '{name}' has no values", name)
+        if table.time is not None and np.isnan(dates_of(rows.columns, table)).all():
+            raise TableError(
+                f"{rows.name}: '{table.time.label}' of table.time has neither dates nor years such as 2020"
+            )
         if by_position:
             is_test = _by_position(len(usable), share)
             train, test = usable[~is_test], usable[is_test]
@@ -80,7 +84,7 @@ class TableSplit:
 
 def required_columns(table: TableSpec) -> list[str]:
     """Return the columns in which a row needs a value to be trained on or held out."""
-    return [*table.outcomes, table.time.column] if table.time else table.outcomes
+    return [*table.outcomes, *table.time.columns] if table.time else table.outcomes
 
 
 def rows_by_date(rows: TableRows, table: TableSpec, key: str) -> dict[str, NDArray[np.bool_]]:
@@ -91,8 +95,8 @@ def rows_by_date(rows: TableRows, table: TableSpec, key: str) -> dict[str, NDArr
     """
     if table.time is None:
         return {}
-    earlier, later = sides_of(rows.columns[table.time.column], table.time)
-    condition = f"'{table.time.column} < {table.time.held_out_from}'"
+    earlier, later = sides_of(dates_of(rows.columns, table), table.time)
+    condition = f"'{table.time.label} < {table.time.held_out_from}'"
     sets = {f"{condition} (true)": earlier, f"{condition} (false)": later}
     if table.person is not None:
         assert rows.digests is not None
@@ -108,7 +112,7 @@ def _sides(
     in_share = _are_in(share, names)
     if table.time is None:
         return ~in_share, in_share
-    earlier, later = sides_of(rows.columns[table.time.column], table.time)
+    earlier, later = sides_of(dates_of(rows.columns, table), table.time)
     if table.person is None and share.divides:
         return earlier, later
     return earlier & ~in_share, later & in_share

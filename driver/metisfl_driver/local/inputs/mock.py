@@ -135,7 +135,7 @@ def invented(spec: FederationSpec, seed: int) -> dict[str, list[Any]]:
         noise_weight = (1 - _HIDDEN_WEIGHT**2) ** 0.5
         normal = _HIDDEN_WEIGHT * hidden + noise_weight * generator.normal(size=rows)
         uniform = np.array([NormalDist().cdf(value) for value in normal]).clip(1e-9, 1 - 1e-9)
-        if recipe.table.time and column.name == recipe.table.time.column:
+        if recipe.table.time and column.name in recipe.table.time.columns:
             columns[column.name] = _dates_around(column, recipe.table.time, generator.uniform(size=rows))
         else:
             columns[column.name] = _column_values(column, kinds.get(column.name), uniform)
@@ -264,8 +264,15 @@ def _dates(column: ColumnSpec, uniform: NDArray[np.float64]) -> list[str]:
     return [f"{start + hour}:00" for hour in hours]
 
 
-def _dates_around(column: ColumnSpec, time: TimeSpec, uniform: NDArray[np.float64]) -> list[str]:
-    """Turn numbers between 0 and 1 into times within the column's years, of which a fifth are held out."""
+def _dates_around(column: ColumnSpec, time: TimeSpec, uniform: NDArray[np.float64]) -> list[Any]:
+    """Turn numbers between 0 and 1 into values of a column of `time`, within its bounds, so that some are held out."""
+    if column.values is not None:
+        return _column_values(column, None, uniform)
+    if column.is_number:
+        year = time.first_day.year
+        first, last = {time.column: (year - 3, year + 1), time.month: (1, 12), time.day: (1, 28)}[column.name]
+        numbers = np.floor(first + uniform * (last - first + 1))
+        return [int(number) for number in numbers.clip(float(column.min or first), float(column.max or last))]
     first_held_out = np.datetime64(time.held_out_from, "h")
     moments = first_held_out + np.floor((uniform - 0.8) * 2 * 365 * 24).astype(int)
     start = np.datetime64(f"{math.ceil(float(column.min or 1)):04}-01-01T00")

@@ -243,7 +243,7 @@ def _data(terms: StudyTerms) -> str:
     derived += "".join(f" The column “{column.name}” is computed as {column.value}." for column in terms.derived or ())
     where = f" Only rows are used where {terms.where}." if terms.where else ""
     if time := terms.time:
-        where += f" Rows with “{time.column}” before {time.held_out_from} train the model, and later ones test it."
+        where += f" Rows with “{time.label}” before {time.held_out_from} train the model, and later ones test it."
     for analysis in terms.analyses or ():
         if analysis.where:
             where += f" “{analysis.name}” uses only rows where {analysis.where}."

@@ -98,7 +98,7 @@ def _columns(terms: StudyTerms) -> Iterator[str]:
     if terms.where:
         yield row("only rows", f"where {terms.where}")
     if time := table.time:
-        yield row("held out", f"rows with {time.column!r} from {time.held_out_from} on; earlier ones are trained on")
+        yield row("held out", f"rows with {time.label!r} from {time.held_out_from} on; earlier ones are trained on")
     if table.target:
         event = f", the time until {table.event!r}" if table.event else ""
         yield row("predicts", f"{table.target!r}{event}")

@@ -81,6 +81,39 @@ def test_a_target_that_follows_a_date_needs_a_choice(frame):
     assert (spec.table.time, spec.accept) == (None, None)
 
 
+def spread(frame, **formats):
+    """Replace the date with a column for each of these formats."""
+    return frame.drop(columns="day").assign(**{name: frame.day.dt.strftime(form) for name, form in formats.items()})
+
+
+@pytest.mark.parametrize(
+    ("days", "formats", "auxiliary"),
+    [
+        (1000, {"year": "%Y", "month": "%m", "day": "%d"}, []),
+        (1000, {"YrSold": "%Y", "MoSold": "%m"}, []),
+        (600, {"arrival_year": "%Y", "arrival_month": "%B", "arrival_day_of_month": "%d"}, ["arrival_year"]),
+        (360, {"year": "%Y", "month": "%m", "day": "%d"}, ["year", "month"]),
+    ],
+)
+def test_a_date_in_several_columns_needs_the_same_choice(days, formats, auxiliary):
+    frame = epidemic(days)
+    year = next(iter(formats))
+    frames = [spread(frame, **formats).assign(No=7 + 3 * frame.index)]
+    said, _ = new(frames, exit_code=1)
+    assert all(words in said for words in (f"follows the date '{'/'.join(formats)}'", f"--time {year},"))
+    said, spec = new(frames, "--time", year)
+    later = frame.day >= spec.table.time.held_out_from
+    assert 0.15 <= later.mean() <= 0.25
+    assert f"held out: {later.sum()} rows" in said
+    assert (spec.table.time.columns, "No" in names(spec)) == (list(formats), False)
+    assert [column.name for column in spec.table.columns if column.auxiliary] == auxiliary
+
+
+def test_weekdays_are_no_days_of_the_month():
+    _, spec = new([spread(series(), year="%Y", month="%m", day="%u")], "--time", "year")
+    assert spec.table.time.columns == ["year", "month"]
+
+
 def cohort(heading, years, signal):
     """Return persons with dates of so many years, of which the target is a multiple, beside noise of size 1."""
     chance = np.random.default_rng(0)
@@ -103,8 +136,14 @@ def ended_follow_up():
         cohort("admitted", 5, 1),
         cohort("admitted", 0.2, 0).sort_values("y"),
         ended_follow_up(),
+        spread(cohort("day", 12, 20), birth_year="%Y", birth_month="%m"),
+        spread(cohort("day", 12, 20), year="%Y"),
+        spread(cohort("day", 5, 1), year="%Y", month="%m"),
     ],
-    ids=["children", "adults under any heading", "a slight trend", "sorted by the target", "the end of follow-up"],
+    ids=[
+        *("children", "adults under any heading", "a slight trend", "sorted by the target", "the end of follow-up"),
+        *("months of birth", "years alone", "a slight trend over months"),
+    ],
 )
 def test_birth_dates_and_ordinary_cohorts_need_no_choice(frame):
     assert new([frame])[1].table.time is None
@@ -145,6 +184,7 @@ def test_time_and_persons_together_count_the_unused_rows():
     ("options", "exit_code", "message"),
     [
         (["--time", "when"], 2, "has no column 'when' with dates"),
+        (["--time", "year"], 2, "a column 'year' with dates, or with years"),
         (["--time", "x"], 1, "--time needs dates in column 'x'"),
         (["--time", "y"], 2, "must name different columns"),
         (["--time", "once"], 1, "at least two different days"),

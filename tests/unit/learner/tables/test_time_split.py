@@ -55,6 +55,24 @@ def test_the_date_decides_whatever_the_share_is():
         sides(context_of(declared()), frame, fold=(0, 5))
 
 
+SPREAD = declared(
+    columns=[{"name": "n"}, {"name": "y", "auxiliary": True}, {"name": "m"}, {"name": "d"}],
+    time={"column": "y", "month": "m", "day": "d", "heldOutFrom": "2021-03-17"},
+)
+
+
+def test_a_date_in_several_columns_divides_the_rows_like_one_in_a_single_column():
+    frame = visits()
+    frame = frame.assign(y=frame.day.dt.year, m=frame.day.dt.month.mask(frame.index < 9, 99), d=frame.day.dt.day)
+    known = frame[9:]
+    expected = [set(known.n[known.day < "2021-03-17"]), set(known.n[known.day >= "2021-03-17"])]
+    assert all(expected)
+    assert sides(context_of(SPREAD), frame) == expected
+    assert all(sides(context_of(SPREAD), pd.DataFrame(invented(federation(SPREAD).spec, 0))))
+    with pytest.raises(ValueError, match=r"'y/m/d' of table\.time has neither dates nor years"):
+        sides(context_of(SPREAD), frame.assign(y=21))
+
+
 def test_the_last_hour_of_a_day_belongs_to_that_day():
     frame = visits()
     late = frame.assign(day=frame.day + pd.Timedelta(hours=23, minutes=59))
@@ -112,7 +130,9 @@ def test_a_model_with_elapsed_time_is_validated_only_with_its_own_date():
     ("table", "spec", "message"),
     [
         (declared("2021-02-30"), {}, "not a date"),
-        (declared(day={"name": "day"}), {}, "must be a column of type Date"),
+        (declared(time={"column": "day", "month": "n", "heldOutFrom": DATE}), {}, "'day' has dates"),
+        (declared(time={"column": "n", "day": "n", "heldOutFrom": DATE}), {}, "day requires month"),
+        (declared(target="n", time={"column": "n", "heldOutFrom": DATE}), {}, "or predicted"),
         (declared(day=DAY | {"optional": True}), {}, "not optional"),
         (declared(None, DAY | {"parts": ["Elapsed"]}), {}, "only the column of table.time"),
         (declared(), {"analyses": [{"name": "a", "type": "Table"}]}, "cannot be combined with spec.analyses"),
