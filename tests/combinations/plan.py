@@ -135,6 +135,7 @@ class Plan:
             "training.learningRate": str(LEARNING_RATE),
             "termination.maxRounds": self.rounds,
             "controller.keepVersions": 100,
+            "accept": ["ModelDiverged"],  # The learners' updates do not follow their loss.
             "selection.minLearners": len(self.members),
             **self._selection(),
             **self._deadline(),

@@ -1,5 +1,6 @@
 """The examples with instructions, each computed by a plain loop that shares no code with them."""
 
+import hashlib
 from pathlib import Path
 
 import numpy as np
@@ -7,11 +8,13 @@ from sklearn.datasets import load_digits
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 SITES = range(4)
+SEED_OFFSET = int.from_bytes(hashlib.sha256(b"0").digest()) % 2**30
+"""What the default `training.seed` adds to the number of a round to give the seed of its tasks."""
 
 
 def batches(rows, round_number):
     """Two epochs in batches of 32, in the order that a task documents."""
-    random = np.random.default_rng(round_number)
+    random = np.random.default_rng(SEED_OFFSET + round_number)
     for _ in range(2):
         order = random.permutation(rows)
         yield from (order[start : start + 32] for start in range(0, rows, 32))

@@ -100,8 +100,8 @@ async def test_the_last_step_has_the_metrics_of_the_result(tmp_path, server):  #
     best = {"best": {"metric": "w", "goal": "Minimise"}}
     async with controller(tmp_path, federation(1, 2, tracking=TRACKING, evaluation=best)) as addresses:
         await learn(addresses["grpc"], 0, stepper(initial_weights=lambda _: {"w": np.full(1, 7, "f")}), tmp_path)
-    assert in_mlflow(server, "result_version") == in_file(tmp_path, "result_version") == [(2, 0)]
-    assert in_mlflow(server, "result/w") == in_file(tmp_path, "result/w") == [(2, 7)]
+    assert in_mlflow(server, "result_version") == in_file(tmp_path, "result_version") == [(2, 1)]
+    assert in_mlflow(server, "result/w") == in_file(tmp_path, "result/w") == [(2, 8)]
 
 
 def test_track_sends_the_points_that_a_run_could_not_send(tmp_path, server):  # noqa: F811

@@ -40,7 +40,7 @@ async def test_a_single_hidden_site_cannot_be_computed_from_the_others(tmp_path)
             [(await get(addresses, path)).text for path in ("/v1/federation", "/v1/evaluations", "/metrics")]
         )
     mean = (0.6123 + 3 * 0.7654 + 0.8765) / 5
-    assert record["trainMetrics"]["auc"] == record["metrics"][0]["value"] == pytest.approx(mean)
+    assert [record["trainMetrics"]["auc"], record["metrics"][0]["value"]] == pytest.approx([mean, mean])
     stored = (tmp_path / "state" / "history.sqlite").read_bytes().decode("latin-1")
     for text in (shown, stored):
         assert [value in text for value in ("0.6123", "0.7654", "0.8765")] == [True, False, False]

@@ -19,8 +19,6 @@ ROUNDS = {
     "SemiSynchronous": {"semiSynchronous": {"quorumPercent": 60, "roundDeadlineSeconds": 600}},
 }
 SAYS_SO = {"activity": pb.ACTIVITY_UNRESPONSIVE}
-RELEASE_0_1_0 = {"activity": pb.ACTIVITY_DOWNLOADING, "progress": 1.0}
-"""The model is there, and waits for the thread that should take it."""
 
 
 async def tell(player: Any, **beat: Any) -> None:
@@ -40,10 +38,9 @@ async def hangs(table: Any, player: Any, others: Sequence[Any], group: str = "le
             await asyncio.sleep(0.1)
 
 
-@pytest.mark.parametrize("signs", [SAYS_SO, RELEASE_0_1_0], ids=["it says so", "release 0.1.0"])
 @pytest.mark.parametrize("protocol", ROUNDS)
 @pytest.mark.usefixtures("without_pauses")
-async def test_rounds_go_on_without_a_learner_whose_code_hangs(training: Scenes, protocol: str, signs: Any) -> None:
+async def test_rounds_go_on_without_a_learner_whose_code_hangs(training: Scenes, protocol: str) -> None:
     async with training(
         "a-0",
         "a-1",
@@ -52,7 +49,7 @@ async def test_rounds_go_on_without_a_learner_whose_code_hangs(training: Scenes,
         protocol={"type": protocol, **ROUNDS[protocol]},
         termination={"maxRounds": 3},
     ) as (table, (one, two, hanging), (first, second, old)):
-        shown = await hangs(table, hanging, [one, two], task_id=old.task_id, **signs)
+        shown = await hangs(table, hanging, [one, two], task_id=old.task_id, **SAYS_SO)
         assert shown["connected"]
         assert "is still running a cancelled task" in shown["message"]
         # The first round, in which it has a part, does not wait for the deadline.

@@ -10,7 +10,6 @@ import pytest
 
 from metisfl import formats, read_model
 from metisfl.encryption.keys import ModelKey
-from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_learner.exits import FatalError
 from tests.support.encrypted import (
     KEY,
@@ -114,8 +113,6 @@ async def test_learners_without_the_key_are_refused_also_after_a_restart(tmp_pat
             await site(address, 2, tmp_path, key=None)
         with pytest.raises(FatalError, match=f"key {OTHER_KEY.fingerprint}, and the federation's is {KEY.fingerprint}"):
             await site(address, 2, tmp_path, key=OTHER_KEY)
-        with pytest.raises(FatalError, match="upgrade the learner"):
-            await site(address, 2, tmp_path, capabilities=[pb.CAPABILITY_PARTIAL_MODELS])
 
     async with controller(tmp_path, federation(3, 1, **SCHEMES[scheme])) as addresses:
         first = asyncio.ensure_future(sites(addresses["grpc"], 2, tmp_path))

@@ -20,7 +20,7 @@ from metisfl_learner import TaskCancelled
 from metisfl_learner.context.usage import Usage
 from metisfl_learner.exits import is_about_data
 from metisfl_learner.privacy.rules import PolicyError, PolicyRules
-from metisfl_learner.script.exchange import Exchange
+from metisfl_learner.script.exchange import Exchange, LoopSettings
 from metisfl_learner.script.job import ScriptError, ScriptRefusedError
 from metisfl_learner.script.learner import DEFAULT_BATCH_SIZE, DEFAULT_LEARNING_RATE
 from metisfl_learner.script.loop import Loop
@@ -51,6 +51,7 @@ def test_a_script_runs_alone(tmp_path):
 def test_a_script_says_that_its_learner_has_ended_and_removed_the_exchange(tmp_path, monkeypatch):
     """The learner cannot signal a scheduler's job, which only sees that the folder is gone."""
     (folder := tmp_path / "exchange").mkdir()
+    Exchange(folder).write_settings(LoopSettings())
     monkeypatch.setattr("metisfl_learner.script.loop._end_with_learner", lambda _: None)
     monkeypatch.setattr("metisfl_learner.script.loop.polls", lambda: [shutil.rmtree(folder)])
     with pytest.raises(SystemExit, match="exchange does not exist: the learner has ended"):

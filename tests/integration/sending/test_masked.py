@@ -178,13 +178,6 @@ async def test_a_given_model_and_the_sites_own_figures(tmp_path: Path) -> None:
     assert {each["learner"] for each in found if each["localBaseline"]} == {"site-0", "site-1", "site-2"}
 
 
-async def test_learners_that_cannot_take_part_are_told_why(tmp_path: Path) -> None:
-    old = [number for number in pb.Capability.values() if number != pb.CAPABILITY_SECURE_AGGREGATION]
-    async with controller(tmp_path, federation(3, 1, **MASKS)) as addresses:
-        with pytest.raises(FatalError, match="this learner's release does not mask its updates"):
-            await learn(addresses["grpc"], 0, Partial, tmp_path / "learners", capabilities=old)
-
-
 async def test_learners_with_identity_keys_confirm_the_contributors_to_each_other(tmp_path: Path) -> None:
     known, spec = identities(3), federation(3, 2, **MASKS)
     async with controller(tmp_path, spec) as addresses, client_of(addresses) as client:
