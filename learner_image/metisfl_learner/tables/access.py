@@ -13,6 +13,7 @@ from metisfl import faults
 from metisfl.disclosure import persons
 from metisfl.host.extras import TABLES, lacking
 from metisfl.logs import ContextLogger
+from metisfl.text import listed
 from metisfl.wire.input_names import CLASSES, COLUMNS, NO_NAMES, InputNames
 from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_learner.tables.group_rows import GroupRows
@@ -176,6 +177,10 @@ class TableAccess:
         by_position = self.splitting.by_position and spec.person is None and spec.time is None
         own_rows, excluded = self._own_rows(self._partition(rows, part, log), spec, log)
         split = TableSplit.of(own_rows, spec, share, self.split_key, by_position=by_position)
+        # The few rows of a site can all be held out by chance. With noise, a row's side must not depend on the others.
+        is_by_chance = share.divides and spec.time is None and not len(split.train)
+        if is_by_chance and not (self.evaluator or self.clips or self._divided):
+            split = split.without_held_out()
         site = SiteRows(spec, split, log, self.by_person, excluded, partial(varies, rows, spec))
         if self.group is not None:
             self.group.add(split)
@@ -339,7 +344,7 @@ class TableAccess:
         part = self._part_in_group(rows)
         part_derivation = file_derivation if part is rows else Derivation(part, recipe, clips=self.clips)
         part_persons = None if spec.person is None else part.digests
-        hidden = [*recipe.texts, spec.time.column] if spec.time else recipe.texts
+        hidden = [*recipe.texts, *spec.time.columns] if spec.time else recipe.texts
         return part_derivation.table([*names, *hidden]), flow.counts(part_derivation.selection.excluded, part_persons)
 
     def _part_in_group(self, rows: TableRows) -> TableRows:
