@@ -14,7 +14,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from itertools import chain, islice, pairwise
+from itertools import chain, islice
 from typing import Any, BinaryIO, TextIO
 
 import numpy as np
@@ -38,10 +38,10 @@ _END_OF_DOS_FILE = "\x1a"
 _UNQUOTED = f"the file does not put cells in quotation marks, set parameter {PREFIX}quotes=none"
 _HEAD_BYTES = 1 << 20
 _PIECE_BYTES = 8 << 20
-"""About how much of a file is parsed at a time. Only a piece's last line can be longer than MAX_CHARACTERS."""
+"""About how much of a file is parsed at a time."""
 
-_THREAD_BYTES = 2 << 20
-"""About how much of a piece one thread parses."""
+_PART_BYTES = 2 << 20
+"""About how much of a piece one thread parses. Larger parts take much longer to decode."""
 
 _BLOCK_BYTES_OF_COLUMN = 10 << 10
 _NARROW = 50
@@ -84,7 +84,7 @@ def _sheets(file: BinaryIO, request: ReaderArguments, piece_bytes: int) -> Itera
     """Yield the rows of a file in one or more sheets, each from about `piece_bytes` of text."""
     encoding = encoding_of(file, request)
     with open_text(file, encoding) as text:
-        layout = _layout(_piece(text, _HEAD_BYTES).removeprefix(_BYTE_ORDER_MARK), request)
+        layout = _layout(_whole_lines(text, _HEAD_BYTES).removeprefix(_BYTE_ORDER_MARK), request)
         text.seek(0)
         if text.read(1) != _BYTE_ORDER_MARK:
             text.seek(0)
@@ -95,18 +95,24 @@ def _sheets(file: BinaryIO, request: ReaderArguments, piece_bytes: int) -> Itera
         rows_before = layout.rows_before
         lines_before = layout.lines_before
         usual_decimal = "." if separator == "," else None
-        for piece in chain([_piece(text, piece_bytes)], iter(lambda: _piece(text, piece_bytes), "")):
+        for piece in chain([_piece(text, piece_bytes)], iter(lambda: _piece(text, piece_bytes), [])):
             if columns := _regular_columns(piece, layout, quoted=request.options.is_quoted):
                 lines_before += len(columns[0].texts)
             else:
-                columns, lines = _irregular_columns(piece, text, layout, request, rows_before, lines_before)
+                columns, lines = _irregular_columns("".join(piece), text, layout, request, rows_before, lines_before)
                 lines_before += lines
             rows = np.arange(len(columns[0].texts)) + rows_before + 1
             rows_before += len(rows)
             yield Sheet(layout.headings, columns, rows, usual_decimal, separator=separator, encoding=encoding)
 
 
-def _piece(text: TextIO, size: int) -> str:
+def _piece(text: TextIO, size: int) -> list[str]:
+    """Read about `size` characters, in parts of whole lines."""
+    parts = (_whole_lines(text, min(size, _PART_BYTES)) for _ in range(0, size, _PART_BYTES))
+    return list(filter(None, parts))
+
+
+def _whole_lines(text: TextIO, size: int) -> str:
     """Read `size` characters and the rest of their last line. A line that is too long is not read to its end."""
     return (text.read(size) + text.readline(MAX_CHARACTERS + 2)).removesuffix(_END_OF_DOS_FILE)
 
@@ -182,12 +188,11 @@ def _head(lines: Sequence[str], separator: str, *, quoted: bool) -> tuple[list[l
     return head, lines_before_row
 
 
-def _regular_columns(piece: str, layout: _Layout, *, quoted: bool) -> list[Cells] | None:
+def _regular_columns(piece: Sequence[str], layout: _Layout, *, quoted: bool) -> list[Cells] | None:
     """Parse a piece with Arrow. Returns None unless each line is a row with one cell for each heading."""
     # Arrow drops a byte order mark at the beginning, and older versions overlook line breaks after a zero byte.
-    if not piece or _BYTE_ORDER_MARK in piece or "\0" in piece:
+    if not piece or any(part.startswith(_BYTE_ORDER_MARK) or "\0" in part for part in piece):
         return None
-    content = piece.encode()
     separator = layout.separator
     width = len(layout.headings)
 
@@ -195,8 +200,9 @@ def _regular_columns(piece: str, layout: _Layout, *, quoted: bool) -> list[Cells
     block_bytes = min(max(width, _NARROW) * _BLOCK_BYTES_OF_COLUMN, _LARGEST_BLOCK_BYTES)
     names = list(map(str, range(width)))
 
-    def parsed(lines: Any) -> Any:
-        if quoted and b'"' in content and not _quotes_enclose_cells(lines, separator):
+    def parsed(part: str) -> Any:
+        lines = pa.py_buffer(part.encode())
+        if quoted and '"' in part and not _quotes_enclose_cells(lines, separator):
             raise pa.ArrowInvalid("irregular quotation marks")
         return pyarrow.csv.read_csv(
             pa.BufferReader(lines),
@@ -208,12 +214,8 @@ def _regular_columns(piece: str, layout: _Layout, *, quoted: bool) -> list[Cells
             pyarrow.csv.ConvertOptions(column_types=dict.fromkeys(names, pa.string()), check_utf8=False),
         ).combine_chunks()
 
-    cuts = [0]
-    while (line_end := content.find(b"\n", cuts[-1] + _THREAD_BYTES, -1)) >= 0:
-        cuts.append(line_end + 1)
-    parts = [pa.py_buffer(content)[start:stop] for start, stop in pairwise([*cuts, len(content)])]
     try:
-        tables = list(in_threads(parsed, parts, LEAST_ROWS if len(parts) > 1 else 0))
+        tables = list(in_threads(parsed, piece, LEAST_ROWS if len(piece) > 1 else 0))
     except pa.ArrowInvalid:
         return None
     return [Cells(column) for column in pa.concat_tables(tables).columns]
@@ -243,7 +245,7 @@ def _irregular_columns(
     headings = layout.headings
     width = max(index + 1 for index, heading in enumerate(headings) if heading.strip())
     lines = io.StringIO(piece, newline="").readlines()
-    further_lines = iter(lambda: _piece(text, 0), "")
+    further_lines = iter(lambda: _whole_lines(text, 0), "")
     records = _records(
         chain(lines, further_lines), lines_before, separator, quoted=request.options.is_quoted, strict=True
     )
