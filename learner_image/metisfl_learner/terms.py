@@ -156,6 +156,12 @@ class Terms:
         return self.secure_aggregation is not None and not self.evaluator
 
     @property
+    def collects_statistics(self) -> bool:
+        """Whether the table has statistics, and they are not known yet."""
+        is_known = bool(self.statistics or self.preparation)
+        return bool(self.table) and not is_known and json.loads(self.table).get("statistics") != "Disabled"
+
+    @property
     def only_collects_statistics(self) -> bool:
         return bool(self.table) and json.loads(self.table).get("statistics") == "Only"
 

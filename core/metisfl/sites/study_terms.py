@@ -171,6 +171,8 @@ class StudyTerms(SpecModel):
     def is_readable(self) -> bool:
         """Whether the site sends updates or sums without masks or encryption. Its steward is told so, and consents by
         approving the study."""
+        if self.scheme is Scheme.SWARM:
+            return self.has_statistics
         only_sends_metrics = self.kind is Kind.VALIDATION
         return self.scheme.facts.readable_updates and not only_sends_metrics
 

@@ -6,9 +6,11 @@ A limit that the policy sets is left to `PolicyRules`. The functions named `chec
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
 from functools import partial
 
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.schemes import Scheme
 from metisfl.sites.floors import (
     MAX_COLUMNS,
     MAX_VALUES,
@@ -46,8 +48,12 @@ def checks(limits: SiteLimits, terms: Terms, own_parameters: Mapping[str, str]) 
 
 def needs_consent(limits: SiteLimits, terms: Terms) -> bool:
     """Return whether the controller could read this learner's updates, or its sums for analyses or statistics."""
-    only_sends_metrics = terms.evaluator and not terms.analyses
-    return not (only_sends_metrics or terms.encryption is not None or _has_masks_or_noise(limits, terms))
+    if (terms.evaluator and not terms.analyses) or _has_masks_or_noise(limits, terms):
+        return False
+    if terms.encryption is None:
+        return True
+    # The controller must read the sums for statistics. CKKS masks them, but a swarm has no masks.
+    return terms.encryption.scheme == Scheme.SWARM and terms.collects_statistics
 
 
 def _has_masks_or_noise(limits: SiteLimits, terms: Terms) -> bool:
@@ -58,10 +64,12 @@ def _check_consent(limits: SiteLimits, terms: Terms) -> None:
     if limits.plain_updates or not needs_consent(limits, terms):
         return
     what = "sums" if terms.analyses or terms.only_collects_statistics else "updates"
+    remedy = "The study needs masks"
+    if terms.encryption is not None:
+        what, remedy = "column statistics", "A swarm does not hide them. The study needs table.statistics Disabled"
     problem = f"the coordinator could read this site's {what}, which can reveal single examples"
     if terms.differential_privacy is not None:
         problem += f" with an epsilon above {STRONG_EPSILON:g} or a delta above {STRONG_DELTA:g}"
-    remedy = "The study needs masks"
     if limits.policy is None or limits.policy.plain_updates is None:
         remedy += (
             ", or the steward's consent: `metisfl join --allow-plain-updates`, the chart's allowPlainUpdates, or "
@@ -128,6 +136,8 @@ def check_statistics(limits: SiteLimits, terms: Terms, rows: int | None) -> None
     """Check that statistics may be sent. `rows` is None while an aggregator does not know their number."""
     if terms.evaluator and not limits.plain_updates:
         raise PolicyError("plainUpdates", "an evaluator has no masks, so it sends no statistics")
+    # A controller can also ask for statistics that it has called known.
+    _check_consent(limits, replace(terms, statistics="", preparation=""))
     if rows is not None and rows < (least := min_rows(limits, terms)):
         problem = f"statistics without masks or noise need at least {least} training examples, {_UNLESS_LOWERED}"
         raise PolicyError("minExamples", problem)

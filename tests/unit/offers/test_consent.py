@@ -7,10 +7,13 @@ import pytest
 import yaml
 
 from metisfl.sites.policy import PolicySpec, TablePolicy
+from metisfl.sites.study_terms import StudyTerms
+from metisfl.spec import parse_federation
 from metisfl_site.offers import review, weakening
 from metisfl_site.offers.first_policy import POLICY, settings_text
-from metisfl_site.offers.settings import Site
+from metisfl_site.offers.settings import Dataset, Site
 from metisfl_site.offers.studies import Decider, State
+from metisfl_site.offers.text.leaving import leaving
 from tests.unit.offers.staged import SITE
 
 POLICY_CONFLICTS = review.policy_conflicts
@@ -51,6 +54,29 @@ def test_an_approval_in_person_is_a_consent_and_known_code_is_none(stage):
     stage.restart()
     stage.service.attend()
     assert OPTION not in command_of(stage, two)
+
+
+@pytest.mark.parametrize(
+    ("spec", "is_plain"),
+    [({"topology": {"type": "Swarm"}}, True), ({"privacy": {"secureAggregation": {"type": "Ckks"}}}, False)],
+)
+def test_the_page_says_whether_an_encrypted_study_hides_the_statistics(spec, is_plain):
+    study = {
+        "learner": {"entrypoint": "learner:Mean", "dataset": "values"},
+        "table": {"columns": [{"name": "age"}]},
+        "termination": {"maxRounds": 2},
+        "learnerGroups": [{"name": name, "external": True, "maxLearners": 1} for name in "abc"],
+    }
+    federation = parse_federation(
+        {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "one"}, "spec": study | spec}
+    )
+    terms = StudyTerms.of(federation, "uid", federation.spec.learner_groups[0])
+    rows = leaving(terms, Dataset(policy=PolicySpec()))
+    statistics = next(index for index, row in enumerate(rows) if "histograms of the columns" in row)
+
+    assert terms.is_readable == is_plain
+    assert ("not masked" in rows[statistics]) == is_plain
+    assert [index for index, row in enumerate(rows) if "by approving" in row] == ([statistics + 1] if is_plain else [])
 
 
 def test_resuming_a_study_that_was_approved_automatically_is_no_consent(stage):

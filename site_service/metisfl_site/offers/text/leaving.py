@@ -118,7 +118,8 @@ def _updates(terms: StudyTerms, dataset: Dataset) -> _Lines:
     yield Plain(f"Model updates: numbers learned from the data, which can reveal things about them. {protection.plain}")
     yield row("updates", f"trained weights, at most {terms.most_trainings} times with repeated tasks")
     yield row("", protection.detail)
-    yield from _consent(terms, dataset)
+    if terms.scheme.facts.readable_updates:
+        yield from _consent(terms, dataset)
     yield from _noise(terms)
     for caveat in text_caveats(terms.table):
         yield Plain(f"The study trains on free text. No text is sent, but {caveat.text}.")
@@ -200,21 +201,23 @@ def _statistics(terms: StudyTerms, dataset: Dataset) -> _Lines:
 
     how = "with random noise" if terms.table.is_private else "exact"
     yield Plain(f"Summaries of the columns, such as counts and averages ({how}).")
-    masking = "masked" if terms.scheme.facts.masked else "not masked"
+    masking = "not masked" if terms.is_readable else "masked"
+    # Otherwise the consent is shown with the updates.
+    consent = () if terms.trains and terms.scheme.facts.readable_updates else _consent(terms, dataset)
     if terms.table.is_private:
         yield row("statistics", f"counts, means and spreads of the columns, with noise from this site, {masking}")
+        yield from consent
         return
     contents = "counts, means, spreads and histograms of the columns"
     if terms.table.person:
         contents += ", and of the rows per person"
     yield row("statistics", f"{contents}, {masking}; table.minCount is {terms.table.min_count}")
-    if not terms.trains:
-        yield from _consent(terms, dataset)
+    yield from consent
     if terms.table.counts_buckets:
         which = "even if only one does" if terms.table.text and terms.table.text.min_texts == 1 else "if minTexts do"
         yield Plain(
             "How many texts use each word, under codes that hide no word that somebody can guess. The coordinator "
-            f"reads {'the totals of all sites' if terms.scheme.facts.masked else 'them'}, and they are not published."
+            f"reads {'them' if terms.is_readable else 'the totals of all sites'}, and they are not published."
         )
         yield row("word counts", f"how many texts use each bucket of hashed words, {which}; {masking}")
     yield row("trust", _TRUSTED)

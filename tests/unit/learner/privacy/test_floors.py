@@ -8,6 +8,7 @@ from metisfl import logs
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.sites.earlier_studies import EarlierStudies
+from metisfl.sites.floors import SiteLimits
 from metisfl.sites.ledger import open_ledger
 from metisfl.sites.policy import PolicySpec
 from metisfl.wire.sums import Summands
@@ -146,6 +147,29 @@ def test_an_encrypted_update_needs_no_consent_but_enough_examples(join):
     with pytest.raises(PolicyError, match="minExamples"):
         floors.check_examples(limits, encrypted, 10)
     floors.check_examples(join(MASKS, **CONSENT).limits, encrypted, 1)
+
+
+def test_only_the_column_statistics_of_a_swarm_need_consent():
+    site = SiteLimits(has_floors=True)
+
+    def encrypted(scheme, **study):
+        return Terms.of(response(encryption=pb.Encryption(scheme=scheme), **study))
+
+    def join(limits, terms):
+        for check in floors.checks(limits, terms, {}):
+            check()
+
+    with pytest.raises(PolicyError, match=r"plainUpdates: .* column statistics"):
+        join(site, encrypted("Swarm", **table()))
+    join(SiteLimits(has_floors=True, **CONSENT), encrypted("Swarm", **table()))
+    join(site, encrypted("Swarm", **table(statistics="Disabled", scaling="None")))
+    join(site, encrypted("Ckks", **table()))
+    floors.check_statistics(site, encrypted("Ckks", **table()), 100)
+
+    late = encrypted("Swarm", **table(), statistics="{}")
+    join(site, late)
+    with pytest.raises(PolicyError, match="plainUpdates"):
+        floors.check_statistics(site, late, 100)
 
 
 def test_consent_does_not_lift_the_floor_of_a_study_that_only_asks_for_sums(join):
