@@ -417,6 +417,17 @@ async def test_a_value_of_one_site_is_merged_unless_the_site_consents(tmp_path, 
     assert ("ValuesMerged" in [each["reason"] for each in warnings]) != consents
 
 
+async def test_one_patient_with_another_value_is_merged_without_a_warning(tmp_path):
+    ward = {"name": "ward", "type": "Category", "values": ["east", "west", "(other)"], "other": "(other)"}
+    frames = [frame(number, 100).assign(ward=["east", "west"] * 50) for number in range(3)]
+    frames[2].loc[0, "ward"] = "isolation"
+    async with federation_of(tmp_path, 3, {**ONLY, "columns": [*ONLY["columns"], ward]}, **MASKS) as (start, get):
+        await asyncio.gather(*(start(number, reading(each)) for number, each in enumerate(frames)))
+        document, warnings = await get("statistics"), (await get("federation"))["warnings"]
+    assert [each["count"] for each in document["columns"][3]["categories"]] == [150, 150]
+    assert "ValuesMerged" not in [each["reason"] for each in warnings]
+
+
 async def test_warnings_from_reading_arrive_although_nothing_is_trained(tmp_path):
     class Marking(site(0)):
         def __init__(self, context):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from dataclasses import replace
+from itertools import compress
 
 from metisfl.api.reasons import RunReason
 from metisfl.api.statistics import StatisticsDocument
@@ -181,11 +182,12 @@ class Statistics(SumsHost[Question]):
         if not minimum:
             return {}
         question = ValuePresence()
-        if rare_values := question.of_few_sites(self.table, await self._total(question), minimum):
+        rare_values = question.of_few_sites(self.table, await self._total(question), minimum)
+        if names := _columns_to_warn_of(self.table, rare_values):
             self._committed.warnings.add(
                 WarningReason.VALUES_MERGED,
                 f"fewer than minContributors ({minimum}) sites have some values of "
-                f"{listed([repr(name) for name in rare_values])}, so the statistics merge these with others, or have "
+                f"{listed([repr(name) for name in names])}, so the statistics merge these with others, or have "
                 "only the magnitude of a numeric column, which also makes its scaling for training coarse; these sites "
                 "can consent with showOwnSums in their policies",
             )
@@ -325,3 +327,16 @@ class Statistics(SumsHost[Question]):
 
     async def _save(self, question: str, stored: StoredSum) -> None:
         await self._committed.in_store(lambda: self._stored.write_sum(self._declaration, question, stored))
+
+
+def _columns_to_warn_of(table: TableSpec, rare_values: dict[str, list[bool]]) -> list[str]:
+    """Return the columns in which a value apart from `other` is rare.
+
+    `other` is meant for values that few sites have, and a warning about it would say that some site has one.
+    """
+    return [
+        column.name
+        for column in table.columns
+        if column.name in rare_values
+        and (column.values is None or list(compress(column.values, rare_values[column.name])) != [column.other])
+    ]
