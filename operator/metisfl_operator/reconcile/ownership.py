@@ -46,7 +46,10 @@ def take_over(kube: Kube, owner: Owner, federation: Federation) -> Problem | Non
     earlier = accepted_federation(configuration) if configuration and _is_left_behind(configuration, owner) else None
     if earlier is None or earlier.metadata.name != owner.name or earlier.metadata.uid is None:
         return _incomplete_restore(kube, owner, federation)
-    if changes := immutable_changes(earlier, with_default_masks(federation, accepted_contributors(earlier))):
+    # Only a study with external sites can have got its masks by default.
+    has_sites = any(group.external for group in federation.spec.training_groups)
+    as_earlier = with_default_masks(federation, accepted_contributors(earlier)) if has_sites else federation
+    if changes := immutable_changes(earlier, as_earlier):
         words = (
             f"is left from a federation of this name with another spec ({'; '.join(changes)}); to take over its "
             "volumes and certificates, create this federation again with that spec, or else choose another name"
