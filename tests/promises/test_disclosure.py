@@ -26,11 +26,44 @@ def extreme_in_statistics(random):
     return studies.solves_extreme(numbers, column.mean, column.deviation)
 
 
+def _with_outlier(random, count):
+    """Skewed values, of which the first has a quarter to three quarters of the variance."""
+    numbers = random.gamma(6, 18, count)
+    numbers[0] = numbers.mean() + numbers.std() * np.sqrt(count * random.uniform(1 / 3, 3))
+    return numbers
+
+
+def _solves_outlier(numbers, mean, deviation):
+    """Whether the moments give the first value to a reader who knows the others' spread, as from a histogram."""
+    if mean is None:
+        return False
+    squares = len(numbers) * deviation**2 - np.square(numbers[1:] - mean).sum()
+    return abs(mean + np.sqrt(max(squares, 0)) - numbers[0]) < 0.002 * numbers[0]
+
+
+def outlier_in_statistics(random):
+    numbers = _with_outlier(random, 3000)
+    (column,) = statistics(NUMBER, *np.array_split(numbers, 3)).columns
+    assert 0.7 < column.deviation / numbers.std() < 1.42  # It still scales the column.
+    return _solves_outlier(numbers, column.mean, column.deviation)
+
+
+def outlier_in_a_table(random):
+    frame = studies.cohort(random)
+    frame = frame.loc[frame.index.repeat(5)].reset_index(drop=True)
+    frame["dose"] = numbers = _with_outlier(random, len(frame))
+    cell = studies.run(frame, min_sites=3, type="Table", columns=["dose"]).characteristics[0].cells[0]
+    return _solves_outlier(numbers, cell.mean, (cell.deviation or 0) * np.sqrt(1 - 1 / len(frame)))
+
+
+READERS = (*studies.READERS, extreme_in_statistics, outlier_in_statistics, outlier_in_a_table)
+
+
 def leaks(reader):
     return any(reader(np.random.default_rng(seed)) for seed in SEEDS)
 
 
-@pytest.mark.parametrize("reader", [*studies.READERS, extreme_in_statistics], ids=lambda each: each.__name__)
+@pytest.mark.parametrize("reader", READERS, ids=lambda each: each.__name__)
 def test_no_secret_follows_from_a_result(reader):
     assert not leaks(reader)
 
@@ -56,6 +89,8 @@ _REMOVED = [
     (RegressionResultBuilder, "shows_events", lambda *_: True, ["further_events"]),
     (values, "exceptions", lambda *_: 0, ["extreme_in_a_table", "extreme_in_trees", "extreme_among_held_out_rows"]),
     (shown, "exceptions", lambda *_: 0, ["extreme_in_statistics"]),
+    (values, "has_outlier", lambda *_, **__: False, ["outlier_in_a_table"]),
+    (shown, "has_outlier", lambda *_: False, ["outlier_in_statistics"]),
     (values, "has_rare_value", lambda *_: False, ["third_value"]),
     (
         baseline,
@@ -77,7 +112,9 @@ _REMOVED = [
 @pytest.mark.parametrize(("owner", "rule", "nothing", "readers"), _REMOVED, ids=[each[1] for each in _REMOVED])
 def test_without_a_rule_its_readers_find_the_secret(monkeypatch, owner, rule, nothing, readers):
     monkeypatch.setattr(owner, rule, nothing)
-    known = {each.__name__: each for each in (*studies.READERS, extreme_in_statistics)}
+    if rule == "exceptions":  # A single extreme value is an outlier, too.
+        monkeypatch.setattr(owner, "has_outlier", lambda *_, **__: False)
+    known = {each.__name__: each for each in READERS}
     assert [name for name in readers if leaks(known[name])] == readers
 
 
@@ -89,3 +126,10 @@ def test_without_the_rules_a_heavy_weight_shows_its_row(monkeypatch):
 @pytest.mark.parametrize("seed", SEEDS)
 def test_honest_studies_keep_their_results(seed):
     assert not studies.stopped(seed)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_skewed_column_keeps_its_moments(seed):
+    numbers = np.random.default_rng(seed).lognormal(0, 1, 1000)
+    (column,) = statistics(NUMBER, *np.array_split(numbers, 3)).columns
+    assert (column.mean, column.deviation) == pytest.approx((numbers.mean(), numbers.std()))

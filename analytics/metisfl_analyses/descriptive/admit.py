@@ -141,7 +141,10 @@ class DescriptiveAdmission(DisclosureRules):
         for index, place in enumerate(map(tuple, np.argwhere(suspects)[:_HISTOGRAMS])):
             cells = totals["cells"][index]
             suspects[place] = False
-            if rules.shows_few_rows(cells, rules.squares_of(cells.sum(), totals["powers"][index]), self.min_count):
+            squares = rules.squares_of(cells.sum(), totals["powers"][index])
+            if rules.shows_few_rows(cells, squares, self.min_count) or rules.has_outlier(
+                cells, squares, self.min_count
+            ):
                 verdicts[place] = FEW_ROWS
             elif varies_at_few_sites[index] or (rules.is_solvable(cells) and value_at_few_sites[index].any()):
                 verdicts[place] = FEW_SITES

@@ -22,6 +22,15 @@ _COVER = 0.1
 Their squared deviations must add up to about this share of one extreme row's squared deviation.
 """
 
+_GAP = 3
+"""An outlier lies more than this many times as far from the median as the next row.
+
+At a smaller gap, the next row adds over 5 % to the distance that a reader computes from the variance.
+"""
+
+_MOST_OUTLIERS = 3
+"""The most outliers of a similar size that do not hide each other."""
+
 _SOLVABLE_VALUES = 3
 """The most distinct values whose counts can be solved from a column's count, mean and standard deviation."""
 
@@ -71,6 +80,26 @@ def exceptions(counts: _Counts, squares: float, min_count: int, edges: _Floats =
     return 0
 
 
+def has_outlier(counts: _Counts, squares: float, min_count: int, edges: _Floats = EDGES, gap: float = _GAP) -> bool:
+    """Return whether up to _MOST_OUTLIERS rows lie over `gap` times as far from the median as all others.
+
+    A reader can subtract the usual rows from the variance, with a histogram or another group's deviation. So only rows
+    of a similar size hide an outlier, whatever its share of the variance. The arguments are those of `exceptions`.
+    """
+    rows = int(counts.sum())
+    most_outliers = min(_MOST_OUTLIERS, min_count - 1, rows // 10)
+    if most_outliers < 1:
+        return False
+    middles = np.concatenate([edges[:1], (edges[:-1] + edges[1:]) / 2, edges[-1:]])
+    squared_distances = (middles - middles[counts.cumsum().searchsorted(rows / 2)]) ** 2
+    if in_open_cells := counts[0] + counts[-1]:
+        # These rows share the variance that the histogram does not explain.
+        unexplained = squares - counts @ (middles - counts @ middles / rows) ** 2
+        squared_distances[[0, -1]] += max(unexplained, 0) / in_open_cells
+    farthest = np.sort(np.repeat(squared_distances, counts.clip(max=most_outliers + 1)))[-most_outliers - 1 :]
+    return bool((farthest[1:] > gap**2 * farthest[:-1]).any())
+
+
 def is_solvable(counts: _Counts) -> bool:
     """Whether a number has so few values that its moments give their counts."""
     return bool(np.count_nonzero(counts) <= _SOLVABLE_VALUES)
@@ -110,5 +139,9 @@ def is_suspect(own: _Floats, min_count: int, *, counts_sites: bool) -> bool:
     if not deviation or own.min() == own.max():
         return True
     counts = histogram((own - own.mean()) / deviation)
-    # With a margin, because the other sites' rows raise the share of the variance that counts as nearly all.
-    return (counts_sites and is_solvable(counts)) or shows_few_rows(counts, 16.0 * len(own), min_count)
+    # With margins, because the other sites' rows move the median, and raise the share that counts as nearly all.
+    return (
+        (counts_sites and is_solvable(counts))
+        or shows_few_rows(counts, 16.0 * len(own), min_count)
+        or has_outlier(counts, len(own), min_count, gap=_GAP - 0.5)
+    )

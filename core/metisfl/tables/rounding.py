@@ -1,4 +1,4 @@
-"""Rounds a mean and a deviation whose digits would reveal a hidden count."""
+"""Rounds a mean and a deviation whose digits would reveal a hidden count or an outlier."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from decimal import Decimal
 import numpy as np
 from numpy.typing import NDArray
 
-from metisfl.tables.questions import ColumnTotals
+from metisfl.tables.questions import ColumnTotals, Grid
 
 _FREE_VALUES = 4
 """How many more distinct values than bins a column needs so that its bins do not reveal the sum of its values."""
@@ -56,6 +56,19 @@ def hiding_exceptions(totals: ColumnTotals, usual: float, exceptions: int, min_c
     assert totals.deviation
     around_usual = math.hypot(totals.deviation, totals.mean - usual)
     return usual, _nearest_power_of_ten(around_usual * math.sqrt(min_count / exceptions))
+
+
+def hiding_outlier(totals: ColumnTotals) -> tuple[float, float]:
+    """Return a mean and a deviation that show only the rough size of an outlier, and still scale the column well.
+
+    No row moves the mean by more than a standard error. The deviation becomes the power of two that the edges of the
+    histogram show anyway.
+    """
+    assert totals.mean is not None
+    assert totals.deviation
+    deviation = Grid.around(totals.mean, totals.deviation).width
+    standard_error = deviation / math.sqrt(totals.count + totals.missing)
+    return _rounded(totals.mean, _round_step(2 * standard_error)), deviation
 
 
 def hiding_rare_value(totals: ColumnTotals) -> tuple[float, float]:

@@ -12,12 +12,12 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.api.statistics import Bin, CategoryCount, ColumnStatistics, StatisticsDocument
-from metisfl.disclosure.values import exceptions, has_rare_value
+from metisfl.disclosure.values import exceptions, has_outlier, has_rare_value
 from metisfl.spec.table import ColumnSpec, ListedColumn, TableSpec
 from metisfl.tables.counted import Counted
 from metisfl.tables.quantiles import PERCENTS, QuantileRange, Shared, places_of
 from metisfl.tables.questions import ColumnTotals, Histograms, Moments, Totals
-from metisfl.tables.rounding import hiding_exceptions, hiding_missing, hiding_rare_value, hiding_sites
+from metisfl.tables.rounding import hiding_exceptions, hiding_missing, hiding_outlier, hiding_rare_value, hiding_sites
 from metisfl.wire.sums import Summands
 
 _MAX_BINS = 20
@@ -115,9 +115,10 @@ def _distribution_fields(
     bins = _bins(*narrow, hidden_missing, min_count)
     fields = {"quantiles": quantiles, "histogram": bins}
 
-    # Round the moments if they would reveal a few exceptions, a rare value or the hidden count.
+    # Round the moments if they would reveal a few exceptions, a rare value, an outlier or the hidden count.
     median = places.get(50)
-    exception_count = exceptions(counts, totals.count * (totals.deviation or 0) ** 2, min_count, edges)
+    squares = totals.count * (totals.deviation or 0) ** 2
+    exception_count = exceptions(counts, squares, min_count, edges)
     rows_besides_median = totals.count - shared[50].count if 50 in shared else 0
     if 0 < rows_besides_median < min_count:
         mean, deviation = hiding_exceptions(totals, shared[50].value, rows_besides_median, min_count)
@@ -125,6 +126,8 @@ def _distribution_fields(
         mean, deviation = hiding_exceptions(totals, quantiles.get("50", median.estimate), exception_count, min_count)
     elif has_rare_value(counts, min_count) or has_rare_value(narrow.counts, min_count):
         mean, deviation = hiding_rare_value(totals)
+    elif has_outlier(counts, squares, min_count, edges):
+        mean, deviation = hiding_outlier(totals)
     elif hidden_missing:
         mean, deviation = hiding_missing(totals, edges, counts, len(bins), min_count)
     else:
