@@ -18,12 +18,24 @@ _MOST_INDICATORS = 250_000_000
 _POOLED = f"has many values, so only common ones are declared, and the others count as '{OTHER}'"
 
 
+def without_many_values(table: Json, note: Callable[[Note], None]) -> Json:
+    """Return the table without the categories that would need `other`, which sites refuse in an analysis."""
+    names = [column["name"] for column in table["columns"] if _has_many_values(column)]
+    for name in names:
+        note(Note("is left out, because it has too many values for an analysis; with --target, it is an input", name))
+    return {**table, "columns": [column for column in table["columns"] if column["name"] not in names]}
+
+
+def _has_many_values(column: Json) -> bool:
+    return "other" in column or len(column.get("values", ())) > MAX_VALUES
+
+
 def with_common_values(table: Json, drafts: Sequence[Draft], note: Callable[[Note], None]) -> Json:
     """Return the table with only the common values of each input that has too many. One value stands for the rest."""
     counts = {
         column["name"]: _counts_in_all_files(column, drafts)
         for column in table["columns"]
-        if column["name"] != table.get("target") and ("other" in column or len(column.get("values", ())) > MAX_VALUES)
+        if column["name"] != table.get("target") and _has_many_values(column)
     }
     taken = sum(len(column.get("values", ())) for column in table["columns"] if column["name"] not in counts)
     in_memory = max(MAX_VALUES, _MOST_INDICATORS // max(drafted.rows for drafted in drafts))

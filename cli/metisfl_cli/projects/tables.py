@@ -52,12 +52,14 @@ def draft_table(
     require("tables", *TABLES)
     from metisfl.spec.table import ColumnType, comparable
     from metisfl_cli.projects.dates import with_date_parts
-    from metisfl_cli.projects.large_tables import with_common_values, with_listed_numbers
+    from metisfl_cli.projects.large_tables import with_common_values, with_listed_numbers, without_many_values
 
     types = dict.fromkeys(map(comparable, categories), ColumnType.CATEGORY)
     of_file = unchecked_draft(file, target, parameters, show_note, types=types)
     check_named("--category", categories, [of_file])
     drafted, _ = with_date_parts(of_file.table, {file: of_file}, lambda note, _: show_note(note))
+    if target is None:
+        drafted = without_many_values(drafted, show_note)
     drafted = with_listed_numbers(with_common_values(drafted, [of_file], show_note))
     check_draft(drafted, str(file))
     return drafted

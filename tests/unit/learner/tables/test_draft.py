@@ -97,3 +97,12 @@ def test_the_type_of_a_column(name, cells, expected, note, tmp_path):
 def test_too_many_columns_are_refused_before_the_rows_are_read(tmp_path):
     path = text_file(tmp_path, ",".join(f"c{n}" for n in range(22_001)) + "\n" + "1," * 22_000 + '1\n"not closed')
     assert "it has 22001 columns, and at most 22000" in drafted(path)[1]
+
+
+def test_a_draft_for_analyses_has_no_category_with_other(tmp_path):
+    codes = ["common"] * 2000 + [f"code{number}" for number in range(300)]
+    file = tmp_path / "site.csv"
+    file.write_text("diagnosis,ill\n" + "".join(f"{code},{'yn'[row % 2]}\n" for row, code in enumerate(codes)))
+    columns, notes = drafted(file)
+    assert (list(columns), "too many values for an analysis" in notes) == (["ill"], True)
+    assert drafted(file, "--target", "ill")[0]["diagnosis"] == ["common", "(other)"]
