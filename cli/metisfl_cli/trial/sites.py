@@ -257,7 +257,8 @@ def _doubts_about_values(spec: TableSpec, *, clips: bool) -> Iterator[str]:
     if bounded_names and not clips:
         yield f"it refuses values beyond min or max, which it may have in {listed(bounded_names)}"
     strict_columns = [column for column in spec.columns if not clips or column.name in spec.outcomes]
-    category_names = [repr(column.name) for column in strict_columns if column.values and column.other is None]
+    # Nearly every study has columns such as yes and no, which seldom have a third value.
+    category_names = [repr(each.name) for each in strict_columns if len(each.values or ()) > 2 and each.other is None]
     if category_names:
         yield f"it refuses rare values that are not declared, which it may have in {listed(category_names)}"
 

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import NoReturn
 
 from metisfl.api.documents import LearnerState
+from metisfl.exits import POLICY_REFUSAL
 from metisfl.federation.sources import Sources
 from metisfl.spec.aggregators import SourcePartitionSpec
 from metisfl.text import listed, shortened
@@ -269,6 +270,8 @@ class Registry:
         learner.source_partitions = self.sources.partitions(group, ordinal)
 
         self.refusals.pop(learner_id, None)
+        if learner.failure.startswith(POLICY_REFUSAL):  # If its policy still refuses, it says so again.
+            learner.message = learner.failure = ""
         self._remove_lease(learner)
         learner.lease = secrets.token_urlsafe(24)
         learner.last_seen = now

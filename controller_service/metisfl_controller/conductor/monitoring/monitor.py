@@ -38,6 +38,8 @@ _DEFAULT_MESSAGES: dict[str, str] = {
     WarningReason.LEARNER_STATE_LOST: "state that it keeps between rounds has started anew; the site's log names it",
     WarningReason.VALUES_CLIPPED: "values of its update were clipped to privacy.secureAggregation.clippingRange",
     WarningReason.COLUMN_CONSTANT: "a column has the same value in all of its rows; the site's log names it",
+    WarningReason.METRICS_WITHHELD: "it withholds metrics, so the federation's may not cover its held-out examples; "
+    "the site's log says why",
     WarningReason.MODEL_UNCHANGED: "training did not change the model that it has merged; check the learning rate",
 }
 
@@ -244,7 +246,8 @@ class Monitor:
             has_all_metrics = names <= report.metrics.keys()
             # An aggregator whose group has no held-out examples reports one example and no metrics.
             has_evaluated = bool(report.metrics) or report.examples > 1
-            if has_evaluated and not has_all_metrics:
+            has_said_so = not report.metrics and self._warnings.get(WarningReason.METRICS_WITHHELD, learner)
+            if has_evaluated and not has_all_metrics and not has_said_so:
                 missing = sorted(names.difference(report.metrics, report.sums, report.undefined))
                 self._warn_of_left_out_metrics(
                     learner, known.version, report, missing, "undefined, withheld or not reported"

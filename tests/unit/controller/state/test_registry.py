@@ -345,3 +345,10 @@ def test_causes_are_told_once_and_forgotten_when_a_learner_delivers(registry: Re
     with pytest.raises(JoinRefusedError):
         registry.refuse("b-c", 0, "another release")
     assert registry.causes() == "a-0: KeyError: 'x'; b-c-0: another release"
+
+
+def test_a_refusal_is_no_cause_once_its_learner_has_joined_again(registry: Registry) -> None:
+    registry.end(registry.join("a", 0, "", 0), "refused by the site's policy, spec.plainUpdates: no consent")
+    assert "plainUpdates" in registry.causes()
+    registry.join("a", 0, "", 1)
+    assert registry.causes() == ""
