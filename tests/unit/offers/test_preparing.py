@@ -97,7 +97,9 @@ def test_an_author_reads_which_site_would_refuse_and_why(staged, monkeypatch):
 
     numbers = {"table": {"columns": [{"name": "age"}, {"name": "ill"}]}, "analyses": [ODDS | {"terms": ["age"]}]}
     assert check(0, **STUDY | numbers).startswith("site-a: no conflict found\nDescriptions")
-    assert check(0, **STUDY).startswith("site-a: no conflict found, but it may still refuse\n")
+    assert check(0, **STUDY).startswith("site-a: no conflict found\nDescriptions")  # Its category has two values.
+    three_stages = {"table": {"columns": [{"name": "age"}, STAGE | {"values": ["I", "II", "III"]}, {"name": "ill"}]}}
+    assert check(0, **STUDY | three_stages).startswith("site-a: no conflict found, but it may still refuse\n")
     columns = [{"name": "years"}, STAGE | {"values": ["I", "III"]}, {"name": "ward"}]
     printed = check(1, **STUDY | {"table": {"columns": columns}, "analyses": [{"name": "all", "type": "Table"}]})
     for expected in (
