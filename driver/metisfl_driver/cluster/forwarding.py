@@ -97,7 +97,7 @@ class ForwardedPort(io.RawIOBase):
         client = http.client.HTTPConnection("localhost", self._port)
         client.sock = self
         # `client.getresponse` would close the connection at once if the server announces that it will close it.
-        response = http.client.HTTPResponse(self)  # type: ignore[arg-type]
+        response = http.client.HTTPResponse(self, method="GET")  # type: ignore[arg-type]
         try:
             client.request("GET", target, headers=dict(headers))
             response.begin()

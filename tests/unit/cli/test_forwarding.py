@@ -67,6 +67,12 @@ def test_a_large_response_needs_little_memory() -> None:
     assert peak < 2 << 20
 
 
+def test_events_are_read_as_they_arrive() -> None:
+    chunked = frame(DATA, b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nfirst\r\n")
+    with forwarded([chunked]) as port:
+        assert next(port.get("/", {}, HANG_SECONDS).stream(None)) == b"first"
+
+
 def test_a_response_that_is_cut_off_is_an_error() -> None:
     with forwarded([head(10), frame(DATA, b"half"), CLOSE]) as port, pytest.raises(ProtocolError):
         list(port.get("/", {}, HANG_SECONDS).stream(100))
