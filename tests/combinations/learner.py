@@ -116,8 +116,7 @@ class CombinationLearner(Learner):
         return TrainingResult(trained, self.train_examples, batches, metrics)
 
     def evaluate(self, weights: Weights) -> Evaluation:
-        # With a table, these few rows are below its minCount.
-        names = ["f1", "r2", *(() if self._plan.has("table") else ("calibration", "c_index"))]
+        names = ["f1", "r2", *(() if self._plan.hides_small_counts else ("calibration", "c_index"))]
         values, pooled = model.flat(weights), PooledMetrics(names if self._plan.has("pooled") else [])
         # With private metrics, a learner tries its own model at the start, before it has the federation's tensors.
         if not (self._plan.is_study and np.array_equal(values, model.flat(self.initial_weights()))):

@@ -117,6 +117,11 @@ class Plan:
         joins = self.row["aggregator"] == "join" or (needs_site and not self.has("aggregator"))
         return self.row["masks"] == "identities" or (member == SPECIAL and joins)
 
+    @property
+    def hides_small_counts(self) -> bool:
+        """Whether a table or an external site has a minCount, which the learners' few rows are below."""
+        return self.has("table") or any(map(self.is_external, self.members))
+
     def learners_of(self, member: str) -> list[str]:
         if not self.is_aggregator(member):
             return [member]

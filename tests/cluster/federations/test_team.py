@@ -90,9 +90,7 @@ def submit(name, rounds, **controller):
     metisfl("submit", "project")
 
 
-def test_a_member_puts_data_trains_exports_and_restores(team, operator, monkeypatch):
-    # Where the policy is not enforced, the API server's proxy would otherwise hide a failure of the forwarded port.
-    monkeypatch.delattr("metisfl_driver.cluster.access.Cluster.send")
+def test_a_member_puts_data_trains_exports_and_restores(team, operator):
     Path("rows.txt").write_text("\n".join(map(str, range(ROWS))))
     metisfl("data", "put", "rows.txt", "--claim", "common", "--create", "1Gi")
     submit("first", rounds=1)

@@ -152,7 +152,7 @@ def _pooled(plan: Plan, learners: Sequence[tuple[str, np.ndarray]]) -> Metrics:
         "c_index": np.divide(*np.sum([concordant_and_comparable(*model.survival(*each)) for each in sites], axis=0)),
     }
     return {
-        **({} if plan.has("table") else clinical),
+        **({} if plan.hides_small_counts else clinical),
         "f1": 2 * np.sum((targets > 0) & (predicted > 0)) / max(positives, 1),
         "r2": 1 - np.mean((targets - predicted) ** 2) / np.var(targets),
     }
