@@ -134,10 +134,11 @@ def check_examples(limits: SiteLimits, terms: Terms, examples: int) -> None:
 
 def check_statistics(limits: SiteLimits, terms: Terms, rows: int | None) -> None:
     """Check that statistics may be sent. `rows` is None while an aggregator does not know their number."""
-    if terms.evaluator and not limits.plain_updates:
-        raise PolicyError("plainUpdates", "an evaluator has no masks, so it sends no statistics")
-    # A controller can also ask for statistics that it has called known.
-    _check_consent(limits, replace(terms, statistics="", preparation=""))
+    if not limits.plain_updates:
+        if terms.evaluator:
+            raise PolicyError("plainUpdates", "an evaluator has no masks, so it sends no statistics")
+        # A controller can also ask for statistics that it has called known.
+        _check_consent(limits, replace(terms, statistics="", preparation=""))
     if rows is not None and rows < (least := min_rows(limits, terms)):
         problem = f"statistics without masks or noise need at least {least} training examples, {_UNLESS_LOWERED}"
         raise PolicyError("minExamples", problem)

@@ -13,6 +13,7 @@ CONNECTION = {
     "wrapped_name": "module.weight",
     "frozen_scales": True,
     "has_contributed": True,
+    "has_sites": True,
     "sends_model": True,
     "accept": ["UnitsDiffer"],
     "software_version": "1.0",

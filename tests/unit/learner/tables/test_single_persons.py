@@ -29,8 +29,8 @@ from metisfl_operator.resources.configmap import accepted_federation
 from metisfl_site.offers.conflicts import beyond_floors, learner_terms
 from metisfl_site.offers.format.offer import Offer
 from tests.unit.cli.learners.commands import new
+from tests.unit.learner.tables.clinical_notes import declared, notes, without_counts
 from tests.unit.learner.tables.sites import category
-from tests.unit.learner.tables.test_texts import declared, notes, without_counts
 from tests.unit.learner.tables.visits import BUDGET, context_of, federation, study
 
 WARD = {**category("ward", "general", "surgery", "Okafor", "rest"), "other": "rest"}
