@@ -1,8 +1,9 @@
-"""`python -m metisfl_learner.fork_server [tables]`: forks learners from a process that has already imported their
-libraries, because importing them takes each learner a few seconds. With `tables`, the learners will read tables.
+"""`python -m metisfl_learner.fork_server REQUEST`: forks learners from a process that has already imported their
+libraries, because importing them takes each learner a few seconds. REQUEST is JSON with `modules`, `folders` of the
+user's code, and whether the learners read `tables`.
 
-It is only for built-in learners. A user's code would notice the difference from a site: forked processes share their
-hash seed and the settings that libraries read on import, and they do not flush open files at their end.
+A user's code could notice the difference from a site: forked processes share their hash seed and the settings that
+libraries read on import. So a project has to ask for it with `learner.preload`.
 
 `metisfl run` writes one JSON line for each learner to standard input: `{"environment": {…}, "log": path}`. The
 responses on standard output are `{"started": pid}` for each request in order, and `{"ended": pid, "status": n}` when a
@@ -16,19 +17,19 @@ from __future__ import annotations
 
 import atexit
 import gc
-import importlib
 import json
 import os
 import select
 import signal
 import sys
 import threading
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, NoReturn
 
-from metisfl.variables import LearnerVariable
+from metisfl.host.garbage import may_have_open_file
+from metisfl.user_code.preloading import preload
 
 _FOR_TABLES = (
     "metisfl_learner.privacy.analyses",
@@ -48,8 +49,9 @@ def main() -> int:
     """Handle requests until the input is closed. In each forked process, run the learner."""
     # Imports hardly create garbage, and take a tenth longer with collections.
     gc.disable()
-    entrypoint_module = os.environ.get(LearnerVariable.ENTRYPOINT, "").partition(":")[0]
-    _preload(entrypoint_module, _FOR_TABLES if "tables" in sys.argv else ())
+    wanted = json.loads(sys.argv[1])
+    for_tables = _FOR_TABLES if wanted["tables"] else ()
+    preload(["metisfl_learner.__main__", *for_tables, *wanted["modules"]], wanted["folders"])
     # Collections in the learners ignore these modules, so most of their memory stays shared.
     gc.freeze()
 
@@ -67,15 +69,6 @@ def main() -> int:
     from metisfl_learner.__main__ import main as learn
 
     return learn()
-
-
-def _preload(module: str, others: Iterable[str]) -> None:
-    """Import the modules that all learners need, and the entrypoint's module if it is built in."""
-    built_in = [module] if module.startswith("metisfl_learner.") else []
-    for name in ("metisfl_learner.__main__", *built_in, *others):
-        # Ignore errors here. The learner will report them.
-        with suppress(Exception):
-            importlib.import_module(name)
 
 
 def _serve() -> dict[str, Any] | None:
@@ -153,6 +146,8 @@ def _set_up(environment: Mapping[str, str], log: Path) -> None:
 def _exit(status: int) -> NoReturn:
     """End a forked process like multiprocessing does: wait for threads and run exit functions, but do not free the
     libraries' objects. That would take a second, because it copies the memory that is shared with the server."""
+    if may_have_open_file():
+        sys.exit(status)  # Only freeing a file's object completes the file.
     threading._shutdown()  # type: ignore[attr-defined]
     atexit._run_exitfuncs()
     for stream in (sys.stdout, sys.stderr):

@@ -114,8 +114,9 @@ def become_command(
     os.chdir(folder)
     subprocess.Popen = _ForkingPopen
     if not _is_replaced("metisfl_learner", environment):
-        for name in ("metisfl_driver.local.plan", "metisfl_driver.local.run"):
-            importlib.import_module(name).has_built_in_learners = lambda _: True
+        plan, run = (importlib.import_module(f"metisfl_driver.local.{name}") for name in ("plan", "run"))
+        asked = plan.preloaded_modules
+        plan.preloaded_modules = run.preloaded_modules = lambda *given: asked(*given) or ["numpy"]
     os.execve = lambda _, argv, environment: _run_module(argv, environment)
     _run_module([*_PYTHON_M, module, *arguments], environment)
 

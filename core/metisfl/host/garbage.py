@@ -28,10 +28,11 @@ def rare_collections() -> Iterator[None]:
 def skip_collections_at_exit() -> None:
     """Skip the garbage collections at exit, unless a file is still open: it may only be completed when its object is
     collected."""
-    descriptors = Path("/proc/self/fd")
-    if not descriptors.is_dir():
-        return
-    # The descriptors 0 to 2 are the standard streams.
-    has_open_file = any(link.is_file() for link in descriptors.iterdir() if int(link.name) > 2)
-    if not has_open_file:
+    if not may_have_open_file():
         gc.freeze()
+
+
+def may_have_open_file() -> bool:
+    """Return False if this process is known to have no regular file open, apart from its standard streams."""
+    descriptors = Path("/proc/self/fd")
+    return not descriptors.is_dir() or any(link.is_file() for link in descriptors.iterdir() if int(link.name) > 2)

@@ -40,7 +40,9 @@ LABEL_KEY_PATTERN = r"^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9
 QUANTITY_PATTERN = r"^[0-9]{1,12}(\.[0-9]{1,3})?(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$"
 # At least a million bytes, because a smaller amount of memory must be a typing error.
 MEMORY_PATTERN = r"^[1-9][0-9]{0,5}(\.[0-9]{1,3})?(M|G|T|Mi|Gi|Ti)$"
-ENTRYPOINT_PATTERN = r"^[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*:[A-Za-z_][A-Za-z0-9_]*$"
+_MODULE = r"[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*"
+MODULE_PATTERN = rf"^{_MODULE}$"
+ENTRYPOINT_PATTERN = rf"^{_MODULE}:[A-Za-z_][A-Za-z0-9_]*$"
 METRIC_PATTERN = r"^[A-Za-z_][A-Za-z0-9_]*$"
 PARAMETER_KEY_PATTERN = r"^[A-Za-z_][A-Za-z0-9_.-]*$"
 
@@ -58,6 +60,7 @@ LabelValue = Annotated[str, StringConstraints(pattern=LABEL_VALUE_PATTERN, max_l
 LabelKey = Annotated[str, StringConstraints(pattern=LABEL_KEY_PATTERN, max_length=317)]
 Image = Annotated[str, StringConstraints(min_length=1, max_length=512)]
 Entrypoint = Annotated[str, StringConstraints(pattern=ENTRYPOINT_PATTERN, max_length=253)]
+ModuleName = Annotated[str, StringConstraints(pattern=MODULE_PATTERN, max_length=253)]
 MetricName = Annotated[str, StringConstraints(pattern=METRIC_PATTERN, min_length=1, max_length=63)]
 ParameterKey = Annotated[str, StringConstraints(pattern=PARAMETER_KEY_PATTERN, max_length=63)]
 ParameterValue = Annotated[str, StringConstraints(max_length=1024)]

@@ -8,7 +8,7 @@ from pydantic import Field, StringConstraints
 
 from metisfl.spec.conditions import above, equals, has
 from metisfl.spec.constraint import Constraint, Setting, require
-from metisfl.spec.fields import Entrypoint, ObjectName, Parameters, SpecModel
+from metisfl.spec.fields import Entrypoint, ModuleName, ObjectName, Parameters, SpecModel
 from metisfl.spec.privacy import NOISE_AT_LEARNERS
 from metisfl.spec.training import LOCAL_BASELINE
 from metisfl.user_code.script_command import ENTRYPOINT as SCRIPT
@@ -33,6 +33,11 @@ class LearnerSpec(SpecModel):
     ) = None
     """Program and arguments that start a training script, instead of entrypoint. It runs without a shell, in the folder
     of the code. External sites never receive this command. Each passes its own command to `metisfl join`."""
+
+    preload: Annotated[list[ModuleName], Field(max_length=32)] | None = None
+    """Libraries that are imported once for all learners on one machine, such as torch. The learners are forked from that
+    process, so these libraries do not see environment variables that your code sets. Pods, external sites, machines
+    with a GPU and groups with their own env do not use it."""
 
     source_ref: SourceRef | None = None
     """A ConfigMap with Python code that learners can import in addition to the code in the image. If you edit the

@@ -171,7 +171,7 @@ def learner_launches(
         group_environment = learners_environment(federation, group_host)
         group_environment[LearnerVariable.CONTROLLER] = from_this_machine(endpoints.grpc)
         # The fork server has imported its libraries without the group's variables.
-        forkable = has_built_in_learners(federation) and not variables
+        forkable = bool(preloaded_modules(federation, host)) and not variables
         device = {**federation.spec.learner.parameters, **group.parameters}.get("device", "")
         chooses_gpu = ":" in device or VISIBLE_GPUS in variables  # A device such as cuda:1 names one GPU.
 
@@ -203,11 +203,16 @@ def learner_launches(
     return launches
 
 
-def has_built_in_learners(federation: Federation) -> bool:
-    """Whether the learners' processes import no code of the user. A script runs in a process of its own."""
+def preloaded_modules(federation: Federation, host: HostSettings) -> list[str]:
+    """Return the modules to import before the learners are forked. Without any, each learner is a new interpreter."""
     spec = federation.spec
+    module = spec.learner.entrypoint.partition(":")[0]
     has_custom_analysis = any(analysis.entrypoint for analysis in spec.analyses or ())
-    return spec.learner.entrypoint.startswith("metisfl_learner.") and not has_custom_analysis
+    # Built-in learners import no code of the user. A script runs in a process of its own.
+    if module.startswith("metisfl_learner.") and not has_custom_analysis:
+        return [module]
+    # A library may initialise CUDA when it is imported, and a fork cannot use the GPU after that.
+    return [] if host.gpus else spec.learner.preload or []
 
 
 def group_variables(group: LearnerGroup, environment: Mapping[str, str]) -> dict[str, str]:

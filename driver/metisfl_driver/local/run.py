@@ -24,7 +24,7 @@ from metisfl.spec import Federation
 from metisfl_driver.display.interface import Display
 from metisfl_driver.local.folder.origin import continuing_command
 from metisfl_driver.local.folder.run_folder import RunFolder
-from metisfl_driver.local.plan import HostSettings, has_built_in_learners, learners_environment
+from metisfl_driver.local.plan import HostSettings, learners_environment, preloaded_modules
 from metisfl_driver.local.processes.group import Launch, ProcessGroup
 from metisfl_driver.local.processes.interrupts import Interrupted, Interrupts
 from metisfl_driver.local.processes.supervisor import ProcessFailedError, Supervisor
@@ -75,8 +75,10 @@ def run_federation(
             display.open(federation, str(folder.root))
             with ProcessGroup(folder.logs) as group:
                 has_local_learners = any(learner_group.pods for learner_group in federation.spec.learner_groups)
-                if has_built_in_learners(federation) and has_local_learners:
-                    group.prepare_to_fork(learners_environment(federation, host), tables=bool(federation.spec.table))
+                if has_local_learners and (modules := preloaded_modules(federation, host)):
+                    folders = [str(path.absolute()) for path in host.import_paths]
+                    wanted = {"modules": modules, "folders": folders, "tables": bool(federation.spec.table)}
+                    group.prepare_to_fork(learners_environment(federation, host), wanted)
                 supervisor = Supervisor(group, display.note)
                 session = Session(
                     federation=federation,

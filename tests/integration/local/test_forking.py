@@ -17,6 +17,7 @@ from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux forks such processes safely")
 
+WANTED = {"modules": [], "folders": [], "tables": False}
 MODULE = """
 import os
 import numpy as np
@@ -43,7 +44,7 @@ def environment(tmp_path: Path, unused_tcp_port: int) -> dict[str, str]:
 def group(tmp_path: Path, environment: dict[str, str], monkeypatch: pytest.MonkeyPatch) -> Iterator[ProcessGroup]:
     monkeypatch.chdir(tmp_path)
     with ProcessGroup(tmp_path) as group:
-        group.prepare_to_fork(environment)
+        group.prepare_to_fork(environment, WANTED)
         yield group
 
 
@@ -78,7 +79,7 @@ def test_an_application_with_many_open_files_can_fork_learners(
         for _ in range(1024):
             stack.enter_context(Path(os.devnull).open())
         group = stack.enter_context(ProcessGroup(tmp_path))
-        group.prepare_to_fork(environment)
+        group.prepare_to_fork(environment, WANTED)
         assert isinstance(start(group, environment, "0"), ForkedProcess)
 
 
@@ -102,7 +103,7 @@ def test_each_has_its_own_random_numbers_of_pytorch(
     (tmp_path / "user_code.py").write_text(module)
     monkeypatch.chdir(tmp_path)
     with ProcessGroup(tmp_path) as group:
-        group.prepare_to_fork(environment | {"METISFL_ENTRYPOINT": "metisfl_learner.examples.digits:DigitsLearner"})
+        group.prepare_to_fork(environment, WANTED | {"modules": ["torch"]})
         assert all(isinstance(start(group, environment, ordinal), ForkedProcess) for ordinal in "01")
         first, second = (eventually(lambda file=tmp_path / o: file.exists() and file.read_text(), o) for o in "01")
     assert first != second
@@ -112,7 +113,7 @@ def test_learners_that_read_tables_are_forked_with_pandas(tmp_path: Path, enviro
     module = "import sys\nprint('loaded:', {'pandas', 'pyarrow'} <= sys.modules.keys(), flush=True)"
     (tmp_path / "user_code.py").write_text(module)
     with ProcessGroup(tmp_path) as group:
-        group.prepare_to_fork(environment, tables=True)
+        group.prepare_to_fork(environment, WANTED | {"tables": True})
         learner = start(group, environment, "0")
         assert isinstance(learner, ForkedProcess)
         eventually(lambda: learner.log.exists() and "loaded: True" in learner.log.read_text(), "the module has run")
@@ -144,7 +145,7 @@ def test_a_library_that_starts_threads_is_not_forked(tmp_path: Path, environment
         "import threading, time\nthreading.Thread(target=time.sleep, args=[100], daemon=True).start()\n"
     )
     with ProcessGroup(tmp_path) as group:
-        group.prepare_to_fork(environment)
+        group.prepare_to_fork(environment, WANTED | {"modules": ["sklearn"]})
         learner = start(group, environment, "x")
         assert not isinstance(learner, ForkedProcess)
         assert eventually(learner.exit_code, "it was started all the same") == 2

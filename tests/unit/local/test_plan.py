@@ -112,7 +112,7 @@ def launches_of(entrypoint="mine:Site", gpus=(), **group):
     return learner_launches(parse_federation(yaml.safe_load(YAML) | {"spec": spec}), FOLDER, machine, ENDPOINTS)
 
 
-def test_only_built_in_learners_without_variables_of_their_own_are_forked() -> None:
+def test_built_in_learners_without_variables_of_their_own_are_forked() -> None:
     built_in = "metisfl_learner.examples.digits:DigitsLearner"
     assert launches_of(built_in)[0].forkable
     assert not launches_of(built_in, env=[{"name": "A"}])[0].forkable

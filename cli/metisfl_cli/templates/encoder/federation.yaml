@@ -6,6 +6,8 @@ metadata:
 spec:
   learner:
     entrypoint: learner:MyLearner
+    # Libraries that are imported once for all learners on this machine, before your code runs.
+    preload: [torch, transformers.modeling_utils, metisfl_learner.adapters.transformers.encoders]
     parameters: PARAMETERS
   table: TABLE
   # The learners get the pretrained weights and the tokenizer from this file, through the controller.

@@ -6,6 +6,8 @@ metadata:
 spec:
   learner:
     entrypoint: learner:MyLearner
+    # Libraries that are imported once for all learners on this machine, before your code runs.
+    preload: [torch, metisfl_learner.adapters.torch]
     parameters: PARAMETERS
   training:
     seed: 0  # The same seed repeats a run on this machine.

@@ -6,6 +6,8 @@ metadata:
 spec:
   learner:
     entrypoint: learner:MyLearner
+    # Libraries that are imported once for all learners on this machine, before your code runs.
+    preload: [torch, metisfl_learner.adapters.torch, transformers.modeling_utils]
     parameters: PARAMETERS
   # The learners get the pretrained weights from this file, through the controller.
   initialModel: {from: File, file: pretrained.safetensors}

@@ -6,6 +6,8 @@ metadata:
 spec:
   learner:
     entrypoint: learner:MyLearner
+    # Libraries that are imported once for all learners on this machine, before your code runs.
+    preload: [sklearn.datasets, sklearn.neural_network, metisfl_learner.adapters.sklearn]
     # The ConfigMap with the code, which you only create yourself if you use kubectl.
     sourceRef: {name: my-federation}
   training:

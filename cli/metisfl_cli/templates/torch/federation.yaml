@@ -6,6 +6,8 @@ metadata:
 spec:
   learner:
     entrypoint: learner:MyLearner
+    # Libraries that are imported once for all learners on this machine, before your code runs.
+    preload: [torch, metisfl_learner.adapters.torch]
     # The ConfigMap with the code, which you only create yourself if you use kubectl.
     sourceRef: {name: my-federation}
   training:

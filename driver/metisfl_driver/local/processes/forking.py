@@ -32,15 +32,13 @@ class ForkError(Exception):
 class ForkServer:
     """The server process, in the run's process group. It starts importing immediately."""
 
-    def __init__(self, environment: Mapping[str, str], group: int, *, tables: bool) -> None:
+    def __init__(self, environment: Mapping[str, str], group: int, wanted: Mapping[str, object]) -> None:
         """Start the server. Raises OSError.
 
-        `environment` has the variables that all learners have in common. `tables` says whether they read tables.
+        `environment` has the variables that all learners have in common. `wanted` is the server's request.
         """
         # -P: the user's current folder must not shadow modules.
-        command = [sys.executable, "-P", "-m", "metisfl_learner.fork_server"]
-        if tables:
-            command.append("tables")
+        command = [sys.executable, "-P", "-m", "metisfl_learner.fork_server", json.dumps(wanted)]
         self._process = subprocess.Popen(
             command,
             env={**environment, **_WITHOUT_THREADS},

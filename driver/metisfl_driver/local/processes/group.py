@@ -139,10 +139,10 @@ class ProcessGroup:
         if self._fork_server is not None:
             self._fork_server.close()
 
-    def prepare_to_fork(self, environment: Mapping[str, str], *, tables: bool = False) -> None:
+    def prepare_to_fork(self, environment: Mapping[str, str], wanted: Mapping[str, object]) -> None:
         """Start importing the learners' libraries, so that each learner starts quickly.
 
-        `environment` has the variables that all learners have in common. `tables` says whether they read tables.
+        `environment` has the variables that all learners have in common. `wanted` is the server's request.
         """
         if self._watchdog is None:
             raise RuntimeError("processes are started inside the group's context")
@@ -150,7 +150,7 @@ class ProcessGroup:
         # separately.
         if sys.platform == "linux":
             with suppress(OSError):
-                self._fork_server = ForkServer(environment, self._watchdog.pid, tables=tables)
+                self._fork_server = ForkServer(environment, self._watchdog.pid, wanted)
 
     def start(self, launch: Launch) -> RunningProcess:
         """Start a process. Its output is appended to `<name>.log`. Raises OSError if it cannot be started."""
