@@ -97,6 +97,16 @@ spec:
                     description: Program and arguments that start a training script, instead of entrypoint. It runs without
                       a shell, in the folder of the code. External sites never receive this command. Each passes its own command
                       to `metisfl join`.
+                  preload:
+                    items:
+                      maxLength: 253
+                      pattern: ^[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*$
+                      type: string
+                    maxItems: 32
+                    type: array
+                    description: Libraries that are imported once for all learners on one machine, such as torch. The learners
+                      are forked from that process, so these libraries do not see environment variables that your code sets.
+                      Pods, external sites, machines with a GPU and groups with their own env do not use it.
                   sourceRef:
                     properties:
                       name:

@@ -35,9 +35,9 @@ class LearnerSpec(SpecModel):
     of the code. External sites never receive this command. Each passes its own command to `metisfl join`."""
 
     preload: Annotated[list[ModuleName], Field(max_length=32)] | None = None
-    """Libraries that are imported once for all learners on one machine, such as torch. The learners are forked from that
-    process, so these libraries do not see environment variables that your code sets. Pods, external sites, machines
-    with a GPU and groups with their own env do not use it."""
+    """Libraries that are imported once for all learners on one machine, such as torch. The learners are forked from
+    that process, so these libraries do not see environment variables that your code sets. Pods, external sites,
+    machines with a GPU and groups with their own env do not use it."""
 
     source_ref: SourceRef | None = None
     """A ConfigMap with Python code that learners can import in addition to the code in the image. If you edit the

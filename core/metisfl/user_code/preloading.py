@@ -1,4 +1,4 @@
-"""Imports the libraries of a user's code in a process from which others are forked, without running any of that code."""
+"""Imports the libraries of a user's code before learners are forked, without running any of that code."""
 
 from __future__ import annotations
 
