@@ -15,6 +15,7 @@ from tempfile import TemporaryDirectory
 import click
 
 import metisfl_learner
+import metisfl_reader
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.host.search_path import put_standard_library_first
 from metisfl.spec import API_GROUP, API_VERSION, KIND, Federation, FederationFile, SpecError
@@ -25,12 +26,12 @@ from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_learner.checks.notes import log_once
 from metisfl_learner.exits import FaultError, ReportedError
 from metisfl_learner.tables.contribution import StatisticsNeeded
-from metisfl_learner.tables.errors import TableError
 from metisfl_learner.tasks.local import LocalTerms
 from metisfl_learner.terms import Terms
 from metisfl_learner.user_code.loading import INTERMEDIARIES
+from metisfl_reader.errors import TableError
 
-_PACKAGES = (str(Path(__file__).parent), *metisfl_learner.__path__)
+_PACKAGES = (str(Path(__file__).parent), *metisfl_learner.__path__, *metisfl_reader.__path__)
 
 
 def learners_of(federation: Federation, *, external: bool = True) -> list[Terms]:

@@ -1,7 +1,7 @@
-"""Exit statuses of the controller and of learners.
+"""Exit statuses of the controller and of learners, and the errors about a site's data that end a learner.
 
-The processes return them, `metisfl run` decides by them whether to restart a process, and the operator reports them in
-conditions.
+The processes return the statuses, `metisfl run` decides by them whether to restart a process, and the operator
+reports them in conditions.
 """
 
 from __future__ import annotations
@@ -87,3 +87,18 @@ class LearnerExit(ExitStatus):
 
     FAULT = 11, "it has found a fault that would make the result wrong", "FaultFound"
     """Neither `spec.accept` nor the site accepts the fault that the message names."""
+
+
+class ConfidentialError(Exception):
+    """An error whose message quotes the site's data.
+
+    The controller gets only the text `shared`, even from a site that shares its errors.
+    """
+
+    def __init__(self, message: str, *, shared: str = "") -> None:
+        super().__init__(message)
+        self.shared = shared
+
+
+class DataError(ValueError):
+    """The site's data is missing, cannot be read, or does not have the expected form."""

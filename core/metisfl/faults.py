@@ -7,6 +7,13 @@ accepted fault is reported like a warning of its name, and the result has a cave
 from __future__ import annotations
 
 from enum import StrEnum
+from typing import Protocol
+
+
+class Warn(Protocol):
+    """The type of `LearnerContext.warn`."""
+
+    def __call__(self, reason: str, message: str, *, private: str = "") -> None: ...
 
 
 class Fault(StrEnum):

@@ -50,9 +50,9 @@ _WIDTH = 100
 
 def python_docs() -> str:
     """The whole page."""
-    folders = [ROOT / name for name in ("core", "learner_image", "driver", "simulation")]
+    folders = [ROOT / name for name in ("core", "analytics", "learner_image", "driver", "simulation")]
     loader = griffe.GriffeLoader(search_paths=folders, allow_inspection=False)
-    for package in ("metisfl", "metisfl_learner", "metisfl_driver", "metisfl_simulation"):
+    for package in ("metisfl", "metisfl_reader", "metisfl_learner", "metisfl_driver", "metisfl_simulation"):
         loader.load(package)
     parts = [_HEAD]
     described = set()

@@ -9,6 +9,7 @@ import sys
 from pathlib import Path
 
 from metisfl import logs
+from metisfl.exits import DataError
 from metisfl.host.allocator import keep_chunk_memory
 from metisfl.host.garbage import skip_collections_at_exit
 from metisfl.host.library_defaults import NO_CALLS_HOME, set_library_defaults
@@ -16,7 +17,7 @@ from metisfl.settings import SettingsError, SettingsReader
 from metisfl.sites.outcome import JoinOutcome, write_outcome
 from metisfl.variables import LearnerVariable
 from metisfl_learner.checks.confinement_advice import add_advice, with_advice
-from metisfl_learner.exits import DataError, ExitCode, FatalError, FaultError, ReportedError, shareable_text, unexpected
+from metisfl_learner.exits import ExitCode, FatalError, FaultError, ReportedError, shareable_text, unexpected
 from metisfl_learner.process.run import run
 from metisfl_learner.process.settings import Settings
 from metisfl_learner.script.job import ScriptError

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import traceback
 
-from metisfl.exits import UNUSABLE_DATA, LearnerExit
+from metisfl.exits import UNUSABLE_DATA, ConfidentialError, DataError, LearnerExit
 from metisfl.faults import stop_message
 from metisfl.user_code.entrypoints import users_frames
 
@@ -23,21 +23,6 @@ class ReportedError(Exception):
         while isinstance(cause, ReportedError) and cause.__cause__ is not None:
             cause = cause.__cause__
         return cause
-
-
-class ConfidentialError(Exception):
-    """An error whose message quotes the site's data.
-
-    The controller gets only the text `shared`, even from a site that shares its errors.
-    """
-
-    def __init__(self, message: str, *, shared: str = "") -> None:
-        super().__init__(message)
-        self.shared = shared
-
-
-class DataError(ValueError):
-    """The site's data is missing, cannot be read, or does not have the expected form."""
 
 
 class FaultError(Exception):

@@ -35,7 +35,7 @@ _FOR_TABLES = (
     "metisfl_learner.privacy.analyses",
     "metisfl_learner.privacy.questions",
     "metisfl_learner.tables.analysed_rows",
-    "metisfl_learner.tables.reading",
+    "metisfl_reader.reading",
     "metisfl_learner.tables.site_rows",
     "metisfl_learner.tables.table",
 )

@@ -15,8 +15,8 @@ import numpy as np
 from PIL import Image, ImageFile, ImageOps
 
 from metisfl import logs
+from metisfl.exits import DataError
 from metisfl.text import listed, plural
-from metisfl_learner.exits import DataError
 from metisfl_learner.prediction import NewExample
 
 if TYPE_CHECKING:

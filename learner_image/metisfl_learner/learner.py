@@ -40,10 +40,10 @@ from metisfl_learner.exits import FaultError
 from metisfl_learner.prediction import Predictor, TrainedModel
 from metisfl_learner.private_training import PrivateTraining
 from metisfl_learner.tables.access import TableAccess, TablePartition, stopping_at_faults
-from metisfl_learner.tables.options import PREFIX, FileOptions
 from metisfl_learner.tables.splitting import EVALUATE_ON, Share
 from metisfl_learner.warnings.lost_state import StateWarnings
 from metisfl_learner.warnings.pending_warnings import PendingWarnings
+from metisfl_reader.options import PREFIX, FileOptions
 
 if TYPE_CHECKING:
     from metisfl_learner.tables.table import Table

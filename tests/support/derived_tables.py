@@ -10,7 +10,7 @@ from metisfl.spec.studies import analyses_json
 from metisfl.wire.sums import Summands
 from metisfl_learner.tables.access import TableAccess
 from metisfl_learner.tables.contribution import StatisticsNeeded
-from metisfl_learner.tables.options import FileOptions
+from metisfl_reader.options import FileOptions
 
 
 def federation(columns=("age", "weight"), table=None, **fields):

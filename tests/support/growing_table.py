@@ -7,11 +7,11 @@ import pandas as pd
 
 import metisfl
 from metisfl.spec import load_federation
-from metisfl_learner.tables.digests import row_digests
-from metisfl_learner.tables.options import FileOptions
-from metisfl_learner.tables.reading import read_rows
 from metisfl_learner.tables.split import TableSplit
 from metisfl_learner.tables.splitting import Share
+from metisfl_reader.digests import row_digests
+from metisfl_reader.options import FileOptions
+from metisfl_reader.reading import read_rows
 
 MONTHS = {"january": 600, "february": 800, "march": 1600}
 

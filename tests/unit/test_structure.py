@@ -93,5 +93,6 @@ def test_images_and_checks_have_every_package_of_the_wheel() -> None:
 def test_a_confined_learner_may_read_every_package_that_it_may_import() -> None:
     layers = IMPORTS["contracts"][0]["layers"]
     level = next(number for number, layer in enumerate(layers) if "metisfl_learner" in layer)
-    names = {"metisfl_learner", *(layer.partition(".")[0] for layer in layers[level + 1 :])}
+    below = " | ".join(layers[level + 1 :]).split(" | ")
+    names = {"metisfl_learner", *(module.partition(".")[0] for module in below)}
     assert names <= {path.name for path in system.readable({})}

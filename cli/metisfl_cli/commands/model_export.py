@@ -429,7 +429,7 @@ def _how_to_predict(output: Path, files: list[str], preparation: str, parameters
     The indented lines of the text form a Python program.
     """
     from metisfl.tables.preparation import Preparation
-    from metisfl_learner.tables.options import PREFIX
+    from metisfl_reader.options import PREFIX
 
     lines = [
         "from metisfl_learner.tables import read_inputs",
@@ -485,7 +485,7 @@ def _warn_of_other_parameters(
     from metisfl.user_code.credentials import is_secret_parameter
     from metisfl.user_code.kept_code import CodeCopy, CodeFiles
     from metisfl_cli.learners import learners_of
-    from metisfl_learner.tables.options import PREFIX
+    from metisfl_reader.options import PREFIX
 
     if (run_parameters := _kept_parameters(provenance.copy, chosen)) is not None:
         # A copy lacks secrets, so it is compared with one of today's parameters.

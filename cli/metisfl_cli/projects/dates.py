@@ -14,11 +14,11 @@ from numpy.typing import NDArray
 
 from metisfl.spec.table import DatePart, TimeSpec, comparable
 from metisfl.tables.date_parts import sides_of
-from metisfl_learner.tables.date_drafts import DateColumn, ReadDates, first_held_out_day, has_times, useful_parts
-from metisfl_learner.tables.dates import to_days
-from metisfl_learner.tables.draft import Draft, Note
-from metisfl_learner.tables.errors import TableError
-from metisfl_learner.tables.options import PREFIX, column_key
+from metisfl_reader.date_drafts import DateColumn, ReadDates, first_held_out_day, has_times, useful_parts
+from metisfl_reader.dates import to_days
+from metisfl_reader.draft import Draft, Note
+from metisfl_reader.errors import TableError
+from metisfl_reader.options import PREFIX, column_key
 
 _AddNote: TypeAlias = Callable[[Note, Path | None], None]
 

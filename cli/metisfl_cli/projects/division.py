@@ -9,10 +9,10 @@ import numpy as np
 
 from metisfl.spec.table import TableSpec
 from metisfl.tables.date_parts import dates_of, sides_of
-from metisfl_learner.tables.errors import TableError
-from metisfl_learner.tables.reading import TableRows
 from metisfl_learner.tables.split import TableSplit
 from metisfl_learner.tables.splitting import Share
+from metisfl_reader.errors import TableError
+from metisfl_reader.reading import TableRows
 
 _SHARES = (0.2, 0.3, 0.4, 0.5, 0.6, 0.1)
 

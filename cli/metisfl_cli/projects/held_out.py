@@ -13,13 +13,13 @@ from metisfl.tables.date_parts import dates_of
 from metisfl.text import plural
 from metisfl_cli.projects.notes import Notes
 from metisfl_cli.projects.persons import PersonColumn, find_person
-from metisfl_learner.tables.codes import names_codes
-from metisfl_learner.tables.date_drafts import LEAST_DAYS
-from metisfl_learner.tables.digests import cell_digests
-from metisfl_learner.tables.draft import Draft, Note, names_identifier
-from metisfl_learner.tables.reading import TableRows
 from metisfl_learner.tables.split import TableSplit
 from metisfl_learner.tables.splitting import Share
+from metisfl_reader.codes import names_codes
+from metisfl_reader.date_drafts import LEAST_DAYS
+from metisfl_reader.digests import cell_digests
+from metisfl_reader.draft import Draft, Note, names_identifier
+from metisfl_reader.reading import TableRows
 
 Json: TypeAlias = dict[str, Any]
 

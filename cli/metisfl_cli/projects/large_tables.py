@@ -7,8 +7,8 @@ from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias
 
 from metisfl.spec.table import MAX_COLUMNS, MAX_TEXT, MAX_VALUES, MAX_VALUES_IN_ALL, comparable
-from metisfl_learner.tables.categories import finder
-from metisfl_learner.tables.draft import OTHER, RARE, Draft, Note
+from metisfl_reader.categories import finder
+from metisfl_reader.draft import OTHER, RARE, Draft, Note
 
 Json: TypeAlias = dict[str, Any]
 

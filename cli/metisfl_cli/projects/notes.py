@@ -7,7 +7,7 @@ from pathlib import Path
 
 from metisfl.spec.table import comparable
 from metisfl.text import listed
-from metisfl_learner.tables.draft import Note
+from metisfl_reader.draft import Note
 
 _MOST_COLUMNS = 30
 

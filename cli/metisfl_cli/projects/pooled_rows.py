@@ -9,7 +9,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.tables.preparation import is_missing
-from metisfl_learner.tables.reading import TableRows
+from metisfl_reader.reading import TableRows
 
 _MOST_ROWS = 20_000
 

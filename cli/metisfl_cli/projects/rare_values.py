@@ -11,11 +11,11 @@ from metisfl.spec.table import TableSpec
 from metisfl.text import listed
 from metisfl_cli.projects.notes import Notes
 from metisfl_cli.projects.spellings import yes_and_no
-from metisfl_learner.tables.categories import finder
-from metisfl_learner.tables.draft import OTHER, RARE_VALUES, Note
-from metisfl_learner.tables.options import FileOptions
 from metisfl_learner.tables.rare_values import count_persons
-from metisfl_learner.tables.reading import TableRows
+from metisfl_reader.categories import finder
+from metisfl_reader.draft import OTHER, RARE_VALUES, Note
+from metisfl_reader.options import FileOptions
+from metisfl_reader.reading import TableRows
 
 Json: TypeAlias = dict[str, Any]
 

@@ -30,13 +30,13 @@ from metisfl_cli.projects.spread_dates import names_year, spread_dates, with_spr
 from metisfl_cli.projects.tables import Choices, check_draft, check_named, show_note, unchecked_draft
 from metisfl_cli.projects.target_checks import refuse_other_spellings, refuse_repeated_target, require_choice_of_split
 from metisfl_cli.projects.units import note_other_units
-from metisfl_learner.tables.categories import finder
-from metisfl_learner.tables.digests import row_digests
-from metisfl_learner.tables.draft import OTHER, RARE, RARE_VALUES, Draft, Note
-from metisfl_learner.tables.errors import TableError
-from metisfl_learner.tables.options import PREFIX, FileOptions, column_key
-from metisfl_learner.tables.reading import TableRows, read_rows
-from metisfl_learner.tables.texts import joined_texts
+from metisfl_reader.categories import finder
+from metisfl_reader.digests import row_digests
+from metisfl_reader.draft import OTHER, RARE, RARE_VALUES, Draft, Note
+from metisfl_reader.errors import TableError
+from metisfl_reader.options import PREFIX, FileOptions, column_key
+from metisfl_reader.reading import TableRows, read_rows
+from metisfl_reader.texts import joined_texts
 
 Json: TypeAlias = dict[str, Any]
 

@@ -9,7 +9,7 @@ from typing import Any, TypeAlias
 
 from metisfl.spec.table import comparable
 from metisfl.text import listed
-from metisfl_learner.tables.options import YES_NO_PAIRS, respelling
+from metisfl_reader.options import YES_NO_PAIRS, respelling
 
 Json: TypeAlias = dict[str, Any]
 

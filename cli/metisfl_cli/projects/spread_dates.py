@@ -13,8 +13,8 @@ from numpy.typing import NDArray
 from metisfl.spec.table import ColumnSpec, DatePart, comparable
 from metisfl.tables.date_parts import joined_dates, sides_of
 from metisfl_cli.projects.dates import choose_time
-from metisfl_learner.tables.date_drafts import LEAST_DAYS
-from metisfl_learner.tables.reading import TableRows
+from metisfl_reader.date_drafts import LEAST_DAYS
+from metisfl_reader.reading import TableRows
 
 Json: TypeAlias = dict[str, Any]
 

@@ -15,7 +15,7 @@ from metisfl_cli.extras import require
 
 if TYPE_CHECKING:
     from metisfl.spec.table import ColumnType
-    from metisfl_learner.tables.draft import Draft, Note
+    from metisfl_reader.draft import Draft, Note
 
 
 category_option = click.option(
@@ -75,11 +75,11 @@ def unchecked_draft(
     person: str | None = None,
     types: Mapping[str, ColumnType] | None = None,
 ) -> Draft:
-    """Draft `spec.table` with `metisfl_learner.tables.draft`, without validating it. Raises click.ClickException."""
+    """Draft `spec.table` with `metisfl_reader.draft`, without validating it. Raises click.ClickException."""
     require("tables", *TABLES)
-    from metisfl_learner.tables.draft import draft
-    from metisfl_learner.tables.errors import TableError
-    from metisfl_learner.tables.options import FileOptions
+    from metisfl_reader.draft import draft
+    from metisfl_reader.errors import TableError
+    from metisfl_reader.options import FileOptions
 
     try:
         options = FileOptions().overridden_by(parameters)

@@ -17,9 +17,9 @@ from metisfl_cli.projects.repeated_target import how_repeated, separates_classes
 from metisfl_cli.projects.spellings import describe_spellings
 from metisfl_cli.projects.spread_dates import SpreadDate
 from metisfl_cli.projects.time_dependence import DatedRows, follows_date, names_birth
-from metisfl_learner.tables.draft import Draft, Note
-from metisfl_learner.tables.options import ARROW, PREFIX, column_key
-from metisfl_learner.tables.reading import TableRows
+from metisfl_reader.draft import Draft, Note
+from metisfl_reader.options import ARROW, PREFIX, column_key
+from metisfl_reader.reading import TableRows
 
 Json: TypeAlias = dict[str, Any]
 

@@ -11,8 +11,8 @@ from numpy.typing import NDArray
 
 from metisfl.tables.units import LEAST_VALUES, Spread, has_other_unit
 from metisfl_cli.projects.notes import Notes
-from metisfl_learner.tables.draft import Note
-from metisfl_learner.tables.reading import TableRows
+from metisfl_reader.draft import Note
+from metisfl_reader.reading import TableRows
 
 _QUANTILES = (0.05, 0.25, 0.5, 0.75, 0.95)
 _SAME_SHAPE = 0.3

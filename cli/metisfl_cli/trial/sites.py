@@ -23,8 +23,8 @@ from metisfl_cli.trial.criteria import Withheld, withheld_metrics
 from metisfl_cli.trial.learner_class import may_take_gradient_steps
 from metisfl_driver.local.definition import Definition
 from metisfl_learner.privacy import floors
-from metisfl_learner.tables.errors import TableError
-from metisfl_learner.tables.options import PREFIX, FileOptions
+from metisfl_reader.errors import TableError
+from metisfl_reader.options import PREFIX, FileOptions
 from metisfl_site.offers import OfferError, limits, review
 from metisfl_site.offers.conflicts import beyond_floors, conflicts, learner_terms
 from metisfl_site.offers.description import Column, DatasetDescription, Description, Table, read_descriptions
@@ -265,7 +265,7 @@ def _doubts_about_values(spec: TableSpec, *, clips: bool) -> Iterator[str]:
 
 def _compare_column(declared: ColumnSpec, column: Column) -> tuple[str, str]:
     """Compare a declared column with the site's, and return a reason for refusal and a doubt. Each may be empty."""
-    from metisfl_learner.tables.categories import finder
+    from metisfl_reader.categories import finder
 
     name = f"column {declared.name!r}"
     values = column.values or []

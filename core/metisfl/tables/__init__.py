@@ -1,4 +1,4 @@
 """What controller and learners both compute about tables (`spec.table`), such as their statistics.
 
-Files are read by `metisfl_learner.tables`.
+Files are read by `metisfl_reader`.
 """

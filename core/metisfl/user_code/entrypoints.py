@@ -32,6 +32,7 @@ _PACKAGES = (
     "metisfl_controller",
     "metisfl_driver",
     "metisfl_learner",
+    "metisfl_reader",
     "metisfl_simulation",
 )
 """The packages that call users' code."""

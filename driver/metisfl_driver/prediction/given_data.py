@@ -17,7 +17,7 @@ from metisfl.text import listed
 from metisfl_driver.prediction import PredictionError
 
 if TYPE_CHECKING:
-    from metisfl_learner.tables.cells import Sheet
+    from metisfl_reader.cells import Sheet
 
 
 @dataclass(frozen=True)
@@ -128,13 +128,13 @@ def _is_record(data: Any) -> bool:
 
 
 def _require_tables() -> None:
-    if "metisfl_learner.tables.cells" not in sys.modules and (problem := lacking("tables", *TABLES)):
+    if "metisfl_reader.cells" not in sys.modules and (problem := lacking("tables", *TABLES)):
         raise PredictionError(f"reading a table {problem}")
 
 
 def _sheet_of_frame(frame: Any) -> Sheet:
     _require_tables()
-    from metisfl_learner.tables.frames import sheet_of
+    from metisfl_reader.frames import sheet_of
 
     sheet = sheet_of(frame)
     # Arrow would send the whole column of which a frame is a slice.
@@ -145,7 +145,7 @@ def _examples_of(records: Sequence[Any], name: str) -> Examples:
     _require_tables()
     import pandas as pd
 
-    from metisfl_learner.tables.cells import Cells, Sheet
+    from metisfl_reader.cells import Cells, Sheet
 
     def cell(value: Any) -> Any:
         if value is pd.NA or value is pd.NaT:

@@ -16,6 +16,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.api.analyses import TreesResult
+from metisfl.exits import DataError
 from metisfl.host.extras import TABLES, lacking
 from metisfl.spec.derived import Recipe, input_columns, read_table, recipe_of
 from metisfl.tables.preparation import Preparation, is_missing
@@ -35,16 +36,15 @@ from metisfl_driver.prediction.missing_inputs import complete_columns
 from metisfl_driver.prediction.reads import FileReads, absolute_path
 from metisfl_driver.prediction.stored import StoredResult, open_result, warn_of_global_model
 from metisfl_driver.prediction.working_folder import working_folder
-from metisfl_learner.exits import DataError
 from metisfl_learner.learner import Learner
 from metisfl_learner.prediction import NewExample, Predictor, TrainedModel
-from metisfl_learner.tables.options import PREFIX, YES_NO_PAIRS, respelling
 from metisfl_learner.user_code.loading import EntrypointError, load_class
 from metisfl_learner.user_code.table_request import options_in_code
+from metisfl_reader.options import PREFIX, YES_NO_PAIRS, respelling
 
 if TYPE_CHECKING:
     from metisfl_driver.prediction.tables import TableReader
-    from metisfl_learner.tables.reading import TableRows
+    from metisfl_reader.reading import TableRows
 
 _ROWS_IN_BATCH = 8192
 _EXAMPLES_IN_BATCH = 32

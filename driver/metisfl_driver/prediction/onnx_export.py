@@ -26,7 +26,7 @@ from metisfl_learner.adapters.torch.onnx_export import to_onnx
 from metisfl_learner.adapters.torch.prediction import TorchPredict
 
 if TYPE_CHECKING:
-    from metisfl_learner.tables.options import FileOptions
+    from metisfl_reader.options import FileOptions
 
 MODEL_FILE = "model.onnx"
 DESCRIPTION_FILE = "model.json"
@@ -149,8 +149,8 @@ def _add_columns(graph: Graph, model: TableModel, preparation: Preparation) -> _
 
 def _spellings(column: ColumnSpec, options: FileOptions) -> dict[str, int]:
     """Return the usual texts that `predict` accepts in a column, each with the index of its value, or -1 if missing."""
-    from metisfl_learner.tables.categories import UNKNOWN, matcher
-    from metisfl_learner.tables.numbers import MISSING, Notation
+    from metisfl_reader.categories import UNKNOWN, matcher
+    from metisfl_reader.numbers import MISSING, Notation
 
     own = options.of(column.name)
     declared = column.values or []

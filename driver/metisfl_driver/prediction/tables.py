@@ -18,13 +18,13 @@ from metisfl_driver.prediction import Notify, PredictionError
 from metisfl_driver.prediction.far_inputs import FarInputs, Moments
 from metisfl_driver.prediction.given_data import Examples
 from metisfl_driver.prediction.missing_inputs import MissingInputs
-from metisfl_learner.tables.cells import Cells, Sheet
-from metisfl_learner.tables.clipping import clip, without_bounds
-from metisfl_learner.tables.derivation import Derivation
-from metisfl_learner.tables.errors import TableError, shown
-from metisfl_learner.tables.options import PREFIX, FileOptions
-from metisfl_learner.tables.reading import TableRows, name_of, read_examples, read_pieces
 from metisfl_learner.tables.splitting import EVALUATE_ON
+from metisfl_reader.cells import Cells, Sheet
+from metisfl_reader.clipping import clip, without_bounds
+from metisfl_reader.derivation import Derivation
+from metisfl_reader.errors import TableError, shown
+from metisfl_reader.options import PREFIX, FileOptions
+from metisfl_reader.reading import TableRows, name_of, read_examples, read_pieces
 
 _MANY_ROWS = 10
 """From this many rows on, a column without any value suggests a faulty export rather than single missing values."""

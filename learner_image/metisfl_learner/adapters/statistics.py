@@ -6,7 +6,7 @@ from typing import NoReturn
 
 from metisfl_learner.learner import Learner, LearnerContext, ParameterError, TrainingTask, Weights
 from metisfl_learner.tables.access import stopping_at_faults
-from metisfl_learner.tables.options import FileOptions
+from metisfl_reader.options import FileOptions
 
 
 class StatisticsLearner(Learner):

@@ -14,10 +14,10 @@ from typing import Any
 
 import numpy as np
 
+from metisfl.faults import Warn
 from metisfl.host.gpus import visible_gpus
 from metisfl.variables import LearnerVariable
 from metisfl.wire.layout import is_float
-from metisfl_learner.warnings.pending_warnings import Warn
 
 
 @dataclass

@@ -14,8 +14,8 @@ from typing import Any
 import numpy as np
 from xxhash import xxh3_64_intdigest
 
+from metisfl.exits import ConfidentialError, DataError
 from metisfl.text import plural
-from metisfl_learner.exits import ConfidentialError, DataError
 from metisfl_learner.image_sets.files import CACHE_BYTES, ImageFiles
 from metisfl_learner.image_sets.index import Entry, ImageIndex
 from metisfl_learner.image_sets.near_duplicates import PARAMETER, find_near_duplicates

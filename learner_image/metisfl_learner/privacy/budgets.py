@@ -17,6 +17,7 @@ from pathlib import Path
 from metisfl.differential_privacy.accountant import Divergences, as_divergences, divergences
 from metisfl.differential_privacy.budget import Budget, BudgetSpentError
 from metisfl.differential_privacy.shares import metrics_cost, statistics_cost
+from metisfl.faults import Warn
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.shared_noise import DEVIATION, SharedStep
 from metisfl.sites.budget_file import FILE, Account, BudgetFile, bounds_persons, largest, total
@@ -25,7 +26,6 @@ from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.privacy.record import SiteRecord, fatal_if_unusable
 from metisfl_learner.terms import Terms
 from metisfl_learner.user_code.checks import OutOfBudgetError
-from metisfl_learner.warnings.pending_warnings import Warn
 
 _HELD_OUT = "/held-out"
 """The suffix that is added to a federation's UID to name the account of its held-out rows.

@@ -28,6 +28,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.disclosure.persons import least_rows
+from metisfl.faults import Warn
 from metisfl.logs import ContextLogger
 from metisfl.metrics import calibration
 from metisfl.metrics.pooled import AUC, CALIBRATION, POOLED_METRICS, sums_of
@@ -55,7 +56,7 @@ from metisfl_learner.privacy.rules import PolicyRules, check_never_private, with
 from metisfl_learner.privacy.safeguards import Safeguards
 from metisfl_learner.terms import Terms, has_texts
 from metisfl_learner.user_code.checks import LearnerError
-from metisfl_learner.warnings.pending_warnings import PendingWarnings, Warn
+from metisfl_learner.warnings.pending_warnings import PendingWarnings
 
 if TYPE_CHECKING:
     from metisfl.sites.policy import PolicySpec

@@ -16,6 +16,7 @@ from dataclasses import astuple, dataclass, replace
 import numpy as np
 from numpy.typing import NDArray
 
+from metisfl.faults import Warn
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation import fixed_point
 from metisfl.secure_aggregation.errors import RangeExceededError, SecureAggregationError
@@ -32,7 +33,6 @@ from metisfl_learner.privacy.protection import Protection, model_digest
 from metisfl_learner.terms import Terms
 from metisfl_learner.updates.encoder import Content, UpdateEncoder
 from metisfl_learner.updates.results import Result
-from metisfl_learner.warnings.pending_warnings import Warn
 
 
 @dataclass(eq=False)

@@ -21,6 +21,7 @@ from metisfl.differential_privacy.accountant import as_divergences, divergences
 from metisfl.differential_privacy.budget import BudgetSpentError
 from metisfl.differential_privacy.integer_noise import SCALE, with_noise
 from metisfl.differential_privacy.shares import metrics_noise, statistics_noise
+from metisfl.faults import Warn
 from metisfl.metrics.private import NOISY_COUNTS
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.budget_file import largest, read_checked, write_checked
@@ -31,7 +32,6 @@ from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.privacy.record import fatal_if_unusable
 from metisfl_learner.terms import Terms
 from metisfl_learner.user_code.checks import OutOfBudgetError
-from metisfl_learner.warnings.pending_warnings import Warn
 
 if TYPE_CHECKING:
     from metisfl.tables.private_statistics import PrivateQuestion

@@ -14,6 +14,7 @@ from metisfl.differential_privacy.accountant import epsilon_of
 from metisfl.differential_privacy.budget import BudgetSpentError
 from metisfl.differential_privacy.shares import metrics_cost
 from metisfl.exits import POLICY_REFUSAL
+from metisfl.faults import Warn
 from metisfl.logs import logger
 from metisfl.metrics.calibration import AT_MOST
 from metisfl.metrics.pooled import CALIBRATION, DICE, POOLED_METRICS, sums_of
@@ -23,9 +24,8 @@ from metisfl.proto.v1 import model_pb2
 from metisfl.shared_noise import SharedStep
 from metisfl.sites.floors import STRONG_DELTA, STRONG_EPSILON, is_strong
 from metisfl_learner.exits import ExitCode, FatalError
-from metisfl_learner.tables.options import could_convert, could_filter, could_rename
 from metisfl_learner.terms import Terms, has_expressions, has_texts, splits_by_time
-from metisfl_learner.warnings.pending_warnings import Warn
+from metisfl_reader.options import could_convert, could_filter, could_rename
 
 if TYPE_CHECKING:
     from metisfl.secure_aggregation.identities import Identities

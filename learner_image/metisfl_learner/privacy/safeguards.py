@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from metisfl.encryption.errors import EncryptionError
 from metisfl.encryption.keys import ModelKey
+from metisfl.faults import Warn
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.schemes import Scheme
@@ -23,7 +24,6 @@ from metisfl_learner.privacy.masking import ComparedTerms, Masks
 from metisfl_learner.privacy.protection import Clear, Protection
 from metisfl_learner.privacy.swarm import Swarm
 from metisfl_learner.terms import Terms
-from metisfl_learner.warnings.pending_warnings import Warn
 
 if TYPE_CHECKING:
     from metisfl.sites.policy import MaskingPolicy

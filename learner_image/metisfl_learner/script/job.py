@@ -18,12 +18,12 @@ from dataclasses import replace
 from pathlib import Path
 
 from metisfl import faults
+from metisfl.exits import ConfidentialError, DataError
 from metisfl.user_code.script_command import SLOWER_FACTOR, Command, has_cancel_limit
 from metisfl.variables import LearnerVariable, inherited
 from metisfl_learner.checks.confinement_advice import about_scripts
 from metisfl_learner.checks.example_sets.description import LearnerExamples
 from metisfl_learner.context.parameters import Parameters, unobserved
-from metisfl_learner.exits import ConfidentialError, DataError
 from metisfl_learner.learner import LearnerContext, Progress
 from metisfl_learner.script import process_guard
 from metisfl_learner.script.exchange import (

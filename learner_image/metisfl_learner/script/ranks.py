@@ -7,11 +7,11 @@ from collections.abc import Sequence
 
 import numpy as np
 
+from metisfl.faults import Warn
 from metisfl.metrics.pooled import POOLED_METRICS
 from metisfl.text import listed
 from metisfl_learner.adapters.common import ExampleMeans, is_undefined
 from metisfl_learner.script.exchange import Message
-from metisfl_learner.warnings.pending_warnings import Warn
 
 
 def training_metrics(replies: Sequence[Message]) -> dict[str, float]:

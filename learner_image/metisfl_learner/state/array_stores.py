@@ -12,8 +12,8 @@ from typing import Any, TypeAlias
 import numpy as np
 from numpy.typing import DTypeLike, NDArray
 
+from metisfl.faults import Warn
 from metisfl.host.files import renaming
-from metisfl_learner.warnings.pending_warnings import Warn
 
 Flat: TypeAlias = NDArray[Any]
 """An array of shape (elements,)."""

@@ -2,10 +2,8 @@
 rows for prediction.
 """
 
-# The work is divided among submodules. `files` chooses the reader for the file's format, and `headings` finds the
-# column headings. `numbers` and `categories` convert the cells, `other_rows` finds rows that hold no example, such as
-# totals, and `table` builds the model's inputs. These submodules need the optional dependencies of the pip extra
-# `tables`, so they are imported on first use.
+# `metisfl_reader` reads the file, `split` divides its rows, and `table` builds the model's inputs. They need the
+# optional dependencies of the pip extra `tables`, so they are imported on first use.
 
 from __future__ import annotations
 
@@ -17,7 +15,7 @@ if TYPE_CHECKING:
     from metisfl_learner.tables.new_rows import NewRows
     from metisfl_learner.tables.prediction import read_inputs, read_new_rows
     from metisfl_learner.tables.table import Examples, Table
-    from metisfl_learner.tables.texts import HashedText, RawText
+    from metisfl_reader.texts import HashedText, RawText
 
 __all__ = ["Examples", "HashedText", "NewRows", "RawText", "Table", "read_inputs", "read_new_rows"]
 
@@ -27,6 +25,7 @@ def __getattr__(name: str) -> Any:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     if problem := lacking("tables", *TABLES):
         raise ImportError(f"{name} {problem}")
-    from metisfl_learner.tables import prediction, table, texts
+    from metisfl_learner.tables import prediction, table
+    from metisfl_reader import texts
 
     return next(getattr(module, name) for module in (table, texts, prediction) if hasattr(module, name))

@@ -11,16 +11,16 @@ from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, TypeAlias
 
 from metisfl import faults
 from metisfl.disclosure import persons
+from metisfl.faults import Warn
 from metisfl.host.extras import TABLES, lacking
 from metisfl.logs import ContextLogger
 from metisfl.text import listed
 from metisfl.wire.input_names import CLASSES, COLUMNS, NO_NAMES, InputNames
 from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_learner.tables.group_rows import GroupRows
-from metisfl_learner.tables.options import FileOptions
 from metisfl_learner.tables.splitting import Share, Splitting
 from metisfl_learner.tables.usable_rows import Taken, count_usable, varies
-from metisfl_learner.warnings.pending_warnings import Warn
+from metisfl_reader.options import FileOptions
 
 if TYPE_CHECKING:
     import numpy as np
@@ -31,10 +31,10 @@ if TYPE_CHECKING:
     from metisfl.spec.derived import Recipe
     from metisfl.spec.table import TableSpec
     from metisfl.tables.preparation import Preparation
-    from metisfl_learner.tables.reading import TableRows
     from metisfl_learner.tables.site_rows import SiteRows
     from metisfl_learner.tables.split import TableSplit
     from metisfl_learner.tables.table import Table
+    from metisfl_reader.reading import TableRows
 
 KeptRows: TypeAlias = dict[Hashable, "TableRows"]
 
@@ -226,9 +226,9 @@ class TableAccess:
         self, source: Any, spec: TableSpec, recipe: Recipe, options: FileOptions, log: ContextLogger
     ) -> TableRows:
         """Read the declared columns and the digests of the rows. With `clips`, invalid values are not refused."""
-        from metisfl_learner.tables.clipping import read_clipped
-        from metisfl_learner.tables.digests import row_and_person_digests, row_digests
-        from metisfl_learner.tables.reading import read_rows
+        from metisfl_reader.clipping import read_clipped
+        from metisfl_reader.digests import row_and_person_digests, row_digests
+        from metisfl_reader.reading import read_rows
 
         identify = partial(row_digests if recipe.is_plain else row_and_person_digests, person=spec.person)
         read: Callable[..., TableRows] = partial(read_clipped, outcomes=spec.outcomes) if self.clips else read_rows
@@ -313,8 +313,8 @@ class TableAccess:
         from metisfl.sites.row_sets import TABLE, UsedRows
         from metisfl.spec.derived import recipe_of
         from metisfl.tables import flow
-        from metisfl_learner.tables.derivation import Derivation
         from metisfl_learner.tables.split import rows_by_date
+        from metisfl_reader.derivation import Derivation
 
         recipe = recipe_of(spec)
         if recipe.is_plain:
@@ -359,9 +359,9 @@ class TableAccess:
             raise ImportError(f"spec.analyses {problem}")
         from metisfl.spec.derived import read_table, recipe_of
         from metisfl_learner.tables.analysed_rows import AnalysedRows, WholeFile, digest_file
-        from metisfl_learner.tables.digests import row_and_person_digests
-        from metisfl_learner.tables.reading import read_rows
         from metisfl_learner.tables.split import TableSplit
+        from metisfl_reader.digests import row_and_person_digests
+        from metisfl_reader.reading import read_rows
 
         spec = read_table(self.declaration)
         cache_key = (self.declaration, file, options)

@@ -11,7 +11,9 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+from metisfl.exits import ConfidentialError
 from metisfl.extensions.analysis import Analysis, AnalysisError, Rows
+from metisfl.faults import Warn
 from metisfl.host.files import write_text
 from metisfl.logs import ContextLogger
 from metisfl.sites.row_sets import RowSet, UsedRows
@@ -27,13 +29,12 @@ from metisfl.wire.releases import OLDEST_PEER
 from metisfl.wire.sums import Summands
 from metisfl_analyses.building import build_analysis, comparisons_of
 from metisfl_analyses.sums import Census, CensusOf, Sizes, Step, read_asked
-from metisfl_learner.exits import ConfidentialError, FaultError
-from metisfl_learner.tables.derivation import Derivation
-from metisfl_learner.tables.digests import Digests
+from metisfl_learner.exits import FaultError
 from metisfl_learner.tables.other_unit import report_other_unit, warn_of_suspects
 from metisfl_learner.tables.split import TableSplit
 from metisfl_learner.tables.splitting import Splitting
-from metisfl_learner.warnings.pending_warnings import Warn
+from metisfl_reader.derivation import Derivation
+from metisfl_reader.digests import Digests
 
 _LATE = "late"
 """Marks a record of rows that was made after earlier answers. The site may stop again before its warning arrives."""

@@ -18,8 +18,8 @@ import numpy as np
 from metisfl.host.files import write_private, write_text
 
 if TYPE_CHECKING:
-    from metisfl_learner.tables.reading import TableRows
     from metisfl_learner.tables.split import TableSplit
+    from metisfl_reader.reading import TableRows
 
 
 class SameRowsError(Exception):

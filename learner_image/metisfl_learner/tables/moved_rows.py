@@ -14,11 +14,11 @@ from zipfile import BadZipFile
 
 import numpy as np
 
+from metisfl.faults import Warn
 from metisfl.host.files import PRIVATE, renaming
 from metisfl.logs import ContextLogger
-from metisfl_learner.tables.digests import Digests
 from metisfl_learner.tables.split import TableSplit
-from metisfl_learner.warnings.pending_warnings import Warn
+from metisfl_reader.digests import Digests
 
 
 def watch_split(

@@ -13,8 +13,8 @@ from metisfl import logs
 from metisfl.host.files import write_text
 from metisfl.tables.csv_writing import csv_text
 from metisfl.tables.preparation import Preparation
-from metisfl_learner.tables.cells import Cells
-from metisfl_learner.tables.reading import TableRows
+from metisfl_reader.cells import Cells
+from metisfl_reader.reading import TableRows
 
 _LARGEST_EXACT = 2**53
 

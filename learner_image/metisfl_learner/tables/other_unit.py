@@ -6,11 +6,10 @@ import json
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from metisfl.faults import Fault
+from metisfl.faults import Fault, Warn
 from metisfl.host.files import write_private
 from metisfl.tables.rescaled import Comparison, rescaled_input
 from metisfl.text import listed
-from metisfl_learner.warnings.pending_warnings import Warn
 
 _CONVERTED = 5.0
 """The factor by which a column's magnitude must change to count as converted."""

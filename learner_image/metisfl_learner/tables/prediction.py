@@ -14,13 +14,13 @@ from metisfl import logs
 from metisfl.spec.derived import Recipe, input_columns, recipe_of
 from metisfl.tables.preparation import Preparation
 from metisfl.wire.model_files import PREPARATION_FILE, read_preparation
-from metisfl_learner.tables.clipping import read_clipped
-from metisfl_learner.tables.derivation import Derivation
-from metisfl_learner.tables.errors import TableError
 from metisfl_learner.tables.new_rows import NewRows
-from metisfl_learner.tables.options import PREFIX, FileOptions
-from metisfl_learner.tables.reading import TableRows, read_rows
 from metisfl_learner.tables.splitting import EVALUATE_ON
+from metisfl_reader.clipping import read_clipped
+from metisfl_reader.derivation import Derivation
+from metisfl_reader.errors import TableError
+from metisfl_reader.options import PREFIX, FileOptions
+from metisfl_reader.reading import TableRows, read_rows
 
 
 def read_inputs(

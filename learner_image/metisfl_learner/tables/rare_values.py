@@ -10,7 +10,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.spec.table import ColumnSpec, TableSpec
-from metisfl_learner.tables.reading import TableRows
+from metisfl_reader.reading import TableRows
 
 
 def count_persons(codes: NDArray[Any], values: int, persons: NDArray[Any] | None) -> NDArray[np.intp]:

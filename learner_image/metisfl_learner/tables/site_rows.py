@@ -23,7 +23,7 @@ from metisfl.tables.threads import in_threads
 from metisfl.tables.units import Spread, differs
 from metisfl.wire.sums import Summands
 from metisfl_learner.tables.split import TableSplit
-from metisfl_learner.tables.texts import bucket_counts
+from metisfl_reader.texts import bucket_counts
 
 _MOST_LOGGED = 30
 

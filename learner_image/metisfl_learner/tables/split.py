@@ -16,10 +16,10 @@ from numpy.typing import NDArray
 from metisfl.spec.table import TableSpec
 from metisfl.tables.date_parts import dates_of, sides_of
 from metisfl.tables.preparation import is_missing
-from metisfl_learner.tables.digests import Digests
-from metisfl_learner.tables.errors import TableError
-from metisfl_learner.tables.reading import TableRows
 from metisfl_learner.tables.splitting import Share
+from metisfl_reader.digests import Digests
+from metisfl_reader.errors import TableError
+from metisfl_reader.reading import TableRows
 
 _GOLDEN = np.uint64(0x9E3779B97F4A7C15)
 """2⁶⁴ divided by the golden ratio. Its multiples are spread evenly, however many there are."""

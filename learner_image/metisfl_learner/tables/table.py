@@ -10,15 +10,15 @@ import numpy as np
 import pandas as pd
 from numpy.typing import NDArray
 
+from metisfl.faults import Warn
 from metisfl.spec.derived import input_columns, recipe_of
 from metisfl.spec.table import TableSpec
 from metisfl.tables.preparation import Preparation, is_missing
 from metisfl.text import listed
-from metisfl_learner.tables.errors import TableError
 from metisfl_learner.tables.split import TableSplit, required_columns
-from metisfl_learner.tables.texts import kept_terms
-from metisfl_learner.tables.words import Hashes
-from metisfl_learner.warnings.pending_warnings import Warn
+from metisfl_reader.errors import TableError
+from metisfl_reader.texts import kept_terms
+from metisfl_reader.words import Hashes
 
 
 class Examples(NamedTuple):

@@ -9,7 +9,7 @@ import numpy as np
 
 if TYPE_CHECKING:
     from metisfl.spec.table import TableSpec
-    from metisfl_learner.tables.reading import TableRows
+    from metisfl_reader.reading import TableRows
 
 
 class Taken(NamedTuple):
@@ -27,8 +27,8 @@ def count_usable(rows: TableRows, spec: TableSpec) -> int:
     """Return how many rows of a whole file meet `spec.where` and have all `required_columns`."""
     from metisfl.spec.derived import recipe_of
     from metisfl.tables.preparation import is_missing
-    from metisfl_learner.tables.derivation import Derivation
     from metisfl_learner.tables.split import required_columns
+    from metisfl_reader.derivation import Derivation
 
     # `clips` keeps an invalid value from raising here. The learner whose partition has that row reports it.
     derivation = Derivation(rows, recipe_of(spec), clips=True)
@@ -42,7 +42,7 @@ def varies(rows: TableRows, spec: TableSpec, column: str) -> bool:
     """Return whether a column has different values in the rows of a whole file that meet `spec.where`."""
     from metisfl.spec.derived import recipe_of
     from metisfl.tables.preparation import is_missing
-    from metisfl_learner.tables.derivation import Derivation
+    from metisfl_reader.derivation import Derivation
 
     recipe = recipe_of(spec)
     if column in rows.columns and not recipe.where:  # A derivation takes long if the table is wide.

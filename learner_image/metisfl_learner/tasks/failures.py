@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from metisfl_learner.exits import ConfidentialError, ExitCode, FatalError, FaultError, exit_code_of
+from metisfl.exits import ConfidentialError
+from metisfl_learner.exits import ExitCode, FatalError, FaultError, exit_code_of
 from metisfl_learner.learner import TaskCancelled
 from metisfl_learner.tasks.steps import TaskSteps
 from metisfl_learner.user_code.checks import DivergedError, LearnerError, OutOfBudgetError, RaisedError

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import TypeAlias
 
+from metisfl.faults import Warn
 from metisfl.proto.v1 import model_pb2
 from metisfl.wire.layout import Buffer
 from metisfl_learner.learner import Evaluation, Learner, TaskCancelled, TrainingTask, Weights
@@ -15,7 +16,6 @@ from metisfl_learner.state.array_stores import ArrayStore
 from metisfl_learner.state.own_state import OwnState
 from metisfl_learner.user_code import checks
 from metisfl_learner.user_code.loading import explain
-from metisfl_learner.warnings.pending_warnings import Warn
 
 Pack: TypeAlias = Callable[[str, Weights], Buffer]
 """Converts the weights that a method with this name returned to a flat buffer. Raises LearnerError."""

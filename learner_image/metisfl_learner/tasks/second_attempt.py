@@ -13,9 +13,9 @@ from typing import TypeVar
 
 import xxhash
 
+from metisfl.exits import ConfidentialError
 from metisfl.wire.layout import Buffer
 from metisfl.wire.rpc import AGGREGATOR
-from metisfl_learner.exits import ConfidentialError
 from metisfl_learner.learner import Progress
 from metisfl_learner.tasks.execution import PreparedLearner
 from metisfl_learner.user_code.checks import RaisedError

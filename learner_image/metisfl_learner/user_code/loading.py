@@ -15,7 +15,7 @@ from metisfl_learner.learner import Learner, LearnerContext, Reusable
 from metisfl_learner.members import check_members
 from metisfl_learner.state.seeds import seed_construction
 from metisfl_learner.tables.contribution import StatisticsNeeded
-from metisfl_learner.tables.errors import TableError
+from metisfl_reader.errors import TableError
 
 _LEARNER: ClassKind[Learner] = ClassKind(Learner, "metisfl_learner.Learner", "learner", "learner")
 

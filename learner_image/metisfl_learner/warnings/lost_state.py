@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
 
-from metisfl_learner.warnings.pending_warnings import Warn
+from metisfl.faults import Warn
 
 _MOUNTS = Path("/proc/self/mountinfo")
 

@@ -4,16 +4,9 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from typing import Protocol
 
 from metisfl.wire.limits import MAX_WARNINGS_PER_LEARNER, WARNING_REASON
 from metisfl_learner.warnings.harmless_warnings import HARMLESS
-
-
-class Warn(Protocol):
-    """The type of `LearnerContext.warn`."""
-
-    def __call__(self, reason: str, message: str, *, private: str = "") -> None: ...
 
 
 @dataclass(frozen=True)

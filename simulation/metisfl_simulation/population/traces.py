@@ -14,11 +14,11 @@ from numpy.typing import NDArray
 from metisfl.host.extras import TABLES, lacking
 from metisfl.spec.problems import closest
 from metisfl.text import listed
-from metisfl_learner.tables import summaries
+from metisfl_reader import summaries
 from metisfl_simulation.errors import InputError
 
 if TYPE_CHECKING:
-    from metisfl_learner.tables.cells import Sheet
+    from metisfl_reader.cells import Sheet
 
 MAX_BYTES = 1 << 30
 
@@ -51,9 +51,9 @@ def read_trace(file: Path) -> dict[str, NDArray[np.float64]]:
     """Read a trace, and return its columns by name, each with shape (rows,). Raises InputError."""
     if problem := lacking("tables", *TABLES):
         raise InputError(f"{file}: reading a trace {problem}")
-    from metisfl_learner.tables.cells import ReaderArguments
-    from metisfl_learner.tables.delimited import read_delimited
-    from metisfl_learner.tables.options import PREFIX, FileOptions
+    from metisfl_reader.cells import ReaderArguments
+    from metisfl_reader.delimited import read_delimited
+    from metisfl_reader.options import PREFIX, FileOptions
 
     # Only the clients' names can have other characters than ASCII, so a note about the encoding is of no use.
     request = ReaderArguments(_REQUIRED, FileOptions(), _check_header, log=lambda _: None, warn=_refuse)

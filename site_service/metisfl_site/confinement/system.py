@@ -28,6 +28,7 @@ _PACKAGES = (
     "metisfl_controller",
     "metisfl_driver",
     "metisfl_learner",
+    "metisfl_reader",
     "metisfl_reports",
     "metisfl_site",
     "metisfl_start",

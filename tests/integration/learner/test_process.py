@@ -220,7 +220,7 @@ async def test_the_termination_message_quotes_no_cell(
     explanation = tmp_path / "termination-log"
     code = (
         "import os\nfrom metisfl_learner.adapters.statistics import StatisticsLearner\n"
-        "from metisfl_learner.tables.errors import TableError\n"
+        "from metisfl_reader.errors import TableError\n"
         f"class Mine(StatisticsLearner):\n    def __init__(self, context):\n        {ending}\n"
     )
     _, output = await launch(controller.address, "mine:Mine", code, METISFL_TERMINATION_LOG=str(explanation)).finish()

@@ -8,9 +8,9 @@ import pandas as pd
 import pytest
 
 from metisfl.spec.table import ColumnSpec
-from metisfl_learner.tables.errors import TableError
-from metisfl_learner.tables.options import FileOptions
-from metisfl_learner.tables.reading import read_rows
+from metisfl_reader.errors import TableError
+from metisfl_reader.options import FileOptions
+from metisfl_reader.reading import read_rows
 from metisfl_site.confinement.gaps import Gap
 from metisfl_site.offers import confining
 from metisfl_site.offers.accounts import sent_phrases

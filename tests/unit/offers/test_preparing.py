@@ -19,7 +19,7 @@ from metisfl_controller.state.models import read_metadata
 from metisfl_controller.state.store import StateError, Store
 from metisfl_controller.transfers.given_model import GivenModelError, open_given_model
 from metisfl_driver.local.inputs import mock
-from metisfl_learner.tables.errors import TableError
+from metisfl_reader.errors import TableError
 from metisfl_site.offers import description
 from metisfl_site.offers.table_jobs.site_columns import described, size_of
 from metisfl_site.offers.table_jobs.site_table import problems

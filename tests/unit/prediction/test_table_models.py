@@ -21,7 +21,7 @@ from metisfl.api.statistics import ColumnStatistics, StatisticsDocument
 from metisfl.tables.preparation import Preparation
 from metisfl_driver.prediction.far_inputs import FarInputs, Moments, moments_of
 from metisfl_driver.prediction.stored import Provenance
-from metisfl_learner.tables import pieces
+from metisfl_reader import pieces
 from tests.support.local_samples import record
 from tests.unit.prediction.stored_runs import NUMBERS, command, edit, inputs, network, project, table, train
 

@@ -22,10 +22,10 @@ from metisfl.wire.limits import MAX_MESSAGE_BYTES
 from metisfl.wire.sums import MAX_COUNT, MAX_WIDE, Shape, SumError, Summands, signed_words
 from metisfl_cli.main import main
 from metisfl_driver.display.statistics import statistics_lines
-from metisfl_learner.tables.reading import TableRows
 from metisfl_learner.tables.site_rows import SiteRows
 from metisfl_learner.tables.split import TableSplit
 from metisfl_learner.tables.splitting import Share
+from metisfl_reader.reading import TableRows
 from tests.support.table_statistics import NUMBER, statistics, total_of
 
 CATEGORY = TableSpec.model_validate({"columns": [{"name": "n", "type": "Category", "values": list("abcde")}]})

@@ -9,13 +9,13 @@ from typing import Any, NamedTuple, TypeAlias
 import keras
 import numpy as np
 
+from metisfl.faults import Warn
 from metisfl_learner.adapters.common import batches_in_order
 from metisfl_learner.checks.example_sets.counting import count_examples, given_count
 from metisfl_learner.checks.example_sets.forms import (
     is_loader,
     is_torch,
 )
-from metisfl_learner.warnings.pending_warnings import Warn
 
 Examples: TypeAlias = tuple[Any, ...] | Iterable[Any]
 """(x, y) or (x, y, sample_weight), each of arrays; or a tf.data.Dataset, a PyDataset or a DataLoader of PyTorch, with

@@ -9,10 +9,10 @@ from typing import Any
 import keras
 import numpy as np
 
+from metisfl.faults import Warn
 from metisfl_learner.adapters.exports import require_same_outputs
 from metisfl_learner.adapters.keras.weights import array_of
 from metisfl_learner.learner import Array
-from metisfl_learner.warnings.pending_warnings import Warn
 
 MODEL_FILE = "model.keras"
 _ADVICE = "the get_config() of each layer must return all of its arguments, and its variables must be weights"

@@ -28,6 +28,7 @@ from torch.utils.data import (
     default_collate,
 )
 
+from metisfl.faults import Warn
 from metisfl_learner.adapters.common import batches_in_order, class_labels
 from metisfl_learner.checks.example_sets.counting import chosen_indices, count_examples
 from metisfl_learner.checks.example_sets.description import TARGETS
@@ -37,7 +38,6 @@ from metisfl_learner.checks.example_sets.forms import (
 )
 from metisfl_learner.context.usage import Usage
 from metisfl_learner.learner import Array, TrainingTask
-from metisfl_learner.warnings.pending_warnings import Warn
 
 Examples: TypeAlias = Dataset[Any] | DataLoader[Any] | tuple[Tensor, ...] | Mapping[str, Tensor]
 """A map-style data set, a DataLoader over one, or tensors of the same length: a dictionary of them, or a tuple with the

@@ -10,8 +10,8 @@ from typing import Any
 
 from torch import Tensor, nn
 
+from metisfl.faults import Warn
 from metisfl_learner.adapters.torch.classification import ClassificationCall
-from metisfl_learner.warnings.pending_warnings import Warn
 
 _CHOOSE = (
     "Pass loss=torch.nn.BCEWithLogitsLoss() for binary or multi-label classification, or loss=torch.nn.MSELoss() for "

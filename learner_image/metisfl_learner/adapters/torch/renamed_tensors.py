@@ -17,7 +17,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from metisfl_learner.exits import DataError
+from metisfl.exits import DataError
 
 
 def with_current_names(weights: Mapping[str, Tensor], model: nn.Module) -> dict[str, Tensor]:

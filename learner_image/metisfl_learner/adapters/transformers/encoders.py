@@ -18,9 +18,9 @@ import torch
 import transformers
 from torch import Tensor, nn
 
+from metisfl.exits import ConfidentialError
 from metisfl_learner.adapters.torch.renamed_tensors import checkpoint_names
 from metisfl_learner.adapters.transformers.pretrained import architecture_of, last_layers, output_parameters
-from metisfl_learner.exits import ConfidentialError
 
 _USUAL_TOKENS = 256
 _TEXTS_AT_ONCE = 1000

@@ -20,13 +20,13 @@ from numpy.typing import NDArray
 from metisfl.host.extras import TABLES, lacking
 from metisfl.sites.policy import PolicySpec, TablePolicy
 from metisfl.spec.table import ColumnSpec, comparable
-from metisfl_learner.tables.errors import TableError
-from metisfl_learner.tables.options import FileOptions
+from metisfl_reader.errors import TableError
+from metisfl_reader.options import FileOptions
 
 if TYPE_CHECKING:
     from metisfl.tables.preparation import Columns
-    from metisfl_learner.tables.cells import Sheet
-    from metisfl_learner.tables.digests import Digests
+    from metisfl_reader.cells import Sheet
+    from metisfl_reader.digests import Digests
 
 LEAST_COUNT = 11
 _MOST_CODES = 20
@@ -38,9 +38,9 @@ _LEAST_STEP = 50
 
 def described(parameters: Mapping[str, str], policy: PolicySpec) -> dict[str, Any]:
     """Describe the size of the table, and the columns that the policy allows. Raises TableError."""
-    from metisfl_learner.tables.cells import ReaderArguments
-    from metisfl_learner.tables.draft import draft
-    from metisfl_learner.tables.reading import examples_of, logged, read_rows
+    from metisfl_reader.cells import ReaderArguments
+    from metisfl_reader.draft import draft
+    from metisfl_reader.reading import examples_of, logged, read_rows
 
     file = Path(parameters["data"])
     options = FileOptions().overridden_by(parameters)
@@ -106,8 +106,8 @@ def _persons(sheet: Sheet, converted: Columns, position: Callable[[str], int], p
     lines are for each column that is named like an identifier, or has many values of which none fills more than a
     quarter of the rows.
     """
-    from metisfl_learner.tables.digests import cell_digests, row_digests
-    from metisfl_learner.tables.draft import names_identifier
+    from metisfl_reader.digests import cell_digests, row_digests
+    from metisfl_reader.draft import names_identifier
 
     if person is not None:
         return row_digests(sheet, converted, position, person)[np.newaxis]

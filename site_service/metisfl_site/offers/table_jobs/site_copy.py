@@ -20,14 +20,14 @@ from typing import Any, TypeAlias
 import numpy as np
 
 from metisfl.spec.table import comparable
-from metisfl_learner.tables.cells import ReaderArguments, Sheet
-from metisfl_learner.tables.errors import TableError
-from metisfl_learner.tables.json_records import json_text, records_of
-from metisfl_learner.tables.numbers import legible_numbers
-from metisfl_learner.tables.options import PREFIX, FileOptions, column_key
-from metisfl_learner.tables.other_rows import refuse_summaries
-from metisfl_learner.tables.reading import check_options, examples_of, logged, naming
-from metisfl_learner.tables.text_files import error_handler
+from metisfl_reader.cells import ReaderArguments, Sheet
+from metisfl_reader.errors import TableError
+from metisfl_reader.json_records import json_text, records_of
+from metisfl_reader.numbers import legible_numbers
+from metisfl_reader.options import PREFIX, FileOptions, column_key
+from metisfl_reader.other_rows import refuse_summaries
+from metisfl_reader.reading import check_options, examples_of, logged, naming
+from metisfl_reader.text_files import error_handler
 
 _Writer: TypeAlias = Callable[[Path, Path, Sheet, FileOptions], None]
 """Takes the site's file, the path of the copy, and the columns to write."""

@@ -11,11 +11,11 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 
 from metisfl.spec.table import comparable
-from metisfl_learner.tables.cells import ReaderArguments
-from metisfl_learner.tables.errors import TableError
-from metisfl_learner.tables.files import open_sheet
-from metisfl_learner.tables.options import FileOptions
-from metisfl_learner.tables.reading import logged
+from metisfl_reader.cells import ReaderArguments
+from metisfl_reader.errors import TableError
+from metisfl_reader.files import open_sheet
+from metisfl_reader.options import FileOptions
+from metisfl_reader.reading import logged
 from metisfl_site.offers.table_jobs.site_copy import headings_of, ignore
 
 

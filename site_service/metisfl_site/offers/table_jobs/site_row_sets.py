@@ -13,6 +13,7 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
+from metisfl.faults import Warn
 from metisfl.logs import logger
 from metisfl.sites.policy import PolicyFile, PolicySpec
 from metisfl.sites.record import Record
@@ -23,11 +24,10 @@ from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.privacy.similar_rows import SimilarRows
 from metisfl_learner.tables.access import TableAccess
 from metisfl_learner.tables.contribution import StatisticsNeeded
-from metisfl_learner.tables.options import FileOptions
-from metisfl_learner.tables.reading import logged
 from metisfl_learner.tables.splitting import Share
 from metisfl_learner.terms import Terms
-from metisfl_learner.warnings.pending_warnings import Warn
+from metisfl_reader.options import FileOptions
+from metisfl_reader.reading import logged
 from metisfl_site.offers.conflicts import learner_terms
 
 _log = logger(__name__)

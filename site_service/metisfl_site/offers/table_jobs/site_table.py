@@ -20,12 +20,12 @@ from metisfl.spec.derived import read_table, recipe_of
 from metisfl.spec.studies import read_analyses
 from metisfl.spec.table import TableSpec
 from metisfl.text import plural
-from metisfl_learner.tables.clipping import read_clipped
-from metisfl_learner.tables.derivation import Derivation
-from metisfl_learner.tables.digests import row_digests
-from metisfl_learner.tables.errors import TableError
-from metisfl_learner.tables.options import FileOptions
-from metisfl_learner.tables.reading import TableRows, read_rows
+from metisfl_reader.clipping import read_clipped
+from metisfl_reader.derivation import Derivation
+from metisfl_reader.digests import row_digests
+from metisfl_reader.errors import TableError
+from metisfl_reader.options import FileOptions
+from metisfl_reader.reading import TableRows, read_rows
 
 _MAX_PROBLEMS = 5
 

@@ -30,8 +30,8 @@ from metisfl_learner.privacy.rules import PolicyError, PolicyRules
 from metisfl_learner.tables.access import TableAccess
 from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_learner.tables.group_rows import GroupRows
-from metisfl_learner.tables.options import FileOptions
 from metisfl_learner.terms import Terms
+from metisfl_reader.options import FileOptions
 
 pytestmark = pytest.mark.extended
 

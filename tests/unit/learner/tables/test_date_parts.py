@@ -27,11 +27,11 @@ from metisfl_learner.privacy.rules import PolicyError, PolicyRules
 from metisfl_learner.tables import read_inputs
 from metisfl_learner.tables.access import TableAccess
 from metisfl_learner.tables.contribution import StatisticsNeeded
-from metisfl_learner.tables.errors import TableError
-from metisfl_learner.tables.options import FileOptions
 from metisfl_learner.tables.splitting import Share
 from metisfl_learner.terms import Terms
 from metisfl_learner.warnings.pending_warnings import PendingWarnings
+from metisfl_reader.errors import TableError
+from metisfl_reader.options import FileOptions
 from metisfl_site.offers.table_jobs.site_columns import described
 from tests.support.analyses_in_memory import run
 from tests.support.derived_tables import federation, site_of

@@ -13,8 +13,8 @@ import pyreadstat
 import pytest
 
 from metisfl_learner.exits import FaultError
-from metisfl_learner.tables import files
-from metisfl_learner.tables.errors import TableError
+from metisfl_reader import files
+from metisfl_reader.errors import TableError
 from tests.unit.learner.tables.sites import category, drafted, read, text_file, workbook
 
 pytestmark = pytest.mark.extended

@@ -8,7 +8,7 @@ import json
 import pandas as pd
 import pytest
 
-from metisfl_learner.tables.errors import TableError
+from metisfl_reader.errors import TableError
 from metisfl_site.offers.table_jobs.site_copy import copy_columns
 from tests.unit.learner.tables.sites import category, context_for, read
 

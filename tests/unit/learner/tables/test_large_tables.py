@@ -13,8 +13,8 @@ from metisfl.tables import preparation, threads
 from metisfl.tables.counted import Counted
 from metisfl.tables.questions import CELLS, Grid, Histograms, Moments, Ranges
 from metisfl_learner.exits import FaultError
-from metisfl_learner.tables import delimited, digests
-from metisfl_learner.tables.cells import Cells, plain_numbers
+from metisfl_reader import delimited, digests
+from metisfl_reader.cells import Cells, plain_numbers
 from tests.unit.learner.tables.sites import accepting, category, context_for, read, text_file
 
 pytestmark = pytest.mark.extended

@@ -12,8 +12,8 @@ from metisfl.sites.policy import PolicySpec
 from metisfl.spec.learner import LearnerSpec
 from metisfl_learner.privacy.rules import PolicyError, PolicyRules
 from metisfl_learner.tables.contribution import StatisticsNeeded
-from metisfl_learner.tables.errors import TableError
 from metisfl_learner.terms import Terms
+from metisfl_reader.errors import TableError
 from tests.unit.learner.tables.sites import category, context_for, read, text_file, workbook
 
 CHOL = {"name": "chol", "min": "50", "max": "700"}

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from metisfl_learner.tables.errors import TableError
+from metisfl_reader.errors import TableError
 from tests.unit.learner.tables.sites import drafted, read, text_file, workbook
 
 HEADINGS = ["patient", "age", "weight"]

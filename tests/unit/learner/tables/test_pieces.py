@@ -9,10 +9,10 @@ import pandas as pd
 import pytest
 
 from metisfl.spec.table import ColumnSpec
-from metisfl_learner.tables import pieces
-from metisfl_learner.tables.errors import TableError
-from metisfl_learner.tables.options import FileOptions
-from metisfl_learner.tables.reading import read_pieces, read_rows
+from metisfl_reader import pieces
+from metisfl_reader.errors import TableError
+from metisfl_reader.options import FileOptions
+from metisfl_reader.reading import read_pieces, read_rows
 
 COLUMNS = [ColumnSpec(name="age"), ColumnSpec(name="ward", type="Category", values=["a", "süd"])]
 FRAME = pd.DataFrame(

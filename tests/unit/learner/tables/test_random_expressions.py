@@ -10,9 +10,9 @@ import pandas as pd
 import pytest
 
 from metisfl.spec.derived import Recipe
-from metisfl_learner.tables.derivation import Derivation
-from metisfl_learner.tables.options import FileOptions
-from metisfl_learner.tables.reading import read_rows
+from metisfl_reader.derivation import Derivation
+from metisfl_reader.options import FileOptions
+from metisfl_reader.reading import read_rows
 
 pytestmark = pytest.mark.extended
 

@@ -21,8 +21,8 @@ from metisfl_cli.commands.table import table as table_command
 from metisfl_learner.exits import shareable_text
 from metisfl_learner.learner import LearnerContext, PartitionPlace
 from metisfl_learner.tables.access import TableAccess
-from metisfl_learner.tables.errors import TableError
 from metisfl_learner.user_code.loading import EntrypointError, construct
+from metisfl_reader.errors import TableError
 
 COLUMNS = [
     {"name": "Größe", "min": "0", "max": "3000"},

@@ -18,7 +18,7 @@ from metisfl.tables.preparation import Preparation
 from metisfl.tables.units import Spread, has_other_unit
 from metisfl_cli.commands.new import new
 from metisfl_learner.privacy.rules import PolicyError, PolicyRules
-from metisfl_learner.tables.errors import TableError
+from metisfl_reader.errors import TableError
 from tests.unit.learner.tables.sites import category, context_for, drafted, read, text_file
 
 pytestmark = pytest.mark.extended
@@ -185,7 +185,7 @@ def test_a_classifier_with_more_columns_than_rows_is_linear(rows, labels, is_lin
 
 
 def test_new_announces_a_long_draft(tmp_path, monkeypatch):
-    monkeypatch.setattr("metisfl_learner.tables.draft._SLOW_COLUMNS", 1)
+    monkeypatch.setattr("metisfl_reader.draft._SLOW_COLUMNS", 1)
     assert created(tmp_path, a=site(0))[1] == ["examining the 2 columns of a.csv, which can take a minute"]
 
 

@@ -9,7 +9,7 @@ import pyarrow.parquet as pq
 import pyreadstat
 import pytest
 
-from metisfl_learner.tables.errors import TableError
+from metisfl_reader.errors import TableError
 from tests.unit.learner.tables.sites import category, context_for, drafted, read, workbook
 
 pytestmark = pytest.mark.extended

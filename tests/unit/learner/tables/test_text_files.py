@@ -4,12 +4,12 @@ import json
 
 import pytest
 
-from metisfl_learner.tables import delimited
-from metisfl_learner.tables.cells import ReaderArguments
-from metisfl_learner.tables.errors import TableError
-from metisfl_learner.tables.files import open_sheet
-from metisfl_learner.tables.options import FileOptions
-from metisfl_learner.tables.pieces import open_pieces
+from metisfl_reader import delimited
+from metisfl_reader.cells import ReaderArguments
+from metisfl_reader.errors import TableError
+from metisfl_reader.files import open_sheet
+from metisfl_reader.options import FileOptions
+from metisfl_reader.pieces import open_pieces
 
 LIMIT = 16_000_000
 WESTERN = ["Größe", "años", "AÇÃO", "5 €", "m²", "é", "µg/l", "1\xa0234", "“x”"]

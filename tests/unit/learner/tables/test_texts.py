@@ -18,8 +18,8 @@ from metisfl.wire.sums import SumError, Summands
 from metisfl_driver.local.inputs.mock import invented
 from metisfl_learner.privacy.rules import PolicyError
 from metisfl_learner.tables.contribution import StatisticsNeeded
-from metisfl_learner.tables.errors import TableError
-from metisfl_learner.tables.words import Hashing, words_of
+from metisfl_reader.errors import TableError
+from metisfl_reader.words import Hashing, words_of
 from metisfl_site.offers.conflicts import conflicts
 from metisfl_site.offers.settings import Dataset
 from metisfl_site.offers.text.leaving import in_plain_words

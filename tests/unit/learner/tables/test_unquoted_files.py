@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from metisfl.spec.table import ColumnSpec
-from metisfl_learner.tables import pieces
-from metisfl_learner.tables.errors import TableError
-from metisfl_learner.tables.options import FileOptions
-from metisfl_learner.tables.reading import read_pieces, read_rows
+from metisfl_reader import pieces
+from metisfl_reader.errors import TableError
+from metisfl_reader.options import FileOptions
+from metisfl_reader.reading import read_pieces, read_rows
 from metisfl_site.offers.table_jobs.site_copy import copy_columns
 
 COLUMNS = [ColumnSpec(name="text", type="Text"), ColumnSpec(name="stars")]

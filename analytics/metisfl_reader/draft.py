@@ -18,18 +18,18 @@ from numpy.typing import NDArray
 
 from metisfl.spec.table import MAX_LISTED, MAX_TEXT, MAX_VALUES, ColumnSpec, ColumnType, comparable
 from metisfl.text import listed
-from metisfl_learner.tables.categories import finder, without_midnight
-from metisfl_learner.tables.cells import Cells, ReaderArguments, Sheet, as_text
-from metisfl_learner.tables.codes import has_leading_zeros, may_be_codes, names_codes
-from metisfl_learner.tables.date_drafts import DateColumn, are_dates, are_unusable_dates
-from metisfl_learner.tables.errors import CellError, TableError, shown
-from metisfl_learner.tables.headings import positions_of, spelled_as_in
-from metisfl_learner.tables.labels import by_labels, contradict_codes, labels_of
-from metisfl_learner.tables.numbers import MISSING, Notation, legible_numbers, to_numbers
-from metisfl_learner.tables.options import ColumnOptions, FileOptions
-from metisfl_learner.tables.other_rows import refuse_summaries, refuse_words
-from metisfl_learner.tables.reading import check_options, examples_of, logged, naming, notations_of
-from metisfl_learner.tables.words import count_words
+from metisfl_reader.categories import finder, without_midnight
+from metisfl_reader.cells import Cells, ReaderArguments, Sheet, as_text
+from metisfl_reader.codes import has_leading_zeros, may_be_codes, names_codes
+from metisfl_reader.date_drafts import DateColumn, are_dates, are_unusable_dates
+from metisfl_reader.errors import CellError, TableError, shown
+from metisfl_reader.headings import positions_of, spelled_as_in
+from metisfl_reader.labels import by_labels, contradict_codes, labels_of
+from metisfl_reader.numbers import MISSING, Notation, legible_numbers, to_numbers
+from metisfl_reader.options import ColumnOptions, FileOptions
+from metisfl_reader.other_rows import refuse_summaries, refuse_words
+from metisfl_reader.reading import check_options, examples_of, logged, naming, notations_of
+from metisfl_reader.words import count_words
 
 FOR_TEXTS = "To learn from its words, use `metisfl new` with --text COLUMN"
 

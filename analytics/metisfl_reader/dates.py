@@ -12,12 +12,12 @@ from numpy.typing import NDArray
 
 from metisfl.spec.expressions import day_of
 from metisfl.spec.table import DatePart
-from metisfl_learner.tables import times
-from metisfl_learner.tables.cells import Cells
-from metisfl_learner.tables.errors import CellError, shown
-from metisfl_learner.tables.labels import distinct_codes
-from metisfl_learner.tables.numbers import MISSING_NUMBERS, Notation
-from metisfl_learner.tables.options import PREFIX, date_pattern, time_zone
+from metisfl_reader import times
+from metisfl_reader.cells import Cells
+from metisfl_reader.errors import CellError, shown
+from metisfl_reader.labels import distinct_codes
+from metisfl_reader.numbers import MISSING_NUMBERS, Notation
+from metisfl_reader.options import PREFIX, date_pattern, time_zone
 
 ISO = "YYYY-MM-DD"
 MONTHS = (

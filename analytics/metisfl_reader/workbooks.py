@@ -14,10 +14,10 @@ from typing import Any
 
 import numpy as np
 
-from metisfl_learner.tables.cells import Cells, ReaderArguments, Sheet
-from metisfl_learner.tables.errors import TableError, decoding, shown
-from metisfl_learner.tables.headings import HEAD_ROWS, Head, best_match, find_headings, width
-from metisfl_learner.tables.options import PREFIX
+from metisfl_reader.cells import Cells, ReaderArguments, Sheet
+from metisfl_reader.errors import TableError, decoding, shown
+from metisfl_reader.headings import HEAD_ROWS, Head, best_match, find_headings, width
+from metisfl_reader.options import PREFIX
 
 _MAX_ROWS = 1 << 20
 """The largest number of rows that Excel allows in a sheet."""

@@ -23,12 +23,12 @@ import pyarrow.compute as pc
 import pyarrow.csv
 
 from metisfl.tables.threads import LEAST_ROWS, in_threads
-from metisfl_learner.tables.cells import Cells, ReaderArguments, Sheet
-from metisfl_learner.tables.errors import TableError, shown
-from metisfl_learner.tables.headings import HEAD_ROWS, best_match, find_headings, is_number
-from metisfl_learner.tables.numbers import MISSING_NUMBERS
-from metisfl_learner.tables.options import PREFIX
-from metisfl_learner.tables.text_files import MAX_CHARACTERS, encoding_of, long_line, open_text
+from metisfl_reader.cells import Cells, ReaderArguments, Sheet
+from metisfl_reader.errors import TableError, shown
+from metisfl_reader.headings import HEAD_ROWS, best_match, find_headings, is_number
+from metisfl_reader.numbers import MISSING_NUMBERS
+from metisfl_reader.options import PREFIX
+from metisfl_reader.text_files import MAX_CHARACTERS, encoding_of, long_line, open_text
 
 _SEPARATORS = ",;\t|"
 _LINE = re.compile(r"[^\r\n]+")

@@ -15,9 +15,9 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from metisfl_learner.tables.cells import Cells, as_text
-from metisfl_learner.tables.errors import CellError, shown
-from metisfl_learner.tables.options import ColumnOptions
+from metisfl_reader.cells import Cells, as_text
+from metisfl_reader.errors import CellError, shown
+from metisfl_reader.options import ColumnOptions
 
 _NUMBER = re.compile(r"[-+]?(?:\d+(?:[.,]\d+)*|[.,]\d+)(?:[eE][-+]?\d+)?")
 

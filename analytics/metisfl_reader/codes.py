@@ -9,7 +9,7 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from metisfl.spec.table import comparable
-from metisfl_learner.tables.cells import Cells
+from metisfl_reader.cells import Cells
 
 _CODE = re.compile(r"(.* )?(zip|plz|postleitzahl|fips|drg|naics|isco|icd ?(9|10|11)?|(zip|post|postal)?(?<!of )code)")
 _MAYBE_CODE = re.compile(

@@ -11,7 +11,7 @@ from __future__ import annotations
 import re
 
 from metisfl.text import listed
-from metisfl_learner.tables.errors import TableError, shown
+from metisfl_reader.errors import TableError, shown
 
 _RECORD = 80
 _NAME = 2 * _RECORD + 8

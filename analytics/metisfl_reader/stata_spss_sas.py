@@ -13,11 +13,11 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from metisfl.host.extras import lacking
-from metisfl_learner.tables import sas_transport
-from metisfl_learner.tables.cells import IMPOSSIBLE_DATE, ReaderArguments, Sheet, decoded
-from metisfl_learner.tables.errors import TableError, decoding
-from metisfl_learner.tables.frames import CELL_BYTES, read_frame
-from metisfl_learner.tables.options import PREFIX
+from metisfl_reader import sas_transport
+from metisfl_reader.cells import IMPOSSIBLE_DATE, ReaderArguments, Sheet, decoded
+from metisfl_reader.errors import TableError, decoding
+from metisfl_reader.frames import CELL_BYTES, read_frame
+from metisfl_reader.options import PREFIX
 
 _BYTES = "ISO-8859-1"
 """This encoding gives each byte the character of the same number."""

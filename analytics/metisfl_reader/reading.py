@@ -13,25 +13,25 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
+from metisfl.faults import Warn
 from metisfl.spec.derived import recipe_of
 from metisfl.spec.table import ColumnSpec, ColumnType, comparable
 from metisfl.tables.preparation import Columns, Preparation
 from metisfl.tables.threads import in_threads
 from metisfl.text import listed
-from metisfl_learner.tables.categories import ABSENT, UNKNOWN, declares_labels, to_indices
-from metisfl_learner.tables.cells import BOOLEANS, Cells, ReaderArguments, Sheet
-from metisfl_learner.tables.dates import to_days
-from metisfl_learner.tables.errors import CellError, TableError
-from metisfl_learner.tables.files import open_sheet
-from metisfl_learner.tables.headings import positions_of
-from metisfl_learner.tables.labels import by_labels, contradict_codes, labels_of
-from metisfl_learner.tables.numbers import Notation, decimal_mark, legible_numbers, to_numbers
-from metisfl_learner.tables.options import PREFIX, ColumnOptions, FileOptions, column_key
-from metisfl_learner.tables.other_rows import refuse_dashes, refuse_summaries, refuse_words, without_notes
-from metisfl_learner.tables.pieces import open_pieces
-from metisfl_learner.tables.texts import joined_texts, text_rows
-from metisfl_learner.tables.words import Hashes
-from metisfl_learner.warnings.pending_warnings import Warn
+from metisfl_reader.categories import ABSENT, UNKNOWN, declares_labels, to_indices
+from metisfl_reader.cells import BOOLEANS, Cells, ReaderArguments, Sheet
+from metisfl_reader.dates import to_days
+from metisfl_reader.errors import CellError, TableError
+from metisfl_reader.files import open_sheet
+from metisfl_reader.headings import positions_of
+from metisfl_reader.labels import by_labels, contradict_codes, labels_of
+from metisfl_reader.numbers import Notation, decimal_mark, legible_numbers, to_numbers
+from metisfl_reader.options import PREFIX, ColumnOptions, FileOptions, column_key
+from metisfl_reader.other_rows import refuse_dashes, refuse_summaries, refuse_words, without_notes
+from metisfl_reader.pieces import open_pieces
+from metisfl_reader.texts import joined_texts, text_rows
+from metisfl_reader.words import Hashes
 
 Identify: TypeAlias = Callable[[Sheet, Columns, Callable[[str], int]], NDArray[np.uint64]]
 

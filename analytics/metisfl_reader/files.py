@@ -11,13 +11,13 @@ from typing import Any
 import pandas as pd
 
 from metisfl.text import listed
-from metisfl_learner.tables import frames, stata_spss_sas
-from metisfl_learner.tables.cells import ReaderArguments, Sheet
-from metisfl_learner.tables.delimited import read_delimited
-from metisfl_learner.tables.errors import TableError, decoding, shown
-from metisfl_learner.tables.json_records import is_json, read_json
-from metisfl_learner.tables.options import FileOptions
-from metisfl_learner.tables.workbooks import read_workbook
+from metisfl_reader import frames, stata_spss_sas
+from metisfl_reader.cells import ReaderArguments, Sheet
+from metisfl_reader.delimited import read_delimited
+from metisfl_reader.errors import TableError, decoding, shown
+from metisfl_reader.json_records import is_json, read_json
+from metisfl_reader.options import FileOptions
+from metisfl_reader.workbooks import read_workbook
 
 GZIP = b"\x1f\x8b"
 _ZIP = b"PK\x03\x04"

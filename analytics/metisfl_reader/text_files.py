@@ -11,9 +11,9 @@ from typing import BinaryIO, TextIO
 
 import chardet
 
-from metisfl_learner.tables.cells import ReaderArguments
-from metisfl_learner.tables.errors import TableError
-from metisfl_learner.tables.options import PREFIX
+from metisfl_reader.cells import ReaderArguments
+from metisfl_reader.errors import TableError
+from metisfl_reader.options import PREFIX
 
 MAX_CHARACTERS = 16_000_000
 """The most characters that a line or a cell of a text file can have."""

@@ -12,11 +12,11 @@ from numpy.typing import NDArray
 
 from metisfl.spec.table import comparable
 from metisfl.text import listed
-from metisfl_learner.tables.cells import Cells
-from metisfl_learner.tables.errors import CellError, TableError, shown
-from metisfl_learner.tables.labels import contradict_codes, distinct_codes, labels_of
-from metisfl_learner.tables.numbers import MISSING, Notation
-from metisfl_learner.tables.options import ARROW, PREFIX, ColumnOptions
+from metisfl_reader.cells import Cells
+from metisfl_reader.errors import CellError, TableError, shown
+from metisfl_reader.labels import contradict_codes, distinct_codes, labels_of
+from metisfl_reader.numbers import MISSING, Notation
+from metisfl_reader.options import ARROW, PREFIX, ColumnOptions
 
 ABSENT = -1
 UNKNOWN = -2

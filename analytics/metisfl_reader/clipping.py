@@ -14,9 +14,9 @@ from numpy.typing import NDArray
 
 from metisfl.api.warnings import WarningReason
 from metisfl.spec.table import ColumnSpec
-from metisfl_learner.tables.categories import ABSENT, UNKNOWN
-from metisfl_learner.tables.options import FileOptions
-from metisfl_learner.tables.reading import TableRows, read_rows
+from metisfl_reader.categories import ABSENT, UNKNOWN
+from metisfl_reader.options import FileOptions
+from metisfl_reader.reading import TableRows, read_rows
 
 CLIPPED = (
     "values beyond min or max are clipped, and values that a category does not declare are taken as missing; "

@@ -14,8 +14,8 @@ from metisfl.spec.derived import Recipe
 from metisfl.spec.table import TableSpec
 from metisfl.tables.evaluation import DerivedColumns, Mask, SelectedRows, Trace
 from metisfl.text import plural
-from metisfl_learner.tables.errors import TableError
-from metisfl_learner.tables.reading import TableRows
+from metisfl_reader.errors import TableError
+from metisfl_reader.reading import TableRows
 
 
 class Derivation:

@@ -15,8 +15,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from metisfl.arithmetic import ceil_div
-from metisfl_learner.tables.cells import BOOLEANS, IMPOSSIBLE_DATE, Cells, ReaderArguments, Sheet, decoded
-from metisfl_learner.tables.errors import TableError, decoding, shown
+from metisfl_reader.cells import BOOLEANS, IMPOSSIBLE_DATE, Cells, ReaderArguments, Sheet, decoded
+from metisfl_reader.errors import TableError, decoding, shown
 
 _PARQUET = b"PAR1"
 CELL_BYTES = 8

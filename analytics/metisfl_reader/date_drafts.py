@@ -17,12 +17,12 @@ from numpy.typing import NDArray
 
 from metisfl.spec.table import DatePart
 from metisfl.tables.date_parts import part_of
-from metisfl_learner.tables.cells import Cells
-from metisfl_learner.tables.dates import ISO, MONTHS, parse_date, plain_date, to_days
-from metisfl_learner.tables.errors import CellError, TableError, shown
-from metisfl_learner.tables.labels import distinct_codes
-from metisfl_learner.tables.numbers import Notation
-from metisfl_learner.tables.options import date_pattern
+from metisfl_reader.cells import Cells
+from metisfl_reader.dates import ISO, MONTHS, parse_date, plain_date, to_days
+from metisfl_reader.errors import CellError, TableError, shown
+from metisfl_reader.labels import distinct_codes
+from metisfl_reader.numbers import Notation
+from metisfl_reader.options import date_pattern
 
 _FORMATS = (
     *(form.replace("/", mark) for form in ("DD/MM/YYYY", "MM/DD/YYYY") for mark in "/.-"),

@@ -12,10 +12,10 @@ from os import PathLike
 from pathlib import Path
 from typing import Any, BinaryIO, cast
 
-from metisfl_learner.tables import delimited, frames
-from metisfl_learner.tables.cells import ReaderArguments, Sheet
-from metisfl_learner.tables.errors import decoding
-from metisfl_learner.tables.files import GZIP, is_text, open_sheet
+from metisfl_reader import delimited, frames
+from metisfl_reader.cells import ReaderArguments, Sheet
+from metisfl_reader.errors import decoding
+from metisfl_reader.files import GZIP, is_text, open_sheet
 
 PIECE_BYTES = 2 << 20
 """About how much of a file is in one piece."""

@@ -10,12 +10,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from metisfl.spec.table import comparable
-from metisfl_learner.tables import summaries
-from metisfl_learner.tables.cells import Cells, ReaderArguments, Sheet
-from metisfl_learner.tables.errors import TableError, shown
-from metisfl_learner.tables.headings import HEAD_ROWS, is_number, width
-from metisfl_learner.tables.numbers import MISSING_NUMBERS
-from metisfl_learner.tables.options import PREFIX, FileOptions
+from metisfl_reader import summaries
+from metisfl_reader.cells import Cells, ReaderArguments, Sheet
+from metisfl_reader.errors import TableError, shown
+from metisfl_reader.headings import HEAD_ROWS, is_number, width
+from metisfl_reader.numbers import MISSING_NUMBERS
+from metisfl_reader.options import PREFIX, FileOptions
 
 _MAX_LABEL = 60
 _SENTENCE_WORDS = 4

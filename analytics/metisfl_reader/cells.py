@@ -14,9 +14,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from metisfl.faults import Warn
 from metisfl.spec.table import comparable
-from metisfl_learner.tables.options import FileOptions
-from metisfl_learner.warnings.pending_warnings import Warn
+from metisfl_reader.options import FileOptions
 
 BOOLEANS = {0.0: "False", 1.0: "True"}
 IMPOSSIBLE_DATE = "has a date or a time that does not exist, such as a code for an unknown one; correct it"

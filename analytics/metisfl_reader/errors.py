@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from metisfl_learner.exits import ConfidentialError, DataError
+from metisfl.exits import ConfidentialError, DataError
 
 _SHOWN_CHARACTERS = 60
 

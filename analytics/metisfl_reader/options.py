@@ -14,7 +14,7 @@ from functools import cached_property
 from typing import Any, Self
 from zoneinfo import ZoneInfo
 
-from metisfl_learner.tables.errors import TableError
+from metisfl_reader.errors import TableError
 
 PREFIX = "table."
 ARROW = "->"

@@ -10,8 +10,8 @@ from itertools import pairwise
 from typing import TypeAlias
 
 from metisfl.spec.table import comparable
-from metisfl_learner.tables.errors import TableError, shown
-from metisfl_learner.tables.options import PREFIX, ColumnOptions
+from metisfl_reader.errors import TableError, shown
+from metisfl_reader.options import PREFIX, ColumnOptions
 
 Head: TypeAlias = Sequence[Sequence[str]]
 

@@ -12,9 +12,9 @@ from typing import Any
 import numpy as np
 import pyarrow.compute as pc
 
-from metisfl_learner.tables.cells import Cells, ReaderArguments, Sheet
-from metisfl_learner.tables.errors import TableError, shown
-from metisfl_learner.tables.text_files import MAX_CHARACTERS, encoding_of, long_line, open_text
+from metisfl_reader.cells import Cells, ReaderArguments, Sheet
+from metisfl_reader.errors import TableError, shown
+from metisfl_reader.text_files import MAX_CHARACTERS, encoding_of, long_line, open_text
 
 # This allows for a byte order mark, and for UTF-16 without its zero bytes. A CSV file may begin with {x}.
 # JSON below a comment or a Markdown fence is recognised too, so that its error names that line.

@@ -14,9 +14,9 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from metisfl.spec.table import ColumnSpec
-from metisfl_learner.tables.cells import Cells, as_text, plain_numbers
-from metisfl_learner.tables.errors import CellError, shown
-from metisfl_learner.tables.options import PREFIX, YES_NO_PAIRS, ColumnOptions, column_key
+from metisfl_reader.cells import Cells, as_text, plain_numbers
+from metisfl_reader.errors import CellError, shown
+from metisfl_reader.options import PREFIX, YES_NO_PAIRS, ColumnOptions, column_key
 
 MISSING = ("", "na", "n/a", "n.a.", "#n/a", "#nv", "<na>", "nan", "null", "\\n", "?", ".")
 """Markers of missing values in any column, in lower case."""

@@ -15,7 +15,7 @@ from metisfl.tables.preparation import Columns, Preparation
 from metisfl.tables.questions import BucketCounts
 from metisfl.tables.rarities import bucket_weights
 from metisfl.wire.sums import Summands
-from metisfl_learner.tables.words import Hashes, Hashing, by_person, common_terms
+from metisfl_reader.words import Hashes, Hashing, by_person, common_terms
 
 
 class HashedText(NamedTuple):

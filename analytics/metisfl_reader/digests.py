@@ -19,8 +19,8 @@ from numpy.typing import NDArray
 from metisfl.spec.table import comparable
 from metisfl.tables.preparation import Columns
 from metisfl.tables.threads import in_threads
-from metisfl_learner.tables.cells import BOOLEANS, Cells, Sheet, plain_numbers
-from metisfl_learner.tables.errors import TableError
+from metisfl_reader.cells import BOOLEANS, Cells, Sheet, plain_numbers
+from metisfl_reader.errors import TableError
 
 Digests: TypeAlias = NDArray[np.uint64]
 
