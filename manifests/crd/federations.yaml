@@ -881,7 +881,7 @@ spec:
                       localRounds:
                         default: 10
                         description: Number of rounds of local training before the first step. termination.plateau counts
-                          only later versions.
+                          only later versions, and ends no run before the 20th step.
                         maximum: 1000000
                         minimum: 0
                         type: integer

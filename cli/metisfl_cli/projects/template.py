@@ -38,12 +38,20 @@ _EXPORT_RESULT = "metisfl model export trained"
 _DIVIDING_LEARNERS = 3
 _LEAST_BATCHES = 8
 _MANY_ROWS = 5000
+"""A learner with so many rows takes enough steps in one epoch. Its local rounds achieve more than gradient steps."""
+
 _GRADIENT_STEPS = """\
     # The settings above are for the first rounds. Each later round is one step with the gradient of all rows, so that
     # the model hardly depends on how the sites differ. Remove this field to train locally in all rounds.
     gradientSteps: {localRounds: 10}
 """
-"""A learner with so many rows takes enough steps in one epoch."""
+_ONLY_GRADIENT_STEPS = """\
+    # Each round is one step with the gradient of all rows, so that the model hardly depends on how the sites differ.
+    # With so few rows for each column, local training would overfit. The settings above apply without this field.
+    gradientSteps: {{localRounds: 0, learningRate: "{rate}"}}
+"""
+_ROWS_PER_INPUT = 20
+"""With fewer rows for each input column, a site's local rounds fit noise that the steps do not remove."""
 
 _MANY_INPUTS = 200
 """A classifier is linear if it has more input columns than this, and than rows."""
@@ -170,12 +178,15 @@ def for_table(
 
     inputs = sum(len(column.get("names", [name])) for name, column in columns.items()) - 1
     is_linear = "values" in columns[drafted["target"]] and inputs > max(_MANY_INPUTS, sum(rows))
+    steps = _GRADIENT_STEPS
+    if sum(rows) < _ROWS_PER_INPUT * inputs and rows_per_learner < _MANY_ROWS:
+        # Larger steps would make the linear classifier overconfident before it has learned its weights.
+        steps = _ONLY_GRADIENT_STEPS.format(rate="0.01" if is_linear else "0.02")
     replacements = {
         "  table: TABLE": table_yaml(drafted),
         "EPOCHS": "1" if rows_per_learner >= _MANY_ROWS else "2",
         "BATCH_SIZE": str(_batch_size(rows_per_learner)),
-        # The linear classifier hardly drifts, and steps make it overconfident.
-        "    gradientSteps: STEPS\n": "" if is_linear else _GRADIENT_STEPS,
+        "    gradientSteps: STEPS\n": steps,
         "NEVER_NEGATIVE = False": f"NEVER_NEGATIVE = {is_never_negative}",
         "LINEAR_CLASSIFIER = False": f"LINEAR_CLASSIFIER = {is_linear}",
         **with_data,

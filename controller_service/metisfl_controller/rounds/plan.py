@@ -15,7 +15,7 @@ from metisfl.local_baseline import Criterion
 from metisfl.secure_aggregation.roster import alias_of
 from metisfl.spec import FederationSpec
 from metisfl.spec.best import baseline_criterion
-from metisfl.spec.gradient_steps import planned_steps, steps_of
+from metisfl.spec.gradient_steps import LEAST_STEPS, planned_steps, steps_of
 from metisfl.spec.initial_model import InitialModelSource
 from metisfl.spec.protocol import AsynchronousSpec, LateUpdates, SemiSynchronousSpec
 from metisfl.spec.termination import MetricSource, PlateauSpec, TargetMetricSpec
@@ -446,6 +446,7 @@ def _plateau(spec: PlateauSpec | None, steps: GradientStepsSpec | None) -> Plate
         min_delta=float(Decimal(spec.min_delta)),
         source=spec.source,
         first_version=steps.local_rounds + 1 if steps else 0,
+        earliest_end=steps.local_rounds + LEAST_STEPS if steps else 0,
     )
 
 

@@ -20,6 +20,9 @@ from metisfl.spec.transport import CodecName
 POLICY_REMEDY = "set gradientSteps: true in the site's policy"
 CLASS_REMEDY = "use a TorchLearner without its own train(), personal tensors or 16-bit parameters"
 
+LEAST_STEPS = 20
+"""No plateau ends a run before so many steps. The first ones can raise the loss, while the optimiser knows little."""
+
 _WARM_UP_STEPS = 3
 _FALLING_SHARE = 1 / 3
 _LAST_RATE_FACTOR = 0.1

@@ -20,7 +20,8 @@ class GradientStepsSpec(SpecModel):
     rules them out, all rounds train locally."""
 
     local_rounds: Annotated[int, Field(ge=0, le=1_000_000)] = 10
-    """Number of rounds of local training before the first step. termination.plateau counts only later versions."""
+    """Number of rounds of local training before the first step. termination.plateau counts only later versions, and
+    ends no run before the 20th step."""
 
     learning_rate: PositiveDecimalString = "0.02"
     """About the largest change of a parameter in a step. It falls to a tenth during the last third of the steps that

@@ -9,6 +9,8 @@ from metisfl.spec.gradient_steps import excluding_setting, scheduled_rate
 from metisfl.spec.training import GradientStepsSpec
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.policies.termination.plateau import PlateauWatch
+from metisfl_controller.rounds.policies.termination.work import one_round_each
+from metisfl_controller.rounds.values.votes import Lead
 from tests.support.in_process import federation
 
 KEY = {"modelKeySecretRef": {"name": "key"}}
@@ -71,11 +73,14 @@ def test_the_rate_rises_stays_and_falls():
     assert 0.002 < rates[-1] < 0.004
 
 
-@pytest.mark.parametrize(("training", "last"), [({}, 14), ({"proximalMu": "0.1"}, 3)])
-def test_a_plateau_of_the_local_rounds_does_not_end_the_run_before_the_steps(training, last):
+@pytest.mark.parametrize(("training", "last"), [({}, 30), ({"proximalMu": "0.1"}, 3)])
+def test_no_plateau_ends_the_run_before_twenty_steps(training, last):
     termination = {"maxRounds": 60, "plateau": {"metric": "loss", "goal": "Minimise", "rounds": 3}}
-    watch = PlateauWatch(Plan.of(with_steps(training, termination=termination).spec).plateau)
+    plateau = Plan.of(with_steps(training, termination=termination).spec).plateau
+    watch = PlateauWatch(plateau)
     assert next(version for version in range(61) if watch.observe(version, 1.0)) == last
+    leads = [Lead(version, best=0, later_versions=version) for version in range(61)]
+    assert next(lead.version for lead in leads if plateau.by_votes(lead, ("loss", False), one_round_each)) == last
 
 
 def test_an_offer_does_not_have_the_field_that_earlier_sites_would_refuse():

@@ -21,7 +21,7 @@ spec:
   evaluation:
     best: {metric: loss, goal: Minimise}
   termination:
-    # The run ends when ten rounds in a row have not lowered the held-out loss by more than minDelta.
+    # From the 20th step on, the run ends when ten rounds have not lowered the held-out loss by more than minDelta.
     plateau: {metric: loss, goal: Minimise, rounds: 10, minDelta: "0.0001"}
     maxRounds: 60
   # In a cluster, the controller stops an hour after the end. Commands that need it start it again.

@@ -184,6 +184,20 @@ def test_a_classifier_with_more_columns_than_rows_is_linear(rows, labels, is_lin
     assert f"LINEAR_CLASSIFIER = {is_linear}" in (tmp_path / "project/learner.py").read_text()
 
 
+@pytest.mark.parametrize(
+    ("rows", "columns", "many_rows", "local_rounds"),
+    [(60, 250, 5000, 0), (90, 5, 5000, 0), (120, 5, 5000, 10), (90, 5, 30, 10)],
+)
+def test_a_small_table_with_few_rows_for_each_column_has_no_local_rounds(
+    rows, columns, many_rows, local_rounds, tmp_path, monkeypatch
+):
+    monkeypatch.setattr("metisfl_cli.projects.template._MANY_ROWS", many_rows)
+    genes = pd.DataFrame(np.random.default_rng(0).normal(size=(rows, columns))).add_prefix("g")
+    created(tmp_path, a=genes.assign(y=["a", "b"] * (rows // 2)))
+    training = yaml.safe_load((tmp_path / "project/federation.yaml").read_text())["spec"]["training"]
+    assert training["gradientSteps"]["localRounds"] == local_rounds
+
+
 def test_new_announces_a_long_draft(tmp_path, monkeypatch):
     monkeypatch.setattr("metisfl_reader.draft._SLOW_COLUMNS", 1)
     assert created(tmp_path, a=site(0))[1] == ["examining the 2 columns of a.csv, which can take a minute"]

@@ -30,6 +30,9 @@ class Plateau:
     first_version: int = 0
     """Earlier versions do not count, because another method of training begins with this one."""
 
+    earliest_end: int = 0
+    """No earlier version ends the federation, so that this method has time to catch up."""
+
     def by_votes(self, lead: Lead, criterion: Criterion | None, work: Work) -> Conclusion | None:
         """Return a conclusion if the best version by `criterion` has won too many comparisons in a row.
 
@@ -37,7 +40,8 @@ class Plateau:
         """
         if self.source is not MetricSource.LEARNERS or criterion != (self.metric, self.goal is Goal.MAXIMISE):
             return None
-        if min(lead.later_versions, work(lead.version) - work(max(lead.best, self.first_version))) < self.rounds:
+        rounds_since_best = work(lead.version) - work(max(lead.best, self.first_version))
+        if min(lead.later_versions, rounds_since_best) < self.rounds or lead.version < self.earliest_end:
             return None
         return Conclusion(
             RunReason.PLATEAU,
@@ -72,7 +76,10 @@ class PlateauWatch:
         self._versions_since_best += 1
         best_version, best_value = self._best
         rounds_since_best = self._work(version) - self._work(best_version)
-        if min(self._versions_since_best, rounds_since_best) < self._plateau.rounds:
+        if (
+            min(self._versions_since_best, rounds_since_best) < self._plateau.rounds
+            or version < self._plateau.earliest_end
+        ):
             return None
 
         margin_in_words = f" by more than {self._plateau.min_delta:g}" if self._plateau.min_delta else ""
