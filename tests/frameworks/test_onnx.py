@@ -15,7 +15,7 @@ import torch
 from torch import nn
 
 from tests.unit.prediction.conftest import in_empty_folder, patients
-from tests.unit.prediction.stored_runs import TEMPLATES, command, edit, inputs, project, table, train
+from tests.unit.prediction.stored_runs import NUMBERS, TEMPLATES, command, edit, inputs, project, table, train
 
 __all__ = ["in_empty_folder", "patients"]
 
@@ -95,6 +95,16 @@ def test_the_graph_of_a_table_takes_its_raw_columns(patients):
     np.testing.assert_allclose(probabilities[:, 1], expected, atol=1e-6)
     assert prediction.tolist() == (expected > 0.5).int().tolist()
     assert np.flatnonzero(unknown).tolist() == [2]
+
+
+def test_the_graph_has_the_indicators_of_missing_numbers(patients, monkeypatch):
+    monkeypatch.setitem(NUMBERS, "weight", NUMBERS["weight"].model_copy(update={"indicator": True}))
+    model = train_on_table(table(["0", "1"]) | {"missingIndicators": True}, 5)
+    patients.loc[:9, "weight"] = np.nan
+    expected = model(torch.tensor(np.insert(inputs(patients).numpy(), 2, patients.weight.isna(), axis=1)))[:, 0]
+    weights = patients.weight.fillna(-999).mask(patients.index < 5)
+    _, probabilities, _ = served(age=patients.age, weight=weights, ward=patients.ward.fillna("").tolist())
+    np.testing.assert_allclose(probabilities[:, 1], expected, atol=1e-6)
 
 
 def test_the_graph_pools_rare_values_and_counts_them(patients):

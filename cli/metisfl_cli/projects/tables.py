@@ -133,6 +133,10 @@ def table_yaml(drafted: Mapping[str, Any]) -> str:
         fields = ", ".join(_field_yaml(key, value) for key, value in column.items())
         lines.append(f"      - {{{fields}}}")
     lines += [f"    {key}: {quoted(drafted[key])}" for key in ("target", "person", "minCount") if key in drafted]
+    if "missingIndicators" in drafted:
+        lines.append(
+            "    missingIndicators: true  # The model learns from the absence of numbers that are often missing."
+        )
     if "text" in drafted:
         lines += ["    text:", *(f"      {key}: {value}" for key, value in drafted["text"].items())]
         if "buckets" in drafted["text"]:

@@ -173,6 +173,11 @@ def for_table(
         "held_out=0.2": f"held_out={division.held_out}",
         **_group_replacements(site_names(files), files, parameters, own_parameters, division.learners, evaluators),
     }
+    # An encoder's initial weights are written now, so its inputs cannot depend on the statistics.
+    if not encoder and any(
+        column["type"] == "Number" and name != drafted["target"] for name, column in columns.items()
+    ):
+        drafted = {**drafted, "missingIndicators": True}
     if all_texts:
         return _for_texts(drafted, all_texts, encoder, rows_per_learner, with_data, commands)
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 from typing import BinaryIO
 
-from metisfl.federation.terms import required_capabilities
+from metisfl.federation.terms import required_capabilities, table_refusal
 from metisfl.logs import ContextLogger
 from metisfl.spec import FederationSpec
 from metisfl.spec.aggregators import why_no_aggregators
@@ -112,6 +112,7 @@ def assemble_conductor(
         clock=clock,
         log=log,
         needs=required_capabilities(spec),
+        table_refusal=lambda capabilities: table_refusal(spec.table, capabilities),
         hides_activity=spec.noise.facts.secret_participants,
         waits_for_work=lambda: machine.plan.waits_for_work,
         stop=handover.stop,

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from typing import Annotated
+from collections.abc import Set
+from typing import Annotated, Self
 
 from pydantic import Field
 from pydantic.json_schema import SkipJsonSchema
@@ -85,6 +86,19 @@ class StatisticsDocument(_Document):
     measured: SkipJsonSchema[dict[str, tuple[float, float]]] = Field(default={}, exclude=True)
     """The true means and deviations, if `columns` has those of an earlier model: see `metisfl.tables.kept_scaling`.
     Only `for_learners` writes them."""
+    indicators: SkipJsonSchema[list[int]] = Field(default=[], exclude=True)
+    """The positions in `columns` of the numbers that get an indicator of missing values. The names of the widest table
+    would not fit into a message. Only `for_learners` writes them."""
+
+    @property
+    def indicated(self) -> set[str]:
+        """The names of the columns in `indicators`."""
+        return {self.columns[position].name for position in self.indicators}
+
+    def with_indicators(self, names: Set[str]) -> Self:
+        """Return these statistics with indicators of missing values for exactly these columns."""
+        positions = [position for position, column in enumerate(self.columns) if column.name in names]
+        return self.model_copy(update={"indicators": positions})
 
     @property
     def guarantee(self) -> str:
@@ -101,4 +115,6 @@ class StatisticsDocument(_Document):
         hidden: dict[str, object] = {} if self.rarities is None else {"rarities": self.rarities}
         if self.measured:
             hidden["measured"] = self.measured
-        return json.dumps(json.loads(self.to_json()) | hidden) if hidden else self.to_json()
+        if self.indicators:
+            hidden["indicators"] = self.indicators
+        return json.dumps(json.loads(self.to_json()) | hidden, separators=(",", ":")) if hidden else self.to_json()

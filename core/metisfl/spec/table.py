@@ -125,6 +125,14 @@ class ColumnSpec(SpecModel):
     max: SignedDecimalString | None = None
     """Number: a table with a larger value is refused."""
 
+    detection_limits: bool | None = None
+    """Number: if true, a result beyond a limit of measurement, such as <3 or >1000, is read as that limit. This
+    understates the column's spread, and can bias an analysis. Otherwise, a table with such a cell is refused."""
+
+    missing_indicator: bool | None = None
+    """Number: whether the model gets a further input, which is 1 where the value is missing. By default,
+    table.missingIndicators decides."""
+
     names: Annotated[list[Text], Field(min_length=1, max_length=MAX_LISTED)] | None = None
     """Number: the headings of many columns, such as genes, which this entry declares together. Its other fields apply
     to each of them, and its name is then no heading. Their statistics show no histograms or quantiles."""
@@ -182,6 +190,8 @@ class ColumnSpec(SpecModel):
     def _is_consistent(self) -> Self:
         if self.names and (not self.is_number or self.label):
             raise ValueError(f"column '{self.name}' has names, so it must have the type Number, and no label")
+        if (self.detection_limits or self.missing_indicator) and not self.is_number:
+            raise ValueError(f"column '{self.name}': detectionLimits and missingIndicator require the type Number")
         if self.other is not None and self.other not in (self.values or ()):
             raise ValueError(f"column '{self.name}': other is '{self.other}', which is not one of its values")
         if self.parts and (duplicates := _repeated(list(self.parts))):
@@ -356,6 +366,11 @@ class TableSpec(SpecModel):
     privacy.differentialPrivacy; learners add noise to means, deviations and counts, which costs a tenth of the budget,
     and clip values to min and max."""
 
+    missing_indicators: bool | None = None
+    """If true, the model gets an indicator of missing values for each numeric input whose statistics show at least
+    minCount missing and minCount present values. With masks, minContributors sites must have each kind. With statistics
+    Private or Disabled, only the columns that set missingIndicator get one."""
+
     min_count: Annotated[int, Field(ge=1, le=1_000_000)] = 11
     """Smallest count above 0 that the statistics show. A learner that has fewer values in a column contributes nothing
     to the statistics of that column."""
@@ -387,6 +402,13 @@ class TableSpec(SpecModel):
         """All columns except the target and the event."""
         outcomes = self.outcomes
         return [column for column in self.columns if column.name not in outcomes]
+
+    @property
+    def indicator_candidates(self) -> list[str]:
+        """The names of the numeric inputs whose statistics decide whether they get an indicator of missing values."""
+        if not self.missing_indicators:
+            return []
+        return [column.name for column in self.inputs if column.is_number and column.missing_indicator is None]
 
     @property
     def outcomes(self) -> list[str]:

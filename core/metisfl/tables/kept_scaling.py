@@ -23,13 +23,14 @@ _MOST_MEASURED = 5000
 
 
 def with_scaling_of(trained: Preparation, table: TableSpec, statistics: StatisticsDocument) -> StatisticsDocument:
-    """Return the statistics from which `Preparation.of` derives the scaling that a model was `trained` with.
+    """Return the statistics from which `Preparation.of` derives the scaling and the indicators of a `trained` model.
 
     Statistics are the form in which learners and aggregators accept a scaling. The replaced moments remain in
     `measured`, because sites compare their current rows with them.
     """
     if trained.rarities is not None and trained.reads_texts_like(table):
         statistics = statistics.model_copy(update={"rarities": trained.rarities})
+    statistics = statistics.with_indicators(trained.indicated.intersection(table.indicator_candidates))
     is_alike = (
         trained.table.scaling is table.scaling is Scaling.STANDARD and trained.table.is_private == table.is_private
     )

@@ -44,6 +44,9 @@ class NumberPreparation(BaseModel):
     fill: float | None = None
     """Replaces a missing x. None: no value may be missing."""
 
+    indicator: bool | None = None
+    """If true, a further input follows, which is 1 where x is missing, and otherwise 0."""
+
 
 IGNORED = NumberPreparation(scale=1e100, fill=0.0)
 """Turns every number into a float32 of 0. As a mere scale, it needs no support from the programs that read a model."""
@@ -81,6 +84,10 @@ class Preparation(BaseModel):
             column.name: _input_preparation(column, table, statistics_by_name.get(column.name))
             for column in numeric_inputs
         }
+        indicated = {column.name for column in table.inputs if column.missing_indicator}
+        for name in indicated | (statistics.indicated if statistics else set()):
+            if numbers[name] != IGNORED:
+                numbers[name] = numbers[name].model_copy(update={"indicator": True})
         target = _target_preparation(table.target_column, statistics_by_name.get(table.target or ""))
         return cls(table=table, numbers=numbers, target=target, rarities=statistics.rarities if statistics else None)
 
@@ -106,6 +113,10 @@ class Preparation(BaseModel):
         declared = NameList.of(preparation.features, as_text=True)
         if difference := expected.difference(declared):
             raise ValueError(f"spec.table has other inputs than the model: {difference}")
+        # The declaration must announce indicators, because a site with release 0.10.0 would overlook them in `numbers`.
+        announced = {*table.indicator_candidates, *(column.name for column in table.inputs if column.missing_indicator)}
+        if names := sorted(trained.indicated - announced):
+            raise ValueError(f"the model has an indicator for '{names[0]}'; set table.missingIndicators to true")
         if formula := trained.other_formula(table):
             raise ValueError(f"the model derives {formula}; do the same, or give an outcome another name")
         time = trained.table.time
@@ -146,6 +157,11 @@ class Preparation(BaseModel):
         return [name for name, number in self.numbers.items() if number == IGNORED]
 
     @property
+    def indicated(self) -> set[str]:
+        """The numbers that have an indicator of missing values."""
+        return {name for name, number in self.numbers.items() if number.indicator}
+
+    @property
     def classes(self) -> list[str]:
         """The declared values of a categorical target; empty for other targets."""
         target = self.table.target_column
@@ -172,13 +188,16 @@ class Preparation(BaseModel):
 
     @property
     def features(self) -> list[str]:
-        """The names of the model's inputs, such as "age" and "stage=II"."""
+        """The names of the model's inputs, such as "age", "age=(missing)" and "stage=II"."""
         names: list[str] = []
+        indicated = self.indicated
         for column in self.table.inputs:
             if column.values:
                 names.extend(f"{column.name}={value}" for value in column.values)
             else:
                 names.append(column.name)
+            if column.name in indicated:
+                names.append(f"{column.name}=(missing)")
         return names
 
     def inputs(self, columns: Columns, rows: NDArray[np.intp]) -> NDArray[np.float32]:
@@ -200,9 +219,13 @@ class Preparation(BaseModel):
             values = columns[column.name].take(rows)
             if column.values is None:
                 number = self.numbers[column.name]
+                missing = np.isnan(values)
                 if number.fill is not None:
-                    values[np.isnan(values)] = number.fill
+                    values[missing] = number.fill
                 inputs[first_feature] = (values - number.offset) / number.scale
+                if number.indicator:
+                    first_feature += 1
+                    inputs[first_feature] = missing
             else:
                 # A category has one feature for each value. A row without a value has 0 in all of them.
                 with_value = np.flatnonzero(values >= 0)

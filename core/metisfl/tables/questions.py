@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from fractions import Fraction
 from functools import partial
-from itertools import islice
+from itertools import compress, islice
 from typing import Annotated, Literal, Self, TypeAlias
 
 import numpy as np
@@ -120,22 +120,23 @@ class Presence(_Question):
 
 
 class ValuePresence(_Question):
-    """With masks: which values of each category a site has, and which numbers vary there
-    (`metisfl.disclosure.sites`)."""
+    """With masks: which values of each category a site has, which numbers vary there, and which of the table's
+    `indicator_candidates` have missing values there (`metisfl.disclosure.sites`)."""
 
     kind: Literal["ValuePresence"] = "ValuePresence"
 
     def shape(self, table: TableSpec) -> Shape:
         # The first value is always zero. It shows if a mask is left over.
-        return Shape(1, 2 * sum(map(_flag_count, table.columns)))
+        return Shape(1, 2 * (sum(map(_flag_count, table.columns)) + len(table.indicator_candidates)))
 
     def answer(self, counted: Counted) -> Summands:
-        return self.of(Moments().totals(counted.table, Moments().answer(counted)))
+        return self.of(counted.table, Moments().totals(counted.table, Moments().answer(counted)))
 
-    def of(self, own: Totals) -> Summands:
+    def of(self, table: TableSpec, own: Totals) -> Summands:
         """The answer of a site with these totals."""
         parts = {name: column.categories or [bool(column.deviation)] for name, column in own.columns.items()}
         counts = [count * self.asks(name) for name, part in parts.items() for count in part]
+        counts += [own.columns[name].missing * self.asks(name) for name in table.indicator_candidates]
         return Summands((0,), sites.presence(counts).ravel())
 
     def consenting(self, answer: Summands) -> Summands:
@@ -150,6 +151,14 @@ class ValuePresence(_Question):
         all_flags = iter(sites.are_few(total.counts.reshape(2, -1), minimum).tolist())
         flags_by_column = {column.name: list(islice(all_flags, _flag_count(column))) for column in table.columns}
         return {name: flags for name, flags in flags_by_column.items() if any(flags)}
+
+    def missing_at_few_sites(self, table: TableSpec, total: Summands, minimum: int) -> set[str]:
+        """Return the `indicator_candidates` that too few sites have missing values of.
+
+        The other sites would add zeros to the updates of such an indicator's weights, so masks would not hide them.
+        """
+        flags = sites.are_few(total.counts.reshape(2, -1), minimum)[sum(map(_flag_count, table.columns)) :]
+        return set(compress(table.indicator_candidates, flags))
 
 
 class RowsOfPersons(_Question):

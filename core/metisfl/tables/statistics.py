@@ -77,7 +77,13 @@ def statistics_of(
             # Its histogram has decided what the moments may show. Thousands of them would not fit into a message.
             fields |= {"quantiles": {}, "histogram": []}
         columns.append(ColumnStatistics(**fields))
-    return StatisticsDocument(learners=totals.learners, rows=totals.rows, min_count=table.min_count, columns=columns)
+    document = StatisticsDocument(
+        learners=totals.learners, rows=totals.rows, min_count=table.min_count, columns=columns
+    )
+    rarer_counts = {name: min(column.count, column.missing) for name, column in totals.columns.items()}
+    return document.with_indicators(
+        {name for name in table.indicator_candidates if rarer_counts[name] >= table.min_count}
+    )
 
 
 def statistics_of_rows(counted: Counted) -> StatisticsDocument:

@@ -54,7 +54,8 @@ class Graph:
             x = self._node("Min", x, float(column.max))
         x = self._node("Where", is_missing, np.nan if preparation.fill is None else preparation.fill, x)
         x = self._node("Div", self._node("Sub", x, preparation.offset), preparation.scale)
-        self._features.append(self._node("Cast", self._node("Unsqueeze", x, [1]), to=TensorProto.FLOAT))
+        for feature in (x, is_missing) if preparation.indicator else (x,):
+            self._features.append(self._node("Cast", self._node("Unsqueeze", feature, [1]), to=TensorProto.FLOAT))
 
     def add_category(self, column: ColumnSpec, spellings: Mapping[str, int]) -> None:
         """`spellings` maps texts to indices into the column's values, or to -1 for a missing value."""

@@ -97,7 +97,7 @@ class GroupStatistics(_GroupSums):
                     counts += self._sum(Presence()).counts[len(counts) :].tolist()
                 return asked.of(counts)
             case ValuePresence():
-                return asked.of(Moments().totals(self._table, self._sum(Moments())))
+                return asked.of(self._table, Moments().totals(self._table, self._sum(Moments())))
             case Moments():
                 return asked.part_of(self._table, self._sum(Moments()))
         return self._sum(asked)

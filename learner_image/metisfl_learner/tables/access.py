@@ -436,7 +436,7 @@ class TableAccess:
         if self.alone and not self.statistics:
             without_hiding = spec.model_copy(update={"min_count": 1})
             counted = site.split.counted if site.rows else site.split.test
-            self.statistics = statistics_of_rows(Counted(without_hiding, rows.columns, counted)).to_json()
+            self.statistics = statistics_of_rows(Counted(without_hiding, rows.columns, counted)).for_learners()
 
         self._counted = self._counted or rows.name
         if site.rows and rows.name != self._counted and not self.evaluator:

@@ -215,6 +215,19 @@ def test_an_upgraded_site_needs_no_consent_for_a_study_that_it_has_joined(oldest
             all_succeed([controller, upgraded, consenting])
 
 
+def test_an_earlier_site_is_refused_if_it_cannot_read_the_table(oldest: Release, tmp_path: Path) -> None:
+    coordinator, site = Machine(tmp_path), Machine(tmp_path, oldest.environment)
+    copy_code(tmp_path)
+    columns = [{"name": "age", "detectionLimits": True}, {"name": "row"}]
+    table = {"columns": columns, "target": "row", "missingIndicators": True}
+    groups = [{"name": "site", "external": True, "maxLearners": 2}]
+    write_federation(tmp_path, STEPS | {"table": table, "learnerGroups": groups})
+    with coordinator.coordinating("federation.yaml", "out", "site"):
+        refused = site.run(*JOIN_SITE, "--state-dir=site")
+    assert refused.returncode == REFUSED, refused.stderr
+    assert re.search("missingIndicators.* detectionLimits, .* install a release", refused.stderr), refused.stderr
+
+
 @pytest.mark.parametrize("too_old", ["learner", "controller"])
 def test_an_older_peer_is_refused_before_the_first_round(too_old: str, release_of, tmp_path: Path) -> None:
     today, older = Machine(tmp_path), Machine(tmp_path, release_of("0.9.0").environment)

@@ -100,6 +100,41 @@ async def test_training_and_prediction_use_the_scaling_of_all_rows(tmp_path, spe
         assert history.execute("SELECT * FROM sums").fetchall() == []
 
 
+@pytest.mark.parametrize(
+    ("missing", "spec", "is_indicated"),
+    [((4, 4, 3), MASKS, True), ((4, 4, 2), MASKS, False), ((40, 40, 0), MASKS, False), ((40, 0, 0), {}, True)],
+)
+async def test_a_number_that_enough_rows_and_sites_miss_gets_an_indicator(tmp_path, missing, spec, is_indicated):
+    doses = [np.r_[[np.nan] * count, np.linspace(0, 1, 400 - count)] for count in missing]
+    frames = [frame(number, 400).assign(dose=own) for number, own in enumerate(doses)]
+
+    def with_rows(number):
+        class Site(site(number)):
+            def __init__(self, context):
+                Learner.__init__(self, context)
+                self.x, self.y = context.table(frames[number], held_out=0).train
+                self.train_examples = self.test_examples = len(self.y)
+
+            def get_weights(self):
+                return {"w": np.zeros(self.x.shape[1])}
+
+        return Site
+
+    async with federation_of(tmp_path, 3, {**TABLE, "missingIndicators": True}, **spec) as (start, get):
+        await asyncio.gather(*(start(number, with_rows(number)) for number in range(3)))
+        assert "indicators" not in await get("statistics")
+    everything = pd.concat(frames)
+    numbers = everything[["age", "dose"]]
+    x = ((numbers - numbers.mean()) / numbers.std(ddof=0)).fillna(0)
+    if is_indicated:
+        x["dose=(missing)"] = numbers.dose.isna().astype(float)
+    file, y = tmp_path / "state/models/v000002.safetensors", everything["ill"].to_numpy()
+    assert read_model(file).input_names.names("columns") == tuple(x)
+    np.testing.assert_allclose(read_inputs(file, numbers), x, atol=1e-6)
+    expected = step(step(np.zeros(x.shape[1]), x.to_numpy(), y), x.to_numpy(), y)
+    np.testing.assert_allclose(read_model(file)["w"], expected, atol=1e-6)
+
+
 def visiting(number, visits, held_out=0.0):
     """The first person alone is ill, and has the dose 777."""
     person = np.arange(600) // visits

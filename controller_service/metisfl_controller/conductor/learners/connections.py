@@ -97,6 +97,8 @@ class Connections:
     """Creates a learner's STOP task."""
     needs: Sequence[Need] = ()
     """Capabilities that the class of a learner that trains must have."""
+    table_refusal: Callable[[Sequence[int]], str | None] = lambda capabilities: None
+    """Returns why a learner with these capabilities cannot read the federation's table."""
     activities: Activities = field(default_factory=Activities)
     progress: Progress = field(default_factory=Progress)
     no_aggregators: str | None = None
@@ -132,6 +134,9 @@ class Connections:
     def _refuse_if_unsuitable(self, request: pb.JoinRequest) -> None:
         """Raise JoinRefusedError if a learner is too old, lacks a capability or the key, or may not aggregate."""
         if message := release_refusal(request.software_version, "this learner"):
+            self.registry.refuse(request.group, request.ordinal, message)
+
+        if message := self.table_refusal(request.capabilities):
             self.registry.refuse(request.group, request.ordinal, message)
 
         if request.framework == AGGREGATOR and self.no_aggregators is not None:

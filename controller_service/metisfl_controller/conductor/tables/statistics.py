@@ -64,7 +64,14 @@ class Statistics(SumsHost[Question]):
         self._trained: Preparation | None = None
         # Exact statistics of an earlier federation must not pass for private ones.
         self._declaration = table.model_dump_json(
-            include={"columns", "recipe", "target", "person", "statistics" if private else "min_count"},
+            include={
+                "columns",
+                "recipe",
+                "target",
+                "person",
+                "missing_indicators",
+                "statistics" if private else "min_count",
+            },
             exclude_none=True,
         )
         self._stored = self._committed.store.statistics
@@ -127,7 +134,7 @@ class Statistics(SumsHost[Question]):
             totals = Moments().totals(table, await self._total(Moments()))
             # A site may have restarted with another table since the columns were counted.
             totals = totals.with_at_least(self._plan().min_contributors or 0)
-            rare_values = await self._values_of_few_sites()
+            rare_values, missing_at_few_sites = await self._values_of_few_sites()
             table = table.model_copy(update={"min_count": await self._least_rows(totals.rows)})
 
             columns_by_batch = {name: totals.columns[name] for name in by_batch(table)}
@@ -151,6 +158,7 @@ class Statistics(SumsHost[Question]):
             document = await asyncio.to_thread(
                 statistics_of, table, totals, histograms, cells, search.shared, rare_values, narrow_cells
             )
+            document = document.with_indicators(document.indicated - missing_at_few_sites)
             await self.commit(document.model_copy(update={"excluded": excluded, "rarities": rarities}))
 
     async def _least_rows(self, rows: int) -> int:
@@ -172,17 +180,18 @@ class Statistics(SumsHost[Question]):
             )
         return least_rows(total.counts, min_count)
 
-    async def _values_of_few_sites(self) -> dict[str, list[bool]]:
-        """Return, for each column, which of its values too few sites have.
+    async def _values_of_few_sites(self) -> tuple[dict[str, list[bool]], set[str]]:
+        """Return, for each column, which of its values too few sites have, and the numbers that too few sites miss.
 
-        The statistics merge or round these values, so that they do not reveal one site's sums. The result is empty
+        The statistics merge or round these values, so that they do not reveal one site's sums. The results are empty
         without masks. Raises SumError.
         """
         minimum = self._plan().min_contributors
         if not minimum:
-            return {}
+            return {}, set()
         question = ValuePresence()
-        rare_values = question.of_few_sites(self.table, await self._total(question), minimum)
+        total = await self._total(question)
+        rare_values = question.of_few_sites(self.table, total, minimum)
         if names := _columns_to_warn_of(self.table, rare_values):
             self._committed.warnings.add(
                 WarningReason.VALUES_MERGED,
@@ -191,7 +200,7 @@ class Statistics(SumsHost[Question]):
                 "only the magnitude of a numeric column, which also makes its scaling for training coarse; these sites "
                 "can consent with showOwnSums in their policies",
             )
-        return rare_values
+        return rare_values, question.missing_at_few_sites(self.table, total, minimum)
 
     async def _batched_total(self, question: Histograms | Ranges) -> Summands:
         """Return the sum of the learners' answers, asking for one batch of columns at a time. Raises SumError."""
