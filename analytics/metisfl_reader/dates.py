@@ -20,6 +20,7 @@ from metisfl_reader.numbers import MISSING_NUMBERS, Notation
 from metisfl_reader.options import PREFIX, date_pattern, time_zone
 
 ISO = "YYYY-MM-DD"
+AS_ISO = f"write the dates as {ISO}, in pandas with to_json(..., date_format='iso')"
 MONTHS = (
     *("january", "february", "march", "april", "may", "june"),
     *("july", "august", "september", "october", "november", "december"),
@@ -123,6 +124,8 @@ class _Dates:
             f"{self._options.parameter('dates', 'DD.MM.YYYY')}"
         )
         is_other = np.isinf(self.days)
+        if is_other.any() and are_milliseconds(self._texts[index] for index in np.flatnonzero(is_other)):
+            self._refuse(is_other, f"seems to count milliseconds since 1970; {AS_ISO}")
         self._refuse(is_other, problem, may_be_missing=int(is_other.sum()) <= _MOST_MARKERS)
 
     def refuse_utc(self) -> None:
@@ -163,6 +166,14 @@ class _Dates:
         if are_all_midnights or not self._has_time.any():
             problem = "and the other dates have no time of day; export the times too, or remove the part Hour"
             self._refuse(is_date, problem)
+
+
+def are_milliseconds(texts: Iterable[str]) -> bool:
+    """Return whether these are dates as pandas writes them to JSON by default: milliseconds since 1970."""
+    texts = list(texts)
+    # Smaller numbers can be seconds, or dates such as 20240131. Only a few dates are that close to 1970.
+    are_whole = all(re.fullmatch(r"-?\d{1,13}", text) for text in texts)
+    return are_whole and 2 * sum(abs(int(text)) > 1e10 for text in texts) > len(texts)
 
 
 def plain_date(text: str) -> str:

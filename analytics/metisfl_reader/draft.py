@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 import shlex
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import islice
@@ -22,10 +23,19 @@ from metisfl_reader.categories import finder, without_midnight
 from metisfl_reader.cells import Cells, ReaderArguments, Sheet, as_text
 from metisfl_reader.codes import has_leading_zeros, may_be_codes, names_codes
 from metisfl_reader.date_drafts import DateColumn, are_dates, are_unusable_dates
+from metisfl_reader.dates import AS_ISO, are_milliseconds
 from metisfl_reader.errors import CellError, TableError, shown
 from metisfl_reader.headings import positions_of, spelled_as_in
 from metisfl_reader.labels import by_labels, contradict_codes, labels_of
-from metisfl_reader.numbers import MISSING, Notation, legible_numbers, to_numbers
+from metisfl_reader.numbers import (
+    MISSING,
+    Notation,
+    are_limits,
+    legible_numbers,
+    to_numbers,
+    with_mapped_numbers,
+    without_limit_signs,
+)
 from metisfl_reader.options import ColumnOptions, FileOptions
 from metisfl_reader.other_rows import refuse_summaries, refuse_words
 from metisfl_reader.reading import check_options, examples_of, logged, naming, notations_of
@@ -116,6 +126,9 @@ class Draft(NamedTuple):
     free_texts: Sequence[str] = ()
     """The names of the columns that are left out because they have free text."""
 
+    amounts: Collection[str] = ()
+    """The `comparable` names of the numeric columns that have too many or too fine values to be codes or bands."""
+
 
 def draft(
     file: Path,
@@ -126,6 +139,7 @@ def draft(
     with_person: bool = False,
     person: str | None = None,
     with_codes: bool = False,
+    with_limits: bool = False,
     types: Mapping[str, ColumnType] | None = None,
     progress: Callable[[str], None] = lambda text: None,
 ) -> Draft:
@@ -134,8 +148,8 @@ def draft(
     `note` receives what the user should check. With `with_person`, an identifier that repeats becomes `person`,
     unless the argument `person` names that column. `types` are those that are already decided, by the `comparable`
     names of their columns. With `with_codes`, numbers that are codes become categories, and a category can have more
-    values than a declaration allows, of which the caller keeps the common ones. `progress` is told if the draft will
-    take long. Raises TableError.
+    values than a declaration allows, of which the caller keeps the common ones. With `with_limits`, a numeric input
+    with results such as <3 gets `detectionLimits`. `progress` is told if the draft will take long. Raises TableError.
     """
     types = types or {}
 
@@ -183,7 +197,9 @@ def draft(
         if person is None and with_person:
             person = _person_column(columns, note)
         declarations = [
-            None if column.name == person else column.declaration(types.get(comparable(column.name)))
+            None
+            if column.name == person
+            else column.declaration(types.get(comparable(column.name)), with_limits=with_limits)
             for column in columns
         ]
 
@@ -215,6 +231,11 @@ def draft(
             for column, entry in zip(columns, declarations, strict=True)
             if not (entry or column.is_identifier or column.name == person) and column.has_free_text
         ],
+        {
+            comparable(column.name)
+            for column, entry in zip(columns, declarations, strict=True)
+            if entry and entry["type"] == ColumnType.NUMBER and column.has_amounts
+        },
     )
 
 
@@ -325,6 +346,11 @@ class _Column:
             return False
         return self.error is None or (len(self.filled) > 0 and 2 * len(self.filled) >= self.counts.total())
 
+    @property
+    def has_amounts(self) -> bool:
+        """Whether its numbers are too many or too fine for codes or bands, such as 0, 1, 2 and >2."""
+        return not self.are_whole or len(self.distinct) > _MAX_CODES
+
     @cached_property
     def is_identifier(self) -> bool:
         """Whether its name or its values suggest an identifier: row numbers, or unique numbers with leading zeros."""
@@ -419,7 +445,7 @@ class _Column:
         once_per_person = set(zip(self.cells.all_texts(), persons, strict=True))
         return by_value(self.counts) & by_value(Counter(text for text, _ in once_per_person))
 
-    def declaration(self, decided: ColumnType | None) -> dict[str, Any] | None:
+    def declaration(self, decided: ColumnType | None, *, with_limits: bool = False) -> dict[str, Any] | None:
         """Return the column's entry in `spec.table`; None if the column is left out."""
         if self.is_identifier:
             cause = f"it has free text. {FOR_TEXTS}" if self.has_subject_lines else "it seems to be an identifier"
@@ -429,6 +455,9 @@ class _Column:
             return {"name": self.name, "type": "Text"}
         if decided is ColumnType.DATE or (decided is None and self.has_dates):
             return {"name": self.name, "type": "Date"}
+        is_measured = decided is ColumnType.NUMBER or (decided is None and self.has_amounts)
+        if is_measured and (entry := self._with_texts_as_numbers(decided, with_limits=with_limits)):
+            return entry
         if decided is not None:
             return self._number() if decided is ColumnType.NUMBER else self._as_category()
         if not self.is_numeric or (self.error and self.has_many_words):
@@ -456,6 +485,26 @@ class _Column:
             return self._category_of_texts()
         return self._number_or_codes(has_codes=has_codes)
 
+    def _with_texts_as_numbers(self, decided: ColumnType | None, *, with_limits: bool) -> dict[str, Any] | None:
+        """Declare a Number if the site's mapping or `detectionLimits` makes the column one. Otherwise, return None."""
+        if self.error is None or (decided is None and self.has_many_words):
+            return None
+        own = self.notation.own
+        if own.values:
+            with suppress(TableError):  # The mapping is that of a category.
+                notation = replace(self.notation, own=replace(own, values={}))
+                mapped = replace(self, cells=with_mapped_numbers(self.cells, own), notation=notation)
+                if mapped.is_numeric and not (self.with_codes and self._why_codes()):
+                    return mapped.declaration(decided, with_limits=with_limits)
+        elif with_limits and not self.is_target and (is_limit := are_limits(self.cells, self.notation)).any():
+            plain = replace(self, cells=without_limit_signs(self.cells, is_limit), with_codes=False)
+            if decided or plain.is_numeric:
+                first = int(is_limit.argmax())
+                example = f"{shown(self.cells.text(first))} is read as {plain.cells.text(first).strip()}"
+                self._note("has results beyond a limit, which count as that limit (detectionLimits)", example)
+                return self._number() | {"detectionLimits": True}
+        return None
+
     def _why_codes(self) -> str | None:
         """Say what shows that the column's numbers are codes; None if nothing does."""
         if self.is_target or len(self.counts if self.error else self.distinct) <= 2 or self.notation.own.converts:
@@ -479,6 +528,8 @@ class _Column:
             return self._category(values, int(repeats.min()))
         if not len(self.filled):
             self._note("has no values in this file: check its type")
+        elif not self.is_target and self._may_be_milliseconds:
+            self._note("may have dates as milliseconds since 1970, and is read as a number", f"if so, {AS_ISO}")
         elif not self.is_target and _NAMES_DATE.search(comparable(self.name)) and self.filled.min() > _LEAST_DATE:
             self._note(
                 "may have dates, and is read as a number",
@@ -490,6 +541,12 @@ class _Column:
         elif self.with_codes and not self.is_target and self._may_be_codes:
             self._note("is read as an amount. If its numbers are codes, run the command again with --category COLUMN")
         return self._number()
+
+    @property
+    def _may_be_milliseconds(self) -> bool:
+        """Whether it has dates as pandas writes them to JSON. Its heading or its whole minutes must suggest that."""
+        is_suggested = _NAMES_DATE.search(comparable(self.name)) or not (self.distinct % 60_000).any()
+        return bool(is_suggested) and are_milliseconds(map(as_text, self.distinct[:_SAMPLED_TEXTS]))
 
     @property
     def _may_be_codes(self) -> bool:

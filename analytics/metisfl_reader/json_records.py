@@ -5,13 +5,14 @@ from __future__ import annotations
 import io
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import Any
 
 import numpy as np
 import pyarrow.compute as pc
 
+from metisfl.spec.table import comparable
 from metisfl_reader.cells import Cells, ReaderArguments, Sheet
 from metisfl_reader.errors import TableError, shown
 from metisfl_reader.text_files import MAX_CHARACTERS, encoding_of, long_line, open_text
@@ -33,7 +34,7 @@ def read_json(content: bytes, request: ReaderArguments) -> Sheet:
     encoding = encoding_of(io.BytesIO(content), request)
     records = list(records_of(json_text(content, encoding)))
     headings = list(dict.fromkeys(key for record in records for key in record))
-    if len(records) == 1 and any(isinstance(value, list | dict) for value in records[0].values()):
+    if len(records) == 1 and _wraps_table(records[0], request.headings):
         raise TableError(
             "it is one JSON object with nested values; save it as JSON Lines, with one record in each line"
         )
@@ -53,6 +54,12 @@ def read_json(content: bytes, request: ReaderArguments) -> Sheet:
         has_numbers = cells.numbers is not None and not np.isnan(cells.numbers).all()
         columns.append(cells if has_numbers else replace(cells, numbers=None))
     return Sheet(headings, columns, np.arange(len(records)) + 1, unreadable=unreadable, encoding=encoding)
+
+
+def _wraps_table(record: Mapping[str, Any], expected: Iterable[str]) -> bool:
+    """Return whether a file's only object holds the table in its nested values, instead of being a row."""
+    plain_keys = [key for key, value in record.items() if not isinstance(value, list | dict)]
+    return len(plain_keys) < len(record) and set(map(comparable, plain_keys)).isdisjoint(map(comparable, expected))
 
 
 def json_text(content: bytes, encoding: str) -> str:

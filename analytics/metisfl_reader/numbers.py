@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
@@ -13,10 +13,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from metisfl.spec.table import ColumnSpec
+from metisfl.spec.table import ColumnSpec, comparable
 from metisfl_reader.cells import Cells, as_text, plain_numbers
-from metisfl_reader.errors import CellError, shown
-from metisfl_reader.options import PREFIX, YES_NO_PAIRS, ColumnOptions, column_key
+from metisfl_reader.errors import CellError, TableError, shown
+from metisfl_reader.options import ARROW, PREFIX, YES_NO_PAIRS, ColumnOptions, column_key
 
 MISSING = ("", "na", "n/a", "n.a.", "#n/a", "#nv", "<na>", "nan", "null", "\\n", "?", ".")
 """Markers of missing values in any column, in lower case."""
@@ -31,6 +31,10 @@ _SAMPLE_ROWS = 1000
 _SAMPLE_COLUMNS = 100
 """So many columns are searched together, because Arrow compiles a regular expression anew for each search."""
 
+LIMIT_SIGN = r"(?:[<>]=?|[≤≥])\s*"
+"""The pattern of what stands before a limit of measurement, as in <3 or ≥ 1000."""
+
+_LIMIT = rf"^\s*{LIMIT_SIGN}([-+]?[.,]?\d[\d.,'’ \xa0]*([eE][-+]?\d+)?)\s*$"
 _AMBIGUOUS = r"^[-+]?[1-9]\d{0,2}[.,]\d{3}$"
 _DATE = re.compile(r"\d{4}-\d\d-\d\d([ T].*)?|\d\d?[./]\d\d?[./]\d{2,4}|\d\d?:\d\d(:\d\d)?")
 _SPACES = " '’\u00a0\u202f\u2009"
@@ -83,6 +87,9 @@ def decimal_mark(columns: Sequence[Cells]) -> str | None:
 def to_numbers(cells: Cells, column: ColumnSpec, notation: Notation) -> NDArray[np.float64]:
     """Convert cells to numbers, with NaN for missing values, in the declared unit. Raises CellError."""
     own = notation.own
+    is_limit = are_limits(cells, notation) if column.detection_limits else np.False_
+    if is_limit.any():
+        cells = without_limit_signs(cells, is_limit)
     if cells.numbers is not None and not np.isnan(cells.numbers).any():
         numbers = cells.numbers.astype(np.float64)
     else:
@@ -101,6 +108,8 @@ def to_numbers(cells: Cells, column: ColumnSpec, notation: Notation) -> NDArray[
     for marker in notation.missing:
         with suppress(ValueError):
             numbers = np.where(numbers == stored(marker), np.nan, numbers)
+    if is_limit.any():  # A marker such as 999 does not apply to >999.
+        numbers = np.where(is_limit, legible_numbers(cells, notation.decimal), numbers)
 
     # Messages show a number in the precision in which the file stores it.
     written = numbers if cells.numbers is None else numbers.astype(cells.numbers.dtype, copy=False)
@@ -116,6 +125,35 @@ def to_numbers(cells: Cells, column: ColumnSpec, notation: Notation) -> NDArray[
     if written.dtype == np.float32:
         numbers = numbers.clip(float(column.min or "-inf"), float(column.max or "inf"))
     return numbers
+
+
+def are_limits(cells: Cells, notation: Notation) -> NDArray[np.bool_]:
+    """Return which cells are results beyond a limit of measurement, such as <3, and no markers of the site."""
+    texts, positions = cells.encoded
+    is_marker = np.asarray(pc.is_in(pc.utf8_trim_whitespace(texts), pa.array(notation.missing, pa.string())))
+    return np.asarray((_matches(texts, _LIMIT) & ~is_marker)[positions])
+
+
+def without_limit_signs(cells: Cells, is_limit: Any) -> Cells:
+    """Return the cells with only the number in each that `is_limit`."""
+    return replace(
+        cells, texts=pc.if_else(is_limit, pc.replace_substring_regex(cells.texts, _LIMIT, r"\1"), cells.texts)
+    )
+
+
+def with_mapped_numbers(cells: Cells, own: ColumnOptions) -> Cells:
+    """Return the cells with the numbers to which the site maps texts, such as 1.5 for <3. Raises TableError."""
+    meant = {comparable(text): number for text, number in own.values.items()}
+    maps_numbers = _matches(pa.array(meant), f"{_pattern('.')}|{_pattern(',')}").any()
+    if maps_numbers or not all(re.fullmatch(r"-?\d+(\.\d+)?", number) for number in meant.values()):
+        raise TableError(
+            f"column '{own.name}' is numeric, so {PREFIX}values.{own.name} can only map texts to numbers with a "
+            f"decimal point, as in '<3{ARROW}1.5'",
+            own.name,
+        )
+    texts, positions = cells.encoded
+    mapped = np.array([float(meant.get(comparable(text), "nan")) for text in texts.to_pylist()])[positions]
+    return replace(cells, texts=pc.if_else(np.isnan(mapped), cells.texts, ""), numbers=_with_stored(mapped, cells))
 
 
 def _in_declared_unit(numbers: NDArray[np.float64], column: ColumnSpec, own: ColumnOptions) -> NDArray[np.float64]:
@@ -215,7 +253,13 @@ def _why_no_number(text: str, own: ColumnOptions) -> str:
             "is not a number; write no as 0 and yes as 1, or declare the column as a Category, and map the site's "
             f"spellings with {PREFIX}values.{column_key(own.name)}"
         )
-    # A marker would discard a measurement such as '12 cm' or '<0.1'.
+    if re.fullmatch(_LIMIT, text):
+        mapping = "|".join(f"{spelling}{ARROW}{value}" for spelling, value in {**own.values, text: "NUMBER"}.items())
+        return (
+            "is not a number; to read such results as their limits, declare the column with detectionLimits: true. "
+            f"To choose another number, set {own.parameter('values', mapping)}"
+        )
+    # A marker would discard a measurement such as '12 cm'.
     is_measured = any(map(str.isdigit, text))
     return f"is not a number; correct it{'' if is_measured else own.missing_advice(text)}"
 

@@ -26,7 +26,7 @@ from metisfl_reader.errors import CellError, TableError
 from metisfl_reader.files import open_sheet
 from metisfl_reader.headings import positions_of
 from metisfl_reader.labels import by_labels, contradict_codes, labels_of
-from metisfl_reader.numbers import Notation, decimal_mark, legible_numbers, to_numbers
+from metisfl_reader.numbers import Notation, decimal_mark, legible_numbers, to_numbers, with_mapped_numbers
 from metisfl_reader.options import PREFIX, ColumnOptions, FileOptions, column_key
 from metisfl_reader.other_rows import refuse_dashes, refuse_summaries, refuse_words, without_notes
 from metisfl_reader.pieces import open_pieces
@@ -221,8 +221,11 @@ class _RowReader:
             for column in present
             if column.type is not ColumnType.DATE and not self.options.of(column.name).converts
         }
+        # Nor does it depend on the number for which a text such as <3 stands.
+        with_texts = {each.name for each in present if each.detection_limits or self.options.of(each.name).values}
+        parsed = {name: values for name, values in as_written.items() if name not in with_texts}
         position = partial(_position, positions, sheet.headings, self.options)
-        digests = identify(sheet, as_written, position) if identify else None
+        digests = identify(sheet, parsed, position) if identify else None
 
         absent = {
             column.name: _all_missing(column, len(sheet.rows))
@@ -490,7 +493,7 @@ def _parsed(cells: Cells, column: ColumnSpec, notation: Notation, strict: bool) 
             indices[indices == UNKNOWN] = column.values.index(column.other)
         return indices
     if notation.own.values:
-        raise TableError(f"{PREFIX}values.{column.name} is for categories, and the column is numeric", column.name)
+        cells = with_mapped_numbers(cells, notation.own)
     return to_numbers(cells, column, notation)
 
 

@@ -221,6 +221,15 @@ spec:
                           pattern: ^-?[0-9]{1,9}(\.[0-9]{1,12})?([eE]([-+]?0?[0-9]|-1[0-2]))?$
                           type: string
                           description: 'Number: a table with a larger value is refused.'
+                        detectionLimits:
+                          type: boolean
+                          description: 'Number: if true, a result beyond a limit of measurement, such as <3 or >1000, is read
+                            as that limit. This understates the column''s spread, and can bias an analysis. Otherwise, a table
+                            with such a cell is refused.'
+                        missingIndicator:
+                          type: boolean
+                          description: 'Number: whether the model gets a further input, which is 1 where the value is missing.
+                            By default, table.missingIndicators decides.'
                         names:
                           items:
                             maxLength: 100
@@ -394,6 +403,11 @@ spec:
                       and ends without training. Disabled: no statistics are collected, and missing values are filled with
                       the midpoint of min and max. Private: for privacy.differentialPrivacy; learners add noise to means,
                       deviations and counts, which costs a tenth of the budget, and clip values to min and max.'
+                  missingIndicators:
+                    type: boolean
+                    description: If true, the model gets an indicator of missing values for each numeric input whose statistics
+                      show at least minCount missing and minCount present values. With masks, minContributors sites must have
+                      each kind. With statistics Private or Disabled, only the columns that set missingIndicator get one.
                   minCount:
                     default: 11
                     description: Smallest count above 0 that the statistics show. A learner that has fewer values in a column

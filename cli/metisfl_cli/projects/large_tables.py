@@ -15,6 +15,9 @@ Json: TypeAlias = dict[str, Any]
 _MOST_INDICATORS = 250_000_000
 """A learner keeps a float32 for each row and each value of a category. So many of them take 1 GB."""
 
+_FLAGS = {"optional": "optional", "detectionLimits": "limited"}
+"""The fields that listed numbers can have, and their words in the name of an entry."""
+
 _POOLED = f"has many values, so only common ones are declared, and the others count as '{OTHER}'"
 
 
@@ -71,19 +74,19 @@ def _counts_in_all_files(column: Json, drafts: Sequence[Draft]) -> Counter[str]:
 def with_listed_numbers(table: Json) -> Json:
     """Return the table with its numeric inputs as the `names` of an entry, if it has too many columns otherwise.
 
-    Indicators of 0 and 1 count as numbers, and optional columns get a second entry.
+    Indicators of 0 and 1 count as numbers, and columns that are optional or have detection limits get further entries.
     """
     if len(table["columns"]) <= MAX_COLUMNS:
         return table
     columns = []
-    listed: dict[bool, list[str]] = {}
+    listed: dict[tuple[str, ...], list[str]] = {}
     for column in table["columns"]:
         is_numeric = column["type"] == "Number" or column.get("values") == ["0", "1"]
         if is_numeric and column["name"] != table.get("target") and "auxiliary" not in column:
-            listed.setdefault("optional" in column, []).append(column["name"])
+            listed.setdefault(tuple(flag for flag in _FLAGS if flag in column), []).append(column["name"])
         else:
             columns.append(column)
-    for is_optional, names in listed.items():
-        fields = {"name": "(optional numbers)", "optional": True} if is_optional else {"name": "(numbers)"}
-        columns.append({**fields, "type": "Number", "names": names})
+    for flags, names in listed.items():
+        name = " ".join([*(_FLAGS[flag] for flag in flags), "numbers"])
+        columns.append({"name": f"({name})", **dict.fromkeys(flags, True), "type": "Number", "names": names})
     return {**table, "columns": columns}

@@ -34,6 +34,7 @@ from metisfl_reader.categories import finder
 from metisfl_reader.digests import row_digests
 from metisfl_reader.draft import OTHER, RARE, RARE_VALUES, Draft, Note
 from metisfl_reader.errors import TableError
+from metisfl_reader.numbers import LIMIT_SIGN
 from metisfl_reader.options import PREFIX, FileOptions, column_key
 from metisfl_reader.reading import TableRows, read_rows
 from metisfl_reader.texts import joined_texts
@@ -41,6 +42,7 @@ from metisfl_reader.texts import joined_texts
 Json: TypeAlias = dict[str, Any]
 
 _WHOLE_NUMBER = re.compile(r"-?[0-9]+")
+_RESULT = re.compile(rf"({LIMIT_SIGN})?-?[0-9]+([.,][0-9]+)?")
 _LEADING_ZERO = re.compile(r"0[0-9]")
 _ONE_VALUE = "has only one value"
 _FEW_VALUES = 8
@@ -98,7 +100,7 @@ def draft_for_sites(
     for file, drafted in drafts.items():
         if choices.time and not names_year(choices.time) and comparable(choices.time) not in drafted.dates:
             raise click.UsageError(f"--time: {file} has no column '{choices.time}' with dates")
-    if disputed := _disputed_types([drafted.table for drafted in drafts.values()]):
+    if disputed := _disputed_types(drafts.values()):
         drafts, notes = _draft_each_file(files, target, types | disputed, parameters, choices)
 
     draft_again = partial(draft_for_sites, files, target, target_type, parameters, learners)
@@ -354,6 +356,7 @@ def _draft_each_file(
             parameters,
             partial(notes.add, file=file),
             with_person=not choices.no_person,
+            with_limits=True,
             person=choices.person,
             types=types,
         )
@@ -408,20 +411,21 @@ def _with_one_spelling(
     )
 
 
-def _disputed_types(drafts: Sequence[Json]) -> dict[str, ColumnType]:
+def _disputed_types(drafts: Collection[Draft]) -> dict[str, ColumnType]:
     """Choose one type for each column whose type differs between the files.
 
     A count can be 0 or 1 at one site, and a stage can be a number at all sites but the one that has 3a. One site may
-    have only two different dates, or none.
+    have only two different dates, or none, or only a few laboratory values beside <3.
     """
     types = {}
-    for name, columns in _columns_by_name(drafts).items():
+    for name, columns in _columns_by_name([drafted.table for drafted in drafts]).items():
         drafted_types = {column["type"] for column in columns}
         if len(drafted_types) > 1 and ColumnType.DATE in drafted_types:
             types[name] = ColumnType.DATE
         elif len(drafted_types) > 1:
             values = _all_values(columns)
-            are_numbers = all(map(_WHOLE_NUMBER.fullmatch, values)) and not any(map(_LEADING_ZERO.match, values))
+            number = _RESULT if any(name in drafted.amounts for drafted in drafts) else _WHOLE_NUMBER
+            are_numbers = all(map(number.fullmatch, values)) and not any(map(_LEADING_ZERO.match, values))
             types[name] = ColumnType.NUMBER if are_numbers else ColumnType.CATEGORY
     return types
 
@@ -473,6 +477,8 @@ def _note_spellings(name: str, groups: Sequence[Sequence[str]], notes: Notes) ->
 def _merged_column(of_sites: Sequence[Json]) -> Json:
     """Return the first site's column with the values of all sites."""
     first, *others = of_sites
+    if any("detectionLimits" in column for column in others):
+        return {**first, "detectionLimits": True}
     if "values" not in first or not others:
         return first
 

@@ -72,6 +72,7 @@ def unchecked_draft(
     note: Callable[[Note], None],
     *,
     with_person: bool = False,
+    with_limits: bool = False,
     person: str | None = None,
     types: Mapping[str, ColumnType] | None = None,
 ) -> Draft:
@@ -92,6 +93,7 @@ def unchecked_draft(
             with_person=with_person,
             person=person,
             with_codes=True,
+            with_limits=with_limits,
             types=types,
             progress=show,
         )
@@ -134,9 +136,7 @@ def table_yaml(drafted: Mapping[str, Any]) -> str:
         lines.append(f"      - {{{fields}}}")
     lines += [f"    {key}: {quoted(drafted[key])}" for key in ("target", "person", "minCount") if key in drafted]
     if "missingIndicators" in drafted:
-        lines.append(
-            "    missingIndicators: true  # The model learns from the absence of numbers that are often missing."
-        )
+        lines.append("    missingIndicators: true  # A number that is often missing gets an input that says so.")
     if "text" in drafted:
         lines += ["    text:", *(f"      {key}: {value}" for key, value in drafted["text"].items())]
         if "buckets" in drafted["text"]:

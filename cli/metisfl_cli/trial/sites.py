@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -266,6 +267,7 @@ def _doubts_about_values(spec: TableSpec, *, clips: bool) -> Iterator[str]:
 def _compare_column(declared: ColumnSpec, column: Column) -> tuple[str, str]:
     """Compare a declared column with the site's, and return a reason for refusal and a doubt. Each may be empty."""
     from metisfl_reader.categories import finder
+    from metisfl_reader.numbers import LIMIT_SIGN
 
     name = f"column {declared.name!r}"
     values = column.values or []
@@ -273,7 +275,8 @@ def _compare_column(declared: ColumnSpec, column: Column) -> tuple[str, str]:
         return "", f"{name} seems to hold identifiers, dates or free text"
 
     if declared.values is None:
-        words = [repr(value) for value in values if not _is_number(value)]
+        sign = f"^{LIMIT_SIGN}" if declared.detection_limits else "^"
+        words = [repr(value) for value in values if not _is_number(re.sub(sign, "", value))]
         if words:
             return f"{name} is declared as numeric, but has {listed(words)}", ""
         if column.type == "Category" and not values:

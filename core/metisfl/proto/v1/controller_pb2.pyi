@@ -91,6 +91,8 @@ class _CapabilityEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Capability
     """`text` and columns of type Text in JoinResponse.table, and the question BucketCounts."""
     CAPABILITY_LARGE_TABLES: _Capability.ValueType  # 190
     """`names` and `other` of the columns in JoinResponse.table, and more than 200 `values`."""
+    CAPABILITY_LABORATORY_VALUES: _Capability.ValueType  # 191
+    """`missingIndicators` in JoinResponse.table, and `missingIndicator` and `detectionLimits` of its columns."""
     CAPABILITY_SWARM: _Capability.ValueType  # 40
     """JoinResponse.encryption with scheme Swarm, and TASK_KIND_MERGE."""
     CAPABILITY_CKKS: _Capability.ValueType  # 41
@@ -180,6 +182,8 @@ CAPABILITY_TEXTS: Capability.ValueType  # 272
 """`text` and columns of type Text in JoinResponse.table, and the question BucketCounts."""
 CAPABILITY_LARGE_TABLES: Capability.ValueType  # 190
 """`names` and `other` of the columns in JoinResponse.table, and more than 200 `values`."""
+CAPABILITY_LABORATORY_VALUES: Capability.ValueType  # 191
+"""`missingIndicators` in JoinResponse.table, and `missingIndicator` and `detectionLimits` of its columns."""
 CAPABILITY_SWARM: Capability.ValueType  # 40
 """JoinResponse.encryption with scheme Swarm, and TASK_KIND_MERGE."""
 CAPABILITY_CKKS: Capability.ValueType  # 41

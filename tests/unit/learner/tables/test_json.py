@@ -10,7 +10,7 @@ import pytest
 
 from metisfl_reader.errors import TableError
 from metisfl_site.offers.table_jobs.site_copy import copy_columns
-from tests.unit.learner.tables.sites import category, context_for, read
+from tests.unit.learner.tables.sites import category, context_for, drafted, read
 
 RECORDS = [
     {"age": 61.5, "ward": "süd", "ill": True, "tags": ["a"]},
@@ -54,13 +54,33 @@ def test_the_same_rows_are_held_out_as_in_a_csv_file(tmp_path):
         (b'{"age": 1}\n{"age": 2', "not valid JSON in line 2"),
         (b'// exported today\n{"age": 1}', "not valid JSON in line 1"),
         (b'[{"age": 1}, 2]', "where a record with keys is expected"),
-        (b'{"data": [{"age": 1}]}', "one JSON object with nested values"),
+        (b'{"age": {"0": 1, "1": 2}}', "one JSON object with nested values"),
+        (b'{"count": 1, "data": [{"age": 1}]}', "one JSON object with nested values"),
         (b'{"age": {"years": 1}}\n{"age": 2}', "column 'age' has lists or objects"),
     ],
 )
 def test_other_json_is_refused_with_its_cause(tmp_path, content, message):
     with pytest.raises(TableError, match=message):
         read(json_file(tmp_path, content), ["age"])
+
+
+@pytest.mark.parametrize("content", [b'{"Age": 7, "tags": ["a"]}', b'[{"age": 7, "visits": [{"age": 6}]}]'])
+def test_one_record_may_have_lists_in_unused_keys(tmp_path, content):
+    assert read(json_file(tmp_path, content), ["age"]) == {"age": [7]}
+
+
+@pytest.mark.parametrize("name", ["day", "admitted"])
+def test_the_advice_on_the_dates_of_pandas_works(tmp_path, name):
+    frame = pd.DataFrame({name: pd.date_range("2024-01-01", periods=210), "age": [1.5, 2.5] * 105})
+    path = json_file(
+        tmp_path, frame.astype({name: "datetime64[ms]"}).astype({name: int}).to_json(orient="records").encode()
+    )
+    weekday = [{"name": name, "type": "Date", "parts": ["Weekday"]}]
+    assert "date_format='iso'" in drafted(path)[1]
+    with pytest.raises(TableError, match=r"'1704067200000' seems to count milliseconds .* date_format='iso'"):
+        read(path, weekday)
+    frame.to_json(path, orient="records", date_format="iso")
+    assert read(path, weekday) == {f"{name}_weekday": frame[name].dt.strftime("%a").tolist()}
 
 
 def test_a_csv_file_may_begin_with_a_brace(tmp_path):

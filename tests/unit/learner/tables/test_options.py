@@ -78,7 +78,10 @@ def test_advice_on_headings_and_spellings(tmp_path):
     ("text", "message"),
     [
         (CLEAN.replace("180", "180 mg"), "'180 mg' is not a number; correct it$"),
-        (CLEAN.replace("180", "<60"), "'<60' is not a number; correct it$"),
+        (
+            CLEAN.replace("180", "<60"),
+            "'<60' is not a number; .* detectionLimits: true.*'table.values.chol=<60->NUMBER'$",
+        ),
         (CLEAN.replace("180", "No"), "'No' is not a number; write no as 0 and yes as 1, .* table.values.chol$"),
         (CLEAN.replace("180", "2024-05-01"), "is a date or a time"),
         (CLEAN.replace("180", '"180,5"').replace(",2,", ",2.5,"), "write all numbers with one mark$"),
@@ -117,7 +120,8 @@ def test_spellings_ignore_case_unless_it_tells_values_apart(tmp_path):
         ({"table.sheet.chol": "0"}, "no parameter table.sheet.chol"),
         ({"table.values.sex": "m=1"}, "must name each spelling once"),
         ({"table.values.sex": "m->male"}, "maps to 'male', which is none of the values"),
-        ({"table.values.chol": "a->1"}, "is for categories"),
+        ({"table.values.chol": "a->b"}, "can only map texts to numbers"),
+        ({"table.values.chol": "999->0"}, "can only map texts to numbers"),
         ({"table.heading.chol": "vessels"}, "would both be read from column 2"),
         ({"table.names": "vessels,chol,sex"}, "row 1 has headings, which differ"),
         ({"table.limit": "nan"}, "must be a number of GiB"),

@@ -198,6 +198,40 @@ def test_a_small_table_with_few_rows_for_each_column_has_no_local_rounds(
     assert training["gradientSteps"]["localRounds"] == local_rounds
 
 
+AMOUNTS = [3.5 + number for number in range(100)]
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [(AMOUNTS, [*AMOUNTS[:20], *["<3"] * 80]), (["<3", 4] * 50, AMOUNTS), (["<3"] * 100, [*AMOUNTS[1:], ">1000"])],
+    ids=["mostly limits", "few values at one site", "only limits at one site"],
+)
+def test_new_reads_a_result_beyond_a_limit_as_that_limit(first, second, tmp_path):
+    columns, notes = created(tmp_path, a=site(0, 100, crp=first), b=site(1, 100, crp=second))
+    assert columns["crp"] == {"name": "crp", "type": "Number", "detectionLimits": True}
+    assert "(detectionLimits): '<3' is read as 3" in notes[0]
+    assert yaml.safe_load((tmp_path / "project/federation.yaml").read_text())["spec"]["table"]["missingIndicators"]
+
+
+@pytest.mark.parametrize("bands", [["<=50K", ">50K"], ["<5", ">=5"], ["0", "1", "2", ">2"], ["18-65", "<18", ">65"]])
+def test_bands_stay_categories(bands, tmp_path):
+    columns, _ = created(tmp_path, a=site(0, 120, band=np.resize(bands, 120)), b=site(1, 120, band=bands[0]))
+    assert columns["band"] == category("band", *bands)
+
+
+def test_a_target_beyond_a_limit_needs_the_user_s_number(tmp_path):
+    rows = site(0, 100).assign(y=[*AMOUNTS[1:], "<3"])
+    with pytest.raises(AssertionError, match="'<3' is not a number"):
+        created(tmp_path, a=rows)
+    assert created(tmp_path, "-p", "table.values.y=<3->1.5", a=rows)[0]["y"] == {"name": "y", "type": "Number"}
+
+
+def test_the_listed_numbers_of_a_wide_table_keep_their_limits(tmp_path):
+    genes = pd.DataFrame(np.random.default_rng(0).normal(size=(40, 600)).round(2), columns=GENES["names"])
+    columns, _ = created(tmp_path, a=genes.assign(y=["kidney", "liver"] * 20, g7=[*AMOUNTS[:39], "<3"]))
+    assert [entry["names"] for entry in columns.values() if "detectionLimits" in entry] == [["g7"]]
+
+
 def test_new_announces_a_long_draft(tmp_path, monkeypatch):
     monkeypatch.setattr("metisfl_reader.draft._SLOW_COLUMNS", 1)
     assert created(tmp_path, a=site(0))[1] == ["examining the 2 columns of a.csv, which can take a minute"]
