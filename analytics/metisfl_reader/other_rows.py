@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
@@ -14,8 +15,11 @@ from metisfl_reader import summaries
 from metisfl_reader.cells import Cells, ReaderArguments, Sheet
 from metisfl_reader.errors import TableError, shown
 from metisfl_reader.headings import HEAD_ROWS, is_number, width
-from metisfl_reader.numbers import MISSING_NUMBERS
+from metisfl_reader.numbers import LIMIT_SIGN, MISSING_NUMBERS
 from metisfl_reader.options import PREFIX, FileOptions
+
+_MEASURED = re.compile(rf"({LIMIT_SIGN})?\d")
+"""The beginning of a cell such as 12 cm or <3, which is a measurement and not a word."""
 
 _MAX_LABEL = 60
 _SENTENCE_WORDS = 4
@@ -82,7 +86,7 @@ def refuse_words(sheet: Sheet, index: int, numbers: Sequence[int], options: File
 
     numeric_cells = [row[position] for position in numbers]
     markers = {*MISSING_NUMBERS, *map(str.lower, options.missing)}
-    words = [cell for cell in numeric_cells if cell.lower() not in markers and not cell[0].isdigit()]
+    words = [cell for cell in numeric_cells if cell.lower() not in markers and not _MEASURED.match(cell)]
     if index == 0 and len(words) > 1 and not any(map(is_number, numeric_cells)):
         advice = f"remove parameter {PREFIX}names" if options.names else "remove the row"
         raise TableError(

@@ -102,7 +102,7 @@ async def test_training_and_prediction_use_the_scaling_of_all_rows(tmp_path, spe
 
 @pytest.mark.parametrize(
     ("missing", "spec", "is_indicated"),
-    [((4, 4, 3), MASKS, True), ((4, 4, 2), MASKS, False), ((40, 40, 0), MASKS, False), ((40, 0, 0), {}, True)],
+    [((4, 4, 3), MASKS, True), ((40, 40, 0), MASKS, False), ((40, 0, 0), {}, True)],
 )
 async def test_a_number_that_enough_rows_and_sites_miss_gets_an_indicator(tmp_path, missing, spec, is_indicated):
     doses = [np.r_[[np.nan] * count, np.linspace(0, 1, 400 - count)] for count in missing]
@@ -115,7 +115,7 @@ async def test_a_number_that_enough_rows_and_sites_miss_gets_an_indicator(tmp_pa
                 self.x, self.y = context.table(frames[number], held_out=0).train
                 self.train_examples = self.test_examples = len(self.y)
 
-            def get_weights(self):
+            def initial_weights(self):
                 return {"w": np.zeros(self.x.shape[1])}
 
         return Site

@@ -26,6 +26,12 @@ def test_a_result_beyond_a_limit_is_that_limit_unless_the_site_says_otherwise(tm
     assert read(path, [CRP], parameters) == {"crp": expected}
 
 
+def test_a_first_row_of_limits_is_not_taken_for_units(tmp_path):
+    path = text_file(tmp_path, "crp,egfr\n<3,>90\n4.5,55\n5.5,60\n")
+    assert drafted(path)[0] == {"crp": None, "egfr": None}
+    assert read(path, [CRP, CRP | {"name": "egfr"}]) == {"crp": [3, 4.5, 5.5], "egfr": [90, 55, 60]}
+
+
 def test_a_workbook_has_limits_among_its_stored_numbers(tmp_path):
     path = workbook(tmp_path, results=[["crp", "age"], ["<3", 50], [4.5, 50], ["neg", 50]])
     assert read(path, [CRP], {"table.values.crp": "NEG->0"}) == {"crp": [3, 4.5, 0]}
