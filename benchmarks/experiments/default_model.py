@@ -11,25 +11,27 @@ import os
 import subprocess
 import sys
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
-from statistics import geometric_mean
+from statistics import geometric_mean, mean
 from tempfile import TemporaryDirectory
+from typing import Any
 
 import pandas as pd
 from click.testing import CliRunner
 
 import metisfl
-from benchmarks.experiments.public_tables import CLEAN, DIFFERENT, EXPORTS, Problem, Source
+from benchmarks.experiments.public_tables import CLEAN, DIFFERENT, EXPORTS, WIDE, Problem, Source
 from metisfl_cli.commands.new import new
 
 _PROBABILITY = "probability of "
-_LOCAL_TRAINING = ("training.gradientSteps=null",)
+_LOCAL_TRAINING = ("training.gradientSteps=null", "table.missingIndicators=null")
 _MASKS = ("privacy.secureAggregation.type=Masks",)
 
 
-def federate(problem: Problem, seed: int, folder: Path, settings: Sequence[str]) -> tuple[float, float]:
-    """Create the default project, and run it with `settings` for `--set`. Returns its error on the test rows, and the
-    run's processor seconds."""
+def federate(problem: Problem, seed: int, folder: Path, settings: Sequence[str]) -> tuple[Any, float]:
+    """Create the default project, and run it with `settings` for `--set`. Returns its answers for the test rows, and
+    the run's processor seconds."""
     task = "classification" if problem.has_classes else "regression"
     arguments = [str(folder / "project"), "--target", problem.target, "--task", task]
     for number, rows in enumerate(problem.files):
@@ -53,18 +55,23 @@ def federate(problem: Problem, seed: int, folder: Path, settings: Sequence[str])
     metisfl.predict(folder / "trained", folder / "test.csv", folder / "answers.csv")
     answers = pd.read_csv(folder / "answers.csv")
     if not problem.has_classes:
-        return problem.error(answers.iloc[:, -1]), seconds
+        return answers.iloc[:, -1], seconds
     probabilities = answers.filter(like=_PROBABILITY).rename(columns=lambda name: name.removeprefix(_PROBABILITY))
-    return problem.error(probabilities), seconds
+    return probabilities, seconds
 
 
 def print_row(cells: list[str]) -> None:
     print(f"| {' | '.join(cells)} |", flush=True)
 
 
-def federated_error(problem: Problem, seed: int, settings: Sequence[str] = ()) -> tuple[float, float]:
+def federated_answers(problem: Problem, seed: int, settings: Sequence[str] = ()) -> tuple[Any, float]:
     with TemporaryDirectory(prefix="metisfl-experiment-") as folder:
         return federate(problem, seed, Path(folder), settings)
+
+
+def federated_error(problem: Problem, seed: int, settings: Sequence[str] = ()) -> tuple[float, float]:
+    answers, seconds = federated_answers(problem, seed, settings)
+    return problem.error(answers), seconds
 
 
 def compare_clean(sources: list[Source], seed: int) -> None:
@@ -122,16 +129,35 @@ def compare_different(sources: list[Source], seeds: range) -> None:
     print_row(["geometric mean", "", "", "", *(f"{geometric_mean(column):.2f}" for column in zip(*means, strict=True))])
 
 
+def compare_wide(sources: list[Source], seeds: range) -> None:
+    """Print the mean accuracies of a pooled logistic regression, and of three sites with masks."""
+    print_row(["table", "test rows", "pooled regression", "sites alike", "different classes"])
+    print_row(["---"] * 5)
+    for source in sources:
+        accuracies = []
+        for seed in seeds:
+            problem = source.load(seed)
+            divisions = (replace(problem, files=problem.sites), problem.by_classes(seed))
+            answers = [problem.linear_answers(seed), *(federated_answers(each, seed, _MASKS)[0] for each in divisions)]
+            accuracies.append([problem.accuracy(each) for each in answers])
+        means = [f"{mean(column):.1f}" for column in zip(*accuracies, strict=True)]
+        print_row([source.name, str(len(problem.test)), *means])
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("tables", nargs="*", help="the names of some tables; by default all")
     parser.add_argument("--seed", type=int, default=1, help="exports and different sites also get the next two seeds")
     parser.add_argument("--different", action="store_true", help="use the tables whose sites differ instead")
+    parser.add_argument("--wide", action="store_true", help="use the wide tables with three seeds instead")
     options = parser.parse_args()
 
     def chosen(sources: tuple[Source, ...]) -> list[Source]:
         return [source for source in sources if not options.tables or source.name in options.tables]
 
+    if options.wide:
+        compare_wide(chosen(WIDE), range(options.seed, options.seed + 3))
+        return
     if options.different:
         compare_different(chosen(DIFFERENT), range(options.seed, options.seed + 3))
         return

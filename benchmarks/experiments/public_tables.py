@@ -53,6 +53,22 @@ class Problem:
         of_truth = (answers.to_numpy() * (answers.columns.to_numpy() == truth[:, None])).sum(axis=1)
         return float(-np.log(np.maximum(of_truth, _LEAST_PROBABILITY)).mean())
 
+    def accuracy(self, probabilities: Any) -> float:
+        """Return the percentage of right classes, given a table with a column for each class."""
+        return float(100 * np.mean(probabilities.idxmax(axis=1).to_numpy() == self.test[self.target].to_numpy()))
+
+    def by_classes(self, seed: int) -> Problem:
+        """Return the same rows at three sites, one of which has about nine tenths of each class.
+
+        Of two classes, two sites share the commoner one.
+        """
+        rows = pd.concat(self.files)
+        random = np.random.default_rng(seed)
+        ranks = rows[self.target].value_counts().index.get_indexer(rows[self.target])
+        sites = ranks if ranks.max() > 1 else np.where(ranks, 2, random.integers(2, size=len(rows)))
+        sites = (sites + (random.random(len(rows)) > 0.9) * random.integers(1, _PARTS, len(rows))) % _PARTS
+        return replace(self, files=[rows[sites == site] for site in range(_PARTS)])
+
     def pooled_error(self, seed: int) -> float:
         return self._boosting_error(pd.concat(self.files), seed)
 
@@ -61,7 +77,10 @@ class Problem:
         return mean(self._boosting_error(rows, seed) for rows in self.sites)
 
     def linear_error(self, seed: int) -> float:
-        """Return the error of a ridge or logistic regression on the pooled rows, with a cross-validated penalty."""
+        return self.error(self.linear_answers(seed))
+
+    def linear_answers(self, seed: int) -> Any:
+        """Return the answers of a ridge or logistic regression on the pooled rows, with a cross-validated penalty."""
         rows = pd.concat(self.files)
         inputs = self._inputs(rows)
         numbers = inputs.select_dtypes("number")
@@ -70,7 +89,7 @@ class Problem:
         x = pd.get_dummies(inputs.assign(**scaled)).to_numpy(float)
         train, test = x[: len(rows)], x[len(rows) :]
         if not self.has_classes:
-            return self.error(RidgeCV(np.logspace(-2, 5, 15)).fit(train, rows[self.target]).predict(test))
+            return RidgeCV(np.logspace(-2, 5, 15)).fit(train, rows[self.target]).predict(test)
         model = LogisticRegressionCV(
             Cs=np.logspace(-3, 1, 5),
             l1_ratios=(0,),
@@ -79,7 +98,7 @@ class Problem:
             max_iter=300,
             use_legacy_attributes=False,
         ).fit(train, rows[self.target])
-        return self.error(pd.DataFrame(model.predict_proba(test), columns=model.classes_))
+        return pd.DataFrame(model.predict_proba(test), columns=model.classes_)
 
     def _inputs(self, rows: Any) -> Any:
         """Return the inputs of these rows and then of the test rows, with texts and codes as categories."""
@@ -182,6 +201,13 @@ EXPORTS = (
     Source("dslabs", "tissue_gene_expression", "y"),
 )
 """Tables with skewed costs and counts, with codes, with hundreds of values in a category, or with many columns."""
+
+WIDE = (
+    Source("dslabs", "tissue_gene_expression", "y"),
+    Source("modeldata", "pd_speech", "class"),
+    Source("modeldata", "hepatic_injury_qsar", "class"),
+)
+"""Tables with classes, and with more columns than rows."""
 
 DIFFERENT = (
     Source("ISLR", "Auto", "mpg", site="origin", dropped=("name",)),
