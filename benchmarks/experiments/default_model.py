@@ -130,15 +130,16 @@ def compare_different(sources: list[Source], seeds: range) -> None:
 
 
 def compare_wide(sources: list[Source], seeds: range) -> None:
-    """Print the mean accuracies of a pooled logistic regression, and of three sites with masks."""
-    print_row(["table", "test rows", "pooled regression", "sites alike", "different classes"])
-    print_row(["---"] * 5)
+    """Print the mean accuracies of a regression and of local training on the pooled rows, and of sites with masks."""
+    print_row(["table", "test rows", "pooled regression", "pooled project", "sites alike", "different classes"])
+    print_row(["---"] * 6)
     for source in sources:
         accuracies = []
         for seed in seeds:
             problem = source.load(seed)
-            divisions = (replace(problem, files=problem.sites), problem.by_classes(seed))
-            answers = [problem.linear_answers(seed), *(federated_answers(each, seed, _MASKS)[0] for each in divisions)]
+            answers = [problem.linear_answers(seed), federated_answers(problem, seed, _LOCAL_TRAINING)[0]]
+            for divided in (replace(problem, files=problem.sites), problem.by_classes(seed)):
+                answers.append(federated_answers(divided, seed, _MASKS)[0])
             accuracies.append([problem.accuracy(each) for each in answers])
         means = [f"{mean(column):.1f}" for column in zip(*accuracies, strict=True)]
         print_row([source.name, str(len(problem.test)), *means])
