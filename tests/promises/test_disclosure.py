@@ -1,5 +1,6 @@
 """No result gives a planted person or site away, each rule is needed for that, and honest studies keep theirs."""
 
+import math
 from functools import partial
 
 import numpy as np
@@ -133,3 +134,11 @@ def test_a_skewed_column_keeps_its_moments(seed):
     numbers = np.random.default_rng(seed).lognormal(0, 1, 1000)
     (column,) = statistics(NUMBER, *np.array_split(numbers, 3)).columns
     assert (column.mean, column.deviation) == pytest.approx((numbers.mean(), numbers.std()))
+
+
+@pytest.mark.parametrize("visits", [4, 8, 25])
+def test_the_rows_of_one_person_do_not_hide_each_other(visits):
+    heights = _with_outlier(np.random.default_rng(visits), 3000)
+    table = NUMBER.model_copy(update={"min_count": 2 ** math.ceil(math.log2(10 * visits))})
+    (column,) = statistics(table, *np.array_split(heights.repeat(visits), 3)).columns
+    assert not _solves_outlier(heights, column.mean, column.deviation)

@@ -29,7 +29,7 @@ At a smaller gap, the next row adds over 5 % to the distance that a reader compu
 """
 
 _MOST_OUTLIERS = 3
-"""The most outliers of a similar size that do not hide each other."""
+"""The most outliers of a similar size that do not hide each other, in rows or persons."""
 
 _SOLVABLE_VALUES = 3
 """The most distinct values whose counts can be solved from a column's count, mean and standard deviation."""
@@ -81,13 +81,15 @@ def exceptions(counts: _Counts, squares: float, min_count: int, edges: _Floats =
 
 
 def has_outlier(counts: _Counts, squares: float, min_count: int, edges: _Floats = EDGES, gap: float = _GAP) -> bool:
-    """Return whether up to _MOST_OUTLIERS rows lie over `gap` times as far from the median as all others.
+    """Return whether a few rows lie over `gap` times as far from the median as all others.
 
     A reader can subtract the usual rows from the variance, with a histogram or another group's deviation. So only rows
     of a similar size hide an outlier, whatever its share of the variance. The arguments are those of `exceptions`.
     """
     rows = int(counts.sum())
-    most_outliers = min(_MOST_OUTLIERS, min_count - 1, rows // 10)
+    # A person's own rows do not hide each other. With `table.person`, `min_count` exceeds the rows of ten persons.
+    few_rows = max(_MOST_OUTLIERS, _MOST_OUTLIERS * min_count // 10)
+    most_outliers = min(few_rows, min_count - 1, rows // 10)
     if most_outliers < 1:
         return False
     middles = np.concatenate([edges[:1], (edges[:-1] + edges[1:]) / 2, edges[-1:]])
