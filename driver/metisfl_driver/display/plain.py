@@ -231,11 +231,17 @@ def _metric_texts_of_version(version: int, snapshot: Snapshot) -> list[str]:
             break
 
     metrics = [metric for metric in source.metrics if metric.version == version]
-    remarks = dict.fromkeys(partial_coverage(snapshot.document, metrics).values())
+    texts = {metric.name: _metric_text(metric) for metric in metrics}
+    coverage = partial_coverage(snapshot.document, metrics)
+    remarks = set(coverage.values())
+    if len(remarks) > 1 or len(coverage) < len(texts):
+        # A remark at the end of the line would seem to be about all metrics.
+        texts |= {name: f"{texts[name]} ({remark})" for name, remark in coverage.items()}
+        remarks.clear()
     evaluator_texts = [
         evaluators_name(_metric_text(metric)) for metric in source.evaluator_metrics if metric.version == version
     ]
-    return [*map(_metric_text, metrics), *remarks, *evaluator_texts]
+    return [*texts.values(), *remarks, *evaluator_texts]
 
 
 def _state_line(document: FederationDocument) -> str:

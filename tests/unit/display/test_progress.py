@@ -241,6 +241,16 @@ def test_progress_says_if_a_site_has_not_evaluated_a_version(examples, is_incomp
     assert text_of(shown).count("version 1, incomplete") == 2 * is_incomplete
 
 
+def test_progress_names_the_metric_that_is_undefined_at_a_site():
+    accuracy, loss = rounds(1)[0].metrics
+    metrics = [accuracy.model_copy(update={"examples": 270}), loss.model_copy(update={"examples": 360})]
+    shown = replace(snapshot(1, metrics=metrics), rounds=[rounds(1)[0].model_copy(update={"metrics": metrics})])
+    console = Console(file=io.StringIO(), width=40)
+    (line,) = [line for line in lines_of(PlainDisplay(console), console, [shown]) if line.startswith("round")]
+    assert "accuracy 0.6 (on 270 of 360 held-out examples), loss 1.98" in line
+    assert line.count("held-out") == 1
+
+
 def test_a_group_behind_an_aggregator_has_no_number_of_rounds_of_its_own() -> None:
     """Its first version of each pair is the model from its parent."""
     shown = snapshot(2)
