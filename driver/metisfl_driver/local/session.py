@@ -37,6 +37,7 @@ from metisfl.time_limits import HANG_SECONDS
 from metisfl.user_code.script_command import ending_seconds
 from metisfl.variables import LearnerVariable
 from metisfl.wire.model_choice import ModelId
+from metisfl.wire.sources import DATA
 from metisfl_driver.bundle import OF_SITE_AGGREGATOR
 from metisfl_driver.display.interface import Display, Snapshot
 from metisfl_driver.local.folder.address import SiteAddress
@@ -175,6 +176,8 @@ class Session:
             self._display.note(f"models are encrypted with the model key in {shown_path(key)}")
         for group, file in bundles.items():
             command = ["metisfl", "join", shown_path(file)]
+            if self._federation.spec.table or DATA in self._federation.spec.learner.parameters:
+                command += ["-p", f"{DATA}=PATH"]  # A site refuses to read data that it has not named.
             if key:
                 command += ["--key", shown_path(key)]
             self._display.note(f"group {group} runs elsewhere: {shlex.join(command)}")

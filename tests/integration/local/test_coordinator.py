@@ -197,6 +197,7 @@ def test_an_analysis_counts_on_a_site_again_that_joins_after_it_has_declined(stu
 
 def test_only_a_sites_aggregator_needs_its_consent_and_its_data(study: Study) -> None:
     run = study.run("a", learner={"parameters": {"data": "of-the-study"}})
+    assert "a.yaml -p data=PATH" in study.log()
     options = ("--aggregate", "1", "--others", "1", "--listen", f"127.0.0.1:{free_port()}")
     for own, consents, remedy in (((), True, "-p data="), (("-p", "data=own"), False, "--allow-plain-updates")):
         assert study.join("a", *options, *own, consents=consents).wait(HANG_SECONDS) == 8
