@@ -279,8 +279,8 @@ class FlowerLearner(Learner):
             self.context.stop_unless_accepted(
                 "AppDiffers",
                 f'the client\'s weight "{next(iter(reply.fraction))}" is not a whole number, so its metrics are '
-                "weighted otherwise than in Flower, and so is its update unless the app was moved with "
-                "--own-aggregation; let all clients multiply the weight by one factor that makes it whole",
+                "weighted otherwise than in Flower, and so is its update unless the project has flower_rule.py; "
+                "let all clients multiply the weight by one factor that makes it whole",
             )
 
 
