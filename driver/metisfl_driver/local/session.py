@@ -174,17 +174,18 @@ class Session:
             SiteAddress(endpoints.grpc, self._host.endpoint).save(self._folder)
         if key := self._host.model_key:
             self._display.note(f"models are encrypted with the model key in {shown_path(key)}")
+        spec = self._federation.spec
+        parameters = {group.name: spec.learner.parameters | group.parameters for group in spec.learner_groups}
         for group, file in bundles.items():
             command = ["metisfl", "join", shown_path(file)]
-            if self._federation.spec.table or DATA in self._federation.spec.learner.parameters:
+            if spec.table or spec.learner.dataset or DATA in parameters[group]:
                 command += ["-p", f"{DATA}=PATH"]  # A site refuses to read data that it has not named.
             if key:
                 command += ["--key", shown_path(key)]
             self._display.note(f"group {group} runs elsewhere: {shlex.join(command)}")
-        if bundles and self._federation.spec.learner.dataset:
+        if bundles and spec.learner.dataset:
             command = ["metisfl", "offer", shown_path(self._folder.root)]
             self._display.note(f"or offer the study: {shlex.join(command)} --sites DIR --sign KEY --to INBOX")
-        spec = self._federation.spec
         if spec.learner.environment and any(group.pods for group in spec.learner_groups):
             self._display.note(
                 f"only sites use the environment {spec.learner.environment}; learners here use this Python"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 import shutil
 from pathlib import Path
 
@@ -193,6 +194,12 @@ def test_an_analysis_counts_on_a_site_again_that_joins_after_it_has_declined(stu
     study.until(lambda: study.document()["message"].startswith("1 of"))
     assert " 3 learners" in study.document()["message"]
     assert "declined" not in study.document()["message"]
+
+
+def test_the_printed_command_has_data_for_the_groups_that_read_some(study: Study) -> None:
+    site = {"external": True, "maxLearners": 1}
+    study.run("ab", learnerGroups=[{"name": "a", "parameters": {"data": "photos"}, **site}, {"name": "b", **site}])
+    assert re.findall(r"(\w)\.yaml -p data=PATH", study.log()) == ["a"]
 
 
 def test_only_a_sites_aggregator_needs_its_consent_and_its_data(study: Study) -> None:
