@@ -57,4 +57,5 @@ def test_when_nobodys_code_works_the_run_ends_at_once_with_the_exception(start_o
     assert code == 1
     summary = json.loads(out.splitlines()[-1])
     assert summary["reason"] == "LearnersFailed"
-    assert "site-0: train() raised KeyError: 'ward 7' (odd_learner.py, line" in summary["message"]
+    assert "arrived: site-0" in summary["message"]
+    assert ": train() raised KeyError: 'ward 7' (odd_learner.py, line" in summary["message"]

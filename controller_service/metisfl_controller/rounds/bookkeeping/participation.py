@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from enum import IntEnum, auto
 
+from metisfl.text import plural
 from metisfl_controller.rounds.plan import quorum_of
 from metisfl_controller.rounds.values.deadline import Deadline
 from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport
-from metisfl_controller.rounds.values.names import failures_in_words
+from metisfl_controller.rounds.values.names import by_number, failures_in_words
 from metisfl_controller.rounds.values.tasks import TaskId
 
 
@@ -205,6 +206,20 @@ class OpenRound:
         names = self.having(Standing.FAILED, Standing.EXCLUDED)
         reasons = {name: self._participants[name].why for name in names}
         return failures_in_words({name: why for name, why in reasons.items() if why})
+
+    def without_quorum(self, present: Collection[str], action: str, deadline_seconds: float) -> str:
+        """Say why the round fails, in which only the learners `present` did `action`, such as "delivered"."""
+        missing = self._participants.keys() - set(present)
+        attempts = plural(self.attempt, "attempt")
+        # More time would not help those that have failed.
+        if missing.difference(self.having(Standing.FAILED, Standing.EXCLUDED)):
+            attempts += f" of {deadline_seconds:g} s (roundDeadlineSeconds)"
+        needed = "1 is needed" if self.quorum == 1 else f"{self.quorum} are needed"
+        failures = f" ({self.failures})" if self.failures else ""
+        return (
+            f"round {self.number}: {len(present)} of {len(self._participants)} learners {action} in {attempts}, "
+            f"{needed}; missing: {', '.join(by_number(missing))}{failures}"
+        )
 
     @property
     def all_evaluated(self) -> bool:

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from functools import lru_cache
 
-from metisfl.text import shortened
+from metisfl.text import listed, shortened
 
 _MAX_LISTED_FAILURES = 3
 """Maximum number of failures in a message, because there may be thousands of learners, with long error messages."""
@@ -29,8 +29,12 @@ def site_names(learners: Collection[str]) -> dict[str, str]:
 
 
 def failures_in_words(failures: Mapping[str, str]) -> str:
-    """The learners that have failed and the reasons, limited to the first few; empty if there are none."""
-    return "; ".join(shortened((f"{name}: {failures[name]}" for name in by_number(failures)), _MAX_LISTED_FAILURES))
+    """The first few reasons, each once and with the first learner that has it; empty if there are none."""
+    learners_by_reason: dict[str, list[str]] = {}
+    for name in by_number(failures):
+        learners_by_reason.setdefault(failures[name], []).append(name)
+    texts = (f"{listed(names, 1)}: {reason}" for reason, names in learners_by_reason.items())
+    return "; ".join(shortened(texts, _MAX_LISTED_FAILURES))
 
 
 @lru_cache(maxsize=1 << 15)

@@ -310,7 +310,9 @@ def test_if_all_learners_fail_they_are_asked_again_until_the_last_attempt(script
         assert f.fails("a-1", "no such ward") == ["a-0 trains and evaluates 1", "a-1 trains and evaluates 1"]
     f.fails("a-0")
     assert f.fails("a-1", "no such ward") == ["Failed: QuorumNotReached at 1"]
-    assert f.end.message.endswith("missing: a-0, a-1 (a-1: no such ward)")
+    assert f.end.message == (
+        "round 2: 0 of 2 learners delivered in 3 attempts, 1 is needed; missing: a-0, a-1 (a-1: no such ward)"
+    )
 
 
 def test_the_run_fails_at_once_if_all_learners_fail_before_any_update(script: Scripts) -> None:
@@ -321,12 +323,14 @@ def test_the_run_fails_at_once_if_all_learners_fail_before_any_update(script: Sc
     assert f.end.message == "every learner failed before any update had arrived: a-0: train() raised KeyError: 'ward'"
 
 
-def test_the_final_message_lists_only_the_first_three_failures(script: Scripts) -> None:
+def test_the_final_message_lists_three_reasons_once_each(script: Scripts) -> None:
     f = script(learners=12)
     f.started(*(f"a-{number}" for number in range(12)))
     for number in range(12):
-        f.fails(f"a-{number}", "no such ward")
-    assert f.end.message.endswith("a-0: no such ward; a-1: no such ward; a-2: no such ward; and 9 more")
+        f.fails(f"a-{number}", f"no ward {number % 4}")
+    assert f.end.message.endswith(
+        "a-0 and 2 more: no ward 0; a-1 and 2 more: no ward 1; a-2 and 2 more: no ward 2; and 1 more"
+    )
 
 
 def test_a_round_waits_for_its_only_learner_after_it_failed_and_left(script: Scripts) -> None:

@@ -120,7 +120,7 @@ def test_the_run_fails_with_the_learners_error_if_all_replacements_fail_in_the_f
     for learner in ("a-0", "a-1", "a-2"):
         f.fails(learner, "no such column")
     assert f.end.reason == "LearnersFailed"
-    assert "a-0: no such column" in f.end.message
+    assert "a-0 and 2 more: no such column" in f.end.message
 
 
 def test_a_selection_smaller_than_the_rule_needs_is_completed_when_the_round_begins(script: Scripts) -> None:

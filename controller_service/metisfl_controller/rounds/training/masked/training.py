@@ -223,13 +223,7 @@ class MaskedTraining(RoundTraining):
         """Return the failure of a round with a message that adds what went wrong in secure aggregation."""
         message = failure.message
         if waiting := self._waiting_for_keys(open_round):
-            failures = f" ({open_round.failures})" if open_round.failures else ""
-            message = (
-                f"round {open_round.number}: {len(waiting)} of {len(open_round.participants)} learners exchanged keys "
-                f"in {open_round.attempt} attempts of {self._plan.round_deadline:g} s (roundDeadlineSeconds), "
-                f"{open_round.quorum} are needed; "
-                f"missing: {', '.join(by_number(open_round.participants.keys() - waiting))}{failures}"
-            )
+            message = open_round.without_quorum(waiting, "exchanged keys", self._plan.round_deadline)
         if self._required_contributors:
             message += (
                 "; an earlier sum of this round could not be unmasked, and only the same contributors may repeat it"

@@ -15,7 +15,6 @@ from __future__ import annotations
 from collections.abc import Set
 
 from metisfl.api.reasons import RunReason
-from metisfl_controller.rounds.bookkeeping.learners import by_number
 from metisfl_controller.rounds.bookkeeping.participation import OpenRound, Standing
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.training.interface import Close, GiveUp, Step
@@ -87,15 +86,6 @@ class Synchronous:
         if not is_last_attempt and (has_newcomers or can_retry_now or needs_more_time):
             return AskAgain()
         if is_overdue or no_more_updates:
-            return GiveUp(RunReason.QUORUM_NOT_REACHED, self._quorum_message(open_round))
+            message = open_round.without_quorum(open_round.having(Standing.DONE), "delivered", self.plan.round_deadline)
+            return GiveUp(RunReason.QUORUM_NOT_REACHED, message)
         return None
-
-    def _quorum_message(self, failed: OpenRound) -> str:
-        done = failed.having(Standing.DONE)
-        missing = by_number(set(failed.participants) - set(done))
-        failures = f" ({failed.failures})" if failed.failures else ""
-        return (
-            f"round {failed.number}: {len(done)} of {len(failed.participants)} learners delivered in "
-            f"{failed.attempt} attempts of {self.plan.round_deadline:g} s (roundDeadlineSeconds), "
-            f"{failed.quorum} are needed; missing: {', '.join(missing)}{failures}"
-        )
