@@ -36,6 +36,8 @@ for name in (
 ):
     importlib.import_module(name)
 importlib.import_module("metisfl_controller.aggregation.registry").rule_classes()
+# Arrow would open a pipe for signals when it reads a CSV file, and abort in a fork that has closed all descriptors.
+importlib.import_module("pyarrow").enable_signal_handlers(False)
 # Numba fills its tables when it loads the first kernel.
 importlib.import_module("numba.core.registry").cpu_target.target_context.refresh()
 # A collection in a fork would copy the memory of all these objects.
