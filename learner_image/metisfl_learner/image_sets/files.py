@@ -48,6 +48,10 @@ class ImageFiles:
         image = self._loaded(self.files[index])
         return self._augment(copy.deepcopy(image)) if self._augment else image, self.targets[index]
 
+    def without_augmentation(self) -> ImageFiles:
+        """Return the same images as `load` gives them. They are not added to the cache."""
+        return ImageFiles(self.files, self.targets, self._load, cache_bytes=0)
+
     def _loaded(self, file: Path) -> Any:
         if file in self._cache:
             return self._cache[file]

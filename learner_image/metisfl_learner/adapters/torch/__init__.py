@@ -4,6 +4,7 @@ from metisfl_learner.adapters.common import EVALUATION_BATCH
 from metisfl_learner.adapters.torch.batch_norm import names_without_batch_norm
 from metisfl_learner.adapters.torch.batches import Examples
 from metisfl_learner.adapters.torch.gradients import Correction, ProximalTerm
+from metisfl_learner.adapters.torch.heads import PretrainedLearner, standardised
 from metisfl_learner.adapters.torch.learner import TorchLearner
 from metisfl_learner.adapters.torch.optimizers import GradientDescent, Optimizer, OptimizerFactory
 from metisfl_learner.adapters.torch.prediction import torch_predictor
@@ -16,9 +17,11 @@ __all__ = [
     "GradientDescent",
     "Optimizer",
     "OptimizerFactory",
+    "PretrainedLearner",
     "ProximalTerm",
     "TorchLearner",
     "names_without_batch_norm",
+    "standardised",
     "tied_names",
     "torch_predictor",
 ]

@@ -340,7 +340,7 @@ class TorchLearner(ModuleLearner):
             # Layers that merge their weights in eval() must not do so in a lower precision.
             self._set_mode(training=False)
             stack.enter_context(self._autocast())
-            for batch in self._parts(self._test.for_evaluation(self._evaluation_size)):
+            for batch in self._parts(self._held_out_batches()):
                 outputs, targets = self._forward(batch)
                 size = batch_size(batch) or batch_size(targets)
                 examples += size
@@ -452,6 +452,9 @@ class TorchLearner(ModuleLearner):
 
     def _pool_classes(self, pooled: PooledMetrics, loss: TorchLoss, scores: Any, targets: Any) -> None:
         pooling.add_predicted_classes(pooled, loss, scores, targets)
+
+    def _held_out_batches(self) -> Iterable[Any]:
+        return self._test.for_evaluation(self._evaluation_size)
 
     def _evaluation_size(self) -> int:
         # Measuring an example takes a forward pass, which a simulated client would repeat in each of its tasks.

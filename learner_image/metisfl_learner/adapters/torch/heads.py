@@ -1,0 +1,144 @@
+"""Trains the linear head of a pretrained network on features that each site computes once."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any, NamedTuple
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+from torch.utils.data import ConcatDataset
+
+from metisfl_learner.adapters.torch.batches import Batches, Collate, Columns, DatasetBatches, Examples, moved
+from metisfl_learner.adapters.torch.learner import TorchLearner
+from metisfl_learner.adapters.torch.tensors.checksums import checksums
+from metisfl_learner.learner import LearnerContext, TrainingTask, Weights
+
+FEATURE_LENGTH = 20.0
+"""The length of each example's features. With it, the same learning rates suit all networks."""
+
+_PENALTY = 8.0
+"""The head's weight decay, times the number of examples of all sites."""
+
+_PRETRAINED_RATE = 1 / 20
+"""The pretrained layers take smaller steps than the head, so that they keep what they have learned."""
+
+_HEAD_EPS = 0.01
+"""A class that a site lacks has small gradients of one sign. With its usual `eps`, Adam would scale them up to full
+steps, which would undo the other sites' training."""
+
+_MEMORY_BYTES = 256 * 2**20
+_NETWORK_BATCH = 16
+_HEAD_BATCH = 1024
+
+
+def standardised(features: Tensor) -> Tensor:
+    """Return features of shape (examples, width), each row shifted to a mean of 0 and scaled to a length of 20."""
+    return FEATURE_LENGTH * nn.functional.normalize(features - features.mean(dim=1, keepdim=True))
+
+
+class _Features(NamedTuple):
+    """The features of `examples`, under the pretrained layers that have these checksums."""
+
+    examples: Batches
+    layers: Mapping[str, int]
+    batches: DatasetBatches
+
+
+class PretrainedLearner(TorchLearner):
+    """This `TorchLearner` trains only the head of a pretrained network in the rounds of `training.gradientSteps`, and
+    fine-tunes the network in the other rounds. It computes each example's features once, without augmentation, and
+    again only when the network has changed. Features beyond 256 MiB go to a private file that has no name.
+
+    `model` has these members, and its `forward` returns `from_features(features(...))`:
+
+    - `features`: a method from a batch's inputs to float32 of shape (examples, width), usually `standardised`.
+    - `from_features`: a method from these to the outputs, whose only parameters are those of `head`.
+    - `head`: the new layer.
+
+    `train` and `test` are map-style data sets of pairs of an input and a target. A batch's inputs are a tensor, or a
+    dictionary of keyword arguments. The other arguments are those of `TorchLearner`. Only the parameters that need a
+    gradient are sent. By default, Adam trains the head with weight decay, and the others with a twentieth of its rate.
+    """
+
+    needs_initial_model = True
+    model: Any
+
+    def __init__(
+        self,
+        context: LearnerContext,
+        model: nn.Module,
+        train: Examples,
+        test: Examples | None = None,
+        *,
+        collate: Collate | None = None,
+        **options: Any,
+    ) -> None:
+        self._collate = collate
+        self._features: dict[str, _Features] = {}
+        options = {"optimizer": self._adam, "send": "trainable", **options}
+        super().__init__(context, model, train, test, collate=collate, **options)
+
+    def outputs_and_targets(self, batch: Any) -> tuple[Any, Any]:
+        if isinstance(batch, Mapping) and "features" in batch:
+            return self.model.from_features(batch["features"]), batch["labels"]
+        return super().outputs_and_targets(batch)
+
+    def load_frozen_weights(self, weights: Weights) -> None:
+        super().load_frozen_weights(weights)
+        self._features.clear()
+
+    @contextmanager
+    def _during_training(self, weights: Weights, task: TrainingTask) -> Iterator[Iterator[Any]]:
+        with super()._during_training(weights, task) as batches:
+            yield self._features_of("train", self._train).for_training(task, 0) if task.gradient_step else batches
+
+    def _held_out_batches(self) -> Iterable[Any]:
+        return self._features_of("test", self._test).for_evaluation(lambda: _HEAD_BATCH) if self.test_examples else ()
+
+    def _adam(self, _: Iterable[nn.Parameter], learning_rate: float) -> torch.optim.Adam:
+        # The fewer examples all sites have, the smaller the head's weights have to stay.
+        decay = _PENALTY / (max(1, self.train_examples) * max(1, self.context.partition.count))
+        head = {"params": self.model.head.parameters(), "eps": _HEAD_EPS, "weight_decay": decay}
+        pretrained = {"params": list(self._fine_tuned().values()), "lr": _PRETRAINED_RATE * learning_rate}
+        return torch.optim.Adam([head, pretrained], learning_rate)
+
+    def _fine_tuned(self) -> dict[str, Tensor]:
+        head = set(self.model.head.parameters())
+        return {name: each for name, each in self.model.named_parameters() if each.requires_grad and each not in head}
+
+    def _features_of(self, name: str, examples: Batches) -> DatasetBatches:
+        """Return the features of the "train" or "test" examples under the weights that are loaded."""
+        layers = checksums(self._fine_tuned())
+        kept = self._features.get(name)
+        if kept is None or kept.examples is not examples or kept.layers != layers:
+            batches = DatasetBatches(Columns(name, self._computed(_without_augmentation(examples.dataset))))
+            kept = self._features[name] = _Features(examples, layers, batches)
+        return kept.batches
+
+    @torch.no_grad()
+    def _computed(self, dataset: Any) -> dict[str, Tensor]:
+        """Pass all examples through the network, and return their `features` and `labels`."""
+        self._set_mode(training=False)
+        labels: list[Tensor] = []
+        folder = str(self.context.state_dir) if self.context.state_dir else None
+        with tempfile.SpooledTemporaryFile(_MEMORY_BYTES, dir=folder) as file:
+            for inputs, targets in DatasetBatches(dataset, self._collate).for_evaluation(lambda: _NETWORK_BATCH):
+                self.context.report(len(labels) * _NETWORK_BATCH / len(dataset))
+                inputs = moved(inputs, self._device)
+                found = self.model.features(**inputs) if isinstance(inputs, Mapping) else self.model.features(inputs)
+                file.write(found.float().cpu().numpy().tobytes())
+                labels.append(targets)
+            is_in_memory = file.tell() <= _MEMORY_BYTES
+            file.seek(0)
+            values = np.frombuffer(bytearray(file.read()), np.float32) if is_in_memory else np.memmap(file, np.float32)
+        return {"features": torch.from_numpy(values).view(len(dataset), -1), "labels": torch.cat(labels)}
+
+
+def _without_augmentation(dataset: Any) -> Any:
+    if isinstance(dataset, ConcatDataset):
+        return ConcatDataset(list(map(_without_augmentation, dataset.datasets)))
+    return dataset.without_augmentation() if hasattr(dataset, "without_augmentation") else dataset
