@@ -378,8 +378,8 @@ spec:
                       frozenEncoder:
                         type: boolean
                         description: 'Raw: if true, the learners train only a linear head on the features of a frozen encoder,
-                          and stop if their code would send other tensors. Otherwise, an external site must allow the study
-                          with table.fineTuning.'
+                          and stop if their code would send other tensors. Otherwise, only external sites with table.fineTuning
+                          train more than the head.'
                     type: object
                   scaling:
                     enum:
@@ -906,6 +906,14 @@ spec:
                         maxLength: 24
                         pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|[1-9][0-9]{0,8}(\.[0-9]{1,12})?)([eE]([-+]?0?[0-9]|-1[0-2]))?$
                         type: string
+                      count:
+                        maximum: 1000000
+                        minimum: 1
+                        type: integer
+                        description: Number of steps, after which the learners train locally again, to fine-tune a pretrained
+                          network whose head the steps have trained. termination.plateau then begins with the last step's
+                          version. If a site does not allow fine-tuning, the run is complete at that version. By default,
+                          the steps go on until the end.
                     type: object
                 type: object
                 default:

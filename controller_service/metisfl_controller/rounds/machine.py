@@ -28,6 +28,7 @@ from metisfl.api.reasons import RunReason
 from metisfl.extensions.loading import ExtensionError
 from metisfl.spec.gradient_steps import scheduled_rate
 from metisfl.spec.training import GradientStepsSpec
+from metisfl.text import listed
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.learners import Learners, by_number
 from metisfl_controller.rounds.bookkeeping.participation import Participant
@@ -127,6 +128,7 @@ class Machine:
         self._stopped = False
         self._trains_locally = resumed.trains_locally
         self._summing = m.Summing()
+        self._declines_fine_tuning: dict[str, bool] = {}
         self._budget_spent: Conclusion | None = None
         self._steps = {
             Phase.GATHERING: self._gather,
@@ -167,7 +169,7 @@ class Machine:
         It stays the same until the round is committed, because a plan only changes between rounds.
         """
         steps = self.gradient_steps
-        if steps is None or self.version is None or self.version < steps.local_rounds:
+        if steps is None or self.version is None or self.version < steps.local_rounds or steps.are_over(self.version):
             return None
         return scheduled_rate(steps, self.version + 1, self.plan.max_rounds)
 
@@ -264,6 +266,7 @@ class Machine:
         match event:
             case m.LearnerReady(learner):
                 self._learners.appeared(event)
+                self._declines_fine_tuning[learner] = event.declines_fine_tuning
                 if not self._give_task(learner):
                     self._commands.append(m.Wait(learner, self._why_wait()))
             case m.LearnerLost(learner):
@@ -465,6 +468,7 @@ class Machine:
     def _begin_round(self, version: int) -> None:
         """Begin the round that is due, unless the run ends, is paused or has too few learners."""
         ending = self.termination.by_rounds(version) or self._ending or self._by_budget(version)
+        ending = ending or self._by_fine_tuning(version)
         if ending is not None:
             self._evaluate_last(ending)
             return
@@ -511,6 +515,15 @@ class Machine:
             return None
         message = f"round {version + 1} would exceed the privacy budget"
         return Conclusion(RunReason.PRIVACY_BUDGET_SPENT, message, complete=version > 0)
+
+    def _by_fine_tuning(self, version: int) -> Conclusion | None:
+        """Return why the run ends if only fine-tuning is left, and a site does not allow it, or else None."""
+        steps = self.gradient_steps
+        if not (steps and steps.are_over(version) and any(self._declines_fine_tuning.values())):
+            return None
+        sites = listed(sorted(name for name, declines in self._declines_fine_tuning.items() if declines))
+        message = f"the head is trained, and the encoder stays frozen, because table.fineTuning is not set at {sites}"
+        return Conclusion(RunReason.FINE_TUNING_DECLINED, message)
 
     def _watch_round(self) -> None:
         """Take the next step of the open round, unless the metrics of its base version or a limit end the run."""

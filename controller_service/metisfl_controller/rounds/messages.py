@@ -38,6 +38,7 @@ class LearnerReady:
     examples: int = 0
     """Size of its training data."""
     opened: tuple[OpenedRounds, ...] = ()
+    declines_fine_tuning: bool = False
 
     @property
     def tasks(self) -> tuple[str, ...]:

@@ -445,8 +445,8 @@ def _plateau(spec: PlateauSpec | None, steps: GradientStepsSpec | None) -> Plate
         goal=spec.goal,
         min_delta=float(Decimal(spec.min_delta)),
         source=spec.source,
-        first_version=steps.local_rounds + 1 if steps else 0,
-        earliest_end=steps.local_rounds + LEAST_STEPS if steps else 0,
+        first_version=(steps.last_round or steps.local_rounds + 1) if steps else 0,
+        earliest_end=steps.local_rounds + (steps.count or LEAST_STEPS) if steps else 0,
     )
 
 

@@ -28,6 +28,8 @@ class RunReason(StrEnum):
     """Model versions have met termination.targetMetric."""
     PLATEAU = "Plateau"
     """termination.plateau: the metric has not improved for the given number of versions."""
+    FINE_TUNING_DECLINED = "FineTuningDeclined"
+    """The steps of training.gradientSteps.count are over, and a site does not allow the fine-tuning after them."""
     PRIVACY_BUDGET_SPENT = "PrivacyBudgetSpent"
     """Another round would exceed privacy.differentialPrivacy.epsilon."""
     QUORUM_NOT_REACHED = "QuorumNotReached"

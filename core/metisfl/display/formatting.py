@@ -121,7 +121,8 @@ def goal(federation: Federation) -> str:
         name = _metric_name(plateau.source, plateau.metric)
         margin = f" by more than {plateau.min_delta}" if float(plateau.min_delta) else ""
         steps = steps_of(spec)
-        start = f" after version {steps.local_rounds}" if steps and steps.local_rounds else ""
+        version = steps and (steps.last_round or steps.local_rounds)
+        start = f" after version {version}" if version else ""
         parts.append(f"until {name} has not improved{margin} for {plural(plateau.rounds, 'version')}{start}")
     return ", ".join(parts)
 

@@ -48,7 +48,8 @@ def training_line(spec: FederationSpec) -> str:
         defaults = ", ".join(text for name, text in texts.items() if name in left_to_defaults)
         parts.append(f"unless the learner's code has its own: {defaults}")
     if steps := steps_of(spec):
-        parts.append(f"from round {steps.local_rounds + 1}, one gradient step per round instead")
+        until = f" to {steps.last_round}" if steps.last_round else ""
+        parts.append(f"from round {steps.local_rounds + 1}{until}, one gradient step per round instead")
     elif note := exclusion_note(spec):
         parts.append(note)
     return f"training: {'; '.join(filter(None, parts))}"

@@ -40,6 +40,8 @@ def how_to_continue(reason: str, rounds: int, termination: TerminationSpec) -> s
     if reason in _FINAL:
         return _FINAL[reason]
     more_rounds = "raise termination.maxRounds"
+    if reason == RunReason.FINE_TUNING_DECLINED:
+        return f"ask each site to allow table.fineTuning, and {more_rounds}"
     if limit := _LIMITS.get(reason):
         edit = f"raise or remove termination.{to_camel(limit)}"
     elif criterion := _CRITERIA.get(reason):

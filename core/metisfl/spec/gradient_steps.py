@@ -91,6 +91,7 @@ def scheduled_rate(steps: GradientStepsSpec, round: int, max_rounds: int) -> flo
     out the gradients' noise.
     """
     step = round - steps.local_rounds
-    share_left = (max_rounds - round + 1) / max(step, max_rounds - steps.local_rounds)
+    last_round = min(max_rounds, steps.last_round or max_rounds)
+    share_left = (last_round - round + 1) / max(step, last_round - steps.local_rounds)
     falling = _LAST_RATE_FACTOR + (1 - _LAST_RATE_FACTOR) * max(0, share_left) / _FALLING_SHARE
     return float(steps.learning_rate) * min(1, step / _WARM_UP_STEPS) * min(1, falling)

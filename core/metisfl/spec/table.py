@@ -304,7 +304,7 @@ class TextSpec(SpecModel):
 
     frozen_encoder: bool | None = None
     """Raw: if true, the learners train only a linear head on the features of a frozen encoder, and stop if their code
-    would send other tensors. Otherwise, an external site must allow the study with table.fineTuning."""
+    would send other tensors. Otherwise, only external sites with table.fineTuning train more than the head."""
 
     @property
     def min_texts_or_default(self) -> int:

@@ -27,6 +27,20 @@ class GradientStepsSpec(SpecModel):
     """About the largest change of a parameter in a step. It falls to a tenth during the last third of the steps that
     termination.maxRounds leaves."""
 
+    count: Annotated[int, Field(ge=1, le=1_000_000)] | None = None
+    """Number of steps, after which the learners train locally again, to fine-tune a pretrained network whose head the
+    steps have trained. termination.plateau then begins with the last step's version. If a site does not allow
+    fine-tuning, the run is complete at that version. By default, the steps go on until the end."""
+
+    @property
+    def last_round(self) -> int | None:
+        """The round of the last step; None if only termination ends the steps."""
+        return None if self.count is None else self.local_rounds + self.count
+
+    def are_over(self, version: int) -> bool:
+        """Return whether the round that starts from this version comes after the last step."""
+        return self.last_round is not None and version >= self.last_round
+
 
 class TrainingSpec(SpecModel):
     """How a learner trains in one task."""

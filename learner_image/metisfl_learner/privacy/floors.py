@@ -21,7 +21,7 @@ from metisfl.sites.floors import (
     named_data,
 )
 from metisfl_learner.privacy.rules import PolicyError, check_table_size
-from metisfl_learner.terms import Terms
+from metisfl_learner.terms import Terms, has_texts
 
 _UNLESS_LOWERED = "unless the site's policy sets this limit"
 
@@ -44,6 +44,26 @@ def checks(limits: SiteLimits, terms: Terms, own_parameters: Mapping[str, str]) 
         yield partial(check_texts, limits, terms)
         yield partial(check_other_values, limits, terms)
     yield partial(_check_consent, limits, terms)
+
+
+def allows_fine_tuning(limits: SiteLimits, terms: Terms) -> bool:
+    """Return False if the learner has a text encoder, of which the site lets it train only the head."""
+    if not (limits.has_floors and has_texts(terms.table)) or terms.evaluator:
+        return True
+    text = terms.table_spec.text
+    if text is None or text.encoding != "Raw" or text.frozen_encoder:
+        return True
+    return bool(limits.policy and limits.policy.table and limits.policy.table.fine_tuning)
+
+
+def check_fine_tuning(limits: SiteLimits, terms: Terms) -> None:
+    """Check a training that can change more than a linear head."""
+    if not allows_fine_tuning(limits, terms):
+        raise PolicyError(
+            "table.fineTuning",
+            "a fine-tuned encoder can remember single texts. Train only a head, with the gradient steps of `metisfl "
+            "new` or with table.text.frozenEncoder: true, or set table.fineTuning: true in the site's policy",
+        )
 
 
 def needs_consent(limits: SiteLimits, terms: Terms) -> bool:

@@ -384,6 +384,8 @@ class Gate:
         settings = {name: value for name, value in fields_of(task.training).items() if name != "seed"}
         if self._approval is not None:
             self._approval.check_training(task, self.ledger.counts[TRAINING])
+        if not task.gradient_step:
+            self.check_fine_tuning()
         self._examples_in_steps = floors.examples_in_steps(task.training, is_gradient_step=task.gradient_step)
         if self._examples_in_steps is not None:
             self._check_floor(self._examples_in_steps)
@@ -463,6 +465,15 @@ class Gate:
     @property
     def allows_gradient_steps(self) -> bool:
         return self._rules is None or bool(self._rules.spec.gradient_steps)
+
+    @property
+    def allows_fine_tuning(self) -> bool:
+        return self._terms is None or floors.allows_fine_tuning(self.limits, self._terms)
+
+    def check_fine_tuning(self) -> None:
+        """Check a training that can change more than a linear head."""
+        if self._terms is not None:
+            floors.check_fine_tuning(self.limits, self._terms)
 
     def usage(self) -> Usage | None:
         """Return a new count of the rows of one training; None if the policy does not depend on them."""

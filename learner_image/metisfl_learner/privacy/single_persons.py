@@ -16,19 +16,11 @@ _STRONG_NOISE = f"an epsilon up to {STRONG_EPSILON:g} with a delta up to {STRONG
 
 
 def check_texts(limits: SiteLimits, terms: Terms) -> None:
-    """Check what a training learns from texts. `PolicyRules` checks a `minTexts` that the policy states."""
+    """Check what a training learns from hashed words. `PolicyRules` checks a `minTexts` that the policy states."""
     text = terms.table_spec.text
-    if text is None or terms.evaluator or not limits.has_floors:
+    if text is None or text.encoding is TextEncoding.RAW or terms.evaluator or not limits.has_floors:
         return
     policy = limits.policy and limits.policy.table
-    if text.encoding is TextEncoding.RAW:
-        if not (text.frozen_encoder or (policy and policy.fine_tuning)):
-            raise PolicyError(
-                "table.fineTuning",
-                "a fine-tuned encoder can remember single texts. Train only a head, with table.text.frozenEncoder: "
-                "true in the federation, or allow fine-tuning with table.fineTuning: true in the site's policy",
-            )
-        return
     has_floor = not (policy and policy.min_texts) and not limits.trusts_noise(terms.differential_privacy)
     if has_floor and text.min_texts_or_default < MIN_TEXTS:
         raise PolicyError(

@@ -151,6 +151,7 @@ class TaskRunner:
                 fingerprints=context.sources.fingerprints.messages,
                 opened=self._opened.all,
                 takes_gradient_steps=description.takes_gradient_steps and self._gate.allows_gradient_steps,
+                declines_fine_tuning=not self._gate.allows_fine_tuning,
                 held_tasks=kept_task_ids,
                 running_task=running_task_id,
             )

@@ -108,8 +108,10 @@ class TableAccess:
     The gate checks them against the policy.
     """
 
-    head_outputs: int = 0
-    """With `table.text.frozenEncoder`: the number of outputs of the head, which is all that may be trained."""
+    outputs: int = 0
+    """The number of classes of the prepared table's target, or 1 for a number."""
+
+    frozen_encoder: bool = False
 
     taken: Taken = field(default_factory=Taken)
     """How many of the usable rows of all tables so far are this learner's examples."""
@@ -285,8 +287,8 @@ class TableAccess:
         table = Table(site.split, preparation)
         if spec.person is not None:
             self._count_held_out(site.split, spec.min_count, statistics.min_count if statistics else 1)
-        if table.frozen_encoder:
-            self.head_outputs = len(table.classes) or 1
+        self.outputs = len(table.classes) or 1
+        self.frozen_encoder = table.frozen_encoder
         self.input_names = InputNames.of({COLUMNS: table.features, CLASSES: table.classes})
         if self.on_prepared is not None:
             self.on_prepared(table, preparation)

@@ -317,6 +317,13 @@ def _describe_examples(learner: Learner, context: LearnerContext) -> LearnerExam
     return LearnerExamples(ExampleSet.of(train, train_count), ExampleSet.of(test, learner.test_examples))
 
 
+def changes_only_head(prepared: PreparedLearner, received: Buffer, trained: Buffer) -> bool:
+    """Return whether a training has changed nothing but a linear head for the target of the table."""
+    before, after = prepared.layout.views(received), prepared.layout.views(trained)
+    changed = [array.shape for name, array in after.items() if not np.array_equal(array, before[name])]
+    return checks.is_head(changed, prepared.context.tables.outputs)
+
+
 def _encoder_stores(context: LearnerContext, layout: Layout) -> Stores:
     return Stores(
         residual=lambda: Checkpoints(context, "residual", np.float32, layout.digest),

@@ -216,6 +216,9 @@ class TaskSteps:
             trained = execution.fit(prepared, task, received, progress, privacy=paid.privacy, allocate=allocate)
             usage = None
 
+        if not (self.gate.allows_fine_tuning or execution.changes_only_head(prepared, received.model, trained.model)):
+            self.gate.check_fine_tuning()
+
         report = trained.report
         if paid is not None:
             report.privacy.CopyFrom(paid.spent)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -108,11 +108,17 @@ def describe(learner: Learner, layout: Layout, evaluator: bool = False, ids: Per
     )
 
 
+def is_head(shapes: Sequence[tuple[int, ...]], outputs: int) -> bool:
+    """Return whether tensors of these shapes can be a linear head with so many outputs."""
+    return len(shapes) <= _HEAD_TENSORS and all(outputs in shape for shape in shapes)
+
+
 def _require_only_head(learner: Learner, layout: Layout) -> None:
     """Raise LearnerError if the table has `text.frozenEncoder`, and the learner would send more than a linear head."""
-    outputs = learner.context.tables.head_outputs if hasattr(learner, "context") else 0
-    is_head = len(layout.tensors) <= _HEAD_TENSORS and all(outputs in tensor.shape for tensor in layout.tensors)
-    if outputs and not is_head:
+    if not (hasattr(learner, "context") and learner.context.tables.frozen_encoder):
+        return
+    outputs = learner.context.tables.outputs
+    if not is_head([tensor.shape for tensor in layout.tensors], outputs):
         raise LearnerError(
             f"table.text.frozenEncoder is set, and {type(learner).__name__} would send more than a linear head, which "
             f"has at most {_HEAD_TENSORS} tensors, each with an axis for the {outputs} outputs. Freeze the others if "

@@ -53,6 +53,8 @@ def beyond_floors(
     """Return the reasons for which a site would refuse the study because of its floors, or for lack of consent."""
     terms = replace(learner_terms(study), parameters=study.parameters)
     checks = list(floors.checks(limits, terms, own_parameters))
+    if study.trains and not gradient_steps:
+        checks.append(partial(floors.check_fine_tuning, limits, terms))
     examples = floors.examples_in_steps(training_of(study.training, 0).message(), is_gradient_step=gradient_steps)
     if study.trains and examples is not None:
         checks.append(partial(floors.check_examples, limits, terms, examples))

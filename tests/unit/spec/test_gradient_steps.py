@@ -73,6 +73,12 @@ def test_the_rate_rises_stays_and_falls():
     assert 0.002 < rates[-1] < 0.004
 
 
+def test_the_rate_of_counted_steps_falls_before_the_last_one():
+    counted = GradientStepsSpec.model_validate({"count": 30})
+    for number in range(11, 41):
+        assert scheduled_rate(counted, number, 100) == scheduled_rate(GradientStepsSpec(), number, 40)
+
+
 @pytest.mark.parametrize(("training", "last"), [({}, 30), ({"proximalMu": "0.1"}, 3)])
 def test_no_plateau_ends_the_run_before_twenty_steps(training, last):
     termination = {"maxRounds": 60, "plateau": {"metric": "loss", "goal": "Minimise", "rounds": 3}}

@@ -100,6 +100,8 @@ class Soap:
         for name, moments in self._moments.items():
             start, result = _with_rows_first(before[name]), _with_rows_first(after[name])
             gradient = (start - result).astype(np.float32, copy=False).reshape(moments.first.shape)
+            if not (gradient.any() or moments.second.any()):
+                continue  # This saves the work for the layers of a pretrained network, while only its head learns.
             if not np.abs(gradient).max() < _LARGEST_GRADIENT:
                 raise ValueError(f"the gradient of '{name}' is too large for a step; check the loss and the inputs")
             direction = moments.direction(gradient, int(self._steps))

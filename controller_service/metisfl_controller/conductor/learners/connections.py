@@ -188,6 +188,7 @@ class Connections:
 
         learner.train_examples = ready.train_examples
         learner.test_examples = ready.test_examples
+        learner.declines_fine_tuning = ready.declines_fine_tuning
         learner.ready = learner.has_been_ready = True
         learner.message = ""
         learner.unresponsive = False
@@ -492,7 +493,9 @@ def _ready_event(
     if learner.evaluator:
         return m.EvaluatorReady(learner.id, running)
     rounds = tuple(m.OpenedRounds(range(each.first, each.last + 1), frozenset(each.contributors)) for each in opened)
-    return m.LearnerReady(learner.id, tuple(kept), running, learner.train_examples, rounds)
+    return m.LearnerReady(
+        learner.id, tuple(kept), running, learner.train_examples, rounds, learner.declines_fine_tuning
+    )
 
 
 def _lost_event(learner: Learner) -> m.Event:

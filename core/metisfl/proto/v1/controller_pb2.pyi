@@ -1456,6 +1456,7 @@ class Ready(_message.Message):
     OPENED_FIELD_NUMBER: _builtins.int
     FINGERPRINTS_FIELD_NUMBER: _builtins.int
     TAKES_GRADIENT_STEPS_FIELD_NUMBER: _builtins.int
+    DECLINES_FINE_TUNING_FIELD_NUMBER: _builtins.int
     lease_id: _builtins.str
     train_examples: _builtins.int
     test_examples: _builtins.int
@@ -1473,6 +1474,8 @@ class Ready(_message.Message):
     """
     takes_gradient_steps: _builtins.bool
     """The learner can follow Task.gradient_step, and its site allows that."""
+    declines_fine_tuning: _builtins.bool
+    """The site lets a text encoder train only its head, and only in gradient steps."""
     @_builtins.property
     def layout(self) -> _model_pb2.Layout: ...
     @_builtins.property
@@ -1512,10 +1515,11 @@ class Ready(_message.Message):
         opened: _abc.Iterable[Global___OpenedRounds] | None = ...,
         fingerprints: _abc.Iterable[Global___SourceFingerprint] | None = ...,
         takes_gradient_steps: _builtins.bool = ...,
+        declines_fine_tuning: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["layout", b"layout", "unsent", b"unsent"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["fingerprints", b"fingerprints", "held_tasks", b"held_tasks", "input_names", b"input_names", "layout", b"layout", "lease_id", b"lease_id", "opened", b"opened", "partitions", b"partitions", "rows_without_target", b"rows_without_target", "running_task", b"running_task", "takes_gradient_steps", b"takes_gradient_steps", "test_examples", b"test_examples", "train_examples", b"train_examples", "unsent", b"unsent", "usable_rows", b"usable_rows"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["declines_fine_tuning", b"declines_fine_tuning", "fingerprints", b"fingerprints", "held_tasks", b"held_tasks", "input_names", b"input_names", "layout", b"layout", "lease_id", b"lease_id", "opened", b"opened", "partitions", b"partitions", "rows_without_target", b"rows_without_target", "running_task", b"running_task", "takes_gradient_steps", b"takes_gradient_steps", "test_examples", b"test_examples", "train_examples", b"train_examples", "unsent", b"unsent", "usable_rows", b"usable_rows"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

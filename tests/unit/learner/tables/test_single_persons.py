@@ -160,6 +160,12 @@ def test_what_an_external_site_refuses_until_its_steward_allows_it(policy, table
     assert refusals(table, {"texts": True, **permission}, **spec) == []
 
 
+def test_a_site_without_fine_tuning_accepts_an_encoder_whose_head_learns_in_gradient_steps():
+    parsed = federation(without_counts(encoding="Raw"))
+    offered = StudyTerms.of(parsed, "uid", parsed.spec.learner_groups[0])
+    assert "fineTuning" not in str(beyond_floors(SiteLimits(has_floors=True), offered, {}, gradient_steps=True))
+
+
 def test_the_learners_of_a_study_refuse_nothing():
     for table in (declared(minTexts=1), without_counts(encoding="Raw"), TABLE | {"target": "ward"}):
         parsed = federation(table)
