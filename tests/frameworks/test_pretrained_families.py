@@ -110,33 +110,31 @@ def test_a_family_gets_the_librarys_pixels_and_outputs_or_is_refused(family, nam
     theirs = processor(list(map(Image.fromarray, noise)), do_resize=False, do_center_crop=False, return_tensors="pt")
     torch.testing.assert_close(images, theirs["pixel_values"], rtol=0, atol=1e-4)
 
-    # The checkpoint has as many classes, so the project's network can take its head.
+    checkpoint = {key: tensor.clone() for key, tensor in original.state_dict().items()}
+
+    # The library's output layers give its logits from the project's features, before these are standardised.
     model = code["build_model"](3)
     initial = load_file("mine/pretrained.safetensors")
-    tensors = {f"network.{key}": tensor for key, tensor in original.state_dict().items()}
-    head = {key for key in initial if key.removeprefix("network.").startswith(tuple(code["HEAD"]))}
-    assert head
-    assert all(len(initial[key]) == 3 for key in head)
-    assert not any(initial[key].any() for key in head)
-    model.load_state_dict(initial | {key: tensors[key] for key in head})
+    model.load_state_dict(initial)
+    assert not model.eval()(images).any()
+    first, *others = map(original.get_submodule, runpy.run_path("mine/network.py")["OUTPUT_LAYERS"])
     with torch.no_grad():
-        torch.testing.assert_close(model.eval()(images), original.eval()(pixel_values=images).logits)
+        for layer in others:  # A distilled network takes the mean of two.
+            layer.load_state_dict(first.state_dict())
+        expected = original.eval()(pixel_values=images).logits
+        torch.testing.assert_close(first(model.network(pixel_values=images).logits), expected)
 
     # The recorded names turn the network's tensors into those that the library has saved.
-    checkpoint = original.state_dict()
     for saved_name, parts in model.network.checkpoint_names.items():
         pieces = [checkpoint.pop(part) for part in parts]
         checkpoint[saved_name] = torch.cat(pieces) if len(pieces) > 1 else pieces[0]
     torch.testing.assert_close(dict(checkpoint), load_file("base/model.safetensors"), rtol=0, atol=0)
 
-    before = {key: tensor.clone() for key, tensor in model.state_dict().items()}
-    optimizer = code["build_optimizer"](model, 0.1)
+    torch.nn.init.normal_(model.head.weight)
     torch.nn.functional.cross_entropy(model.train()(images), torch.tensor([0, 1])).backward()
-    optimizer.step()
-    changed = {key for key, tensor in model.state_dict().items() if not torch.equal(tensor, before[key])}
-    assert all(key.removeprefix("network.").startswith((*code["HEAD"], *code["FINE_TUNED"])) for key in changed)
-    assert changed & head
-    assert code["FINE_TUNED"]
-    in_head, in_last_layers = (sum(map(torch.numel, group["params"])) for group in optimizer.param_groups)
-    assert f"{in_head:,} in a new head and {in_last_layers:,} in the last layers" in result.output
+    trained = {key for key, parameter in model.network.named_parameters() if parameter.grad is not None}
+    assert trained
+    assert all(key.startswith(tuple(code["FINE_TUNED"])) for key in trained)
+    in_last_layers = sum(parameter.numel() for parameter in model.network.parameters() if parameter.requires_grad)
+    assert f"{first.in_features:,} features, and then {in_last_layers:,} weights are fine-tuned" in result.output
     assert not next(parameter for parameter in model.parameters() if parameter.ndim > 1).requires_grad

@@ -59,9 +59,11 @@ def test_a_network_from_a_folder_is_fine_tuned(kind, tmp_path, monkeypatch):
     torch.testing.assert_close(learner.model.network.base_model(image).pooler_output, original(image).pooler_output)
 
     before = learner.initial_weights()
-    after = learner.train(before, task(learning_rate=0.01)).weights
+    stepped = learner.train(before, task(gradient_step=True)).weights
+    assert [name for name in before if not np.array_equal(before[name], stepped[name])] == ["head.weight", "head.bias"]
+    after = learner.train(stepped, task(learning_rate=0.01)).weights
     changed = [name for name in before if not np.array_equal(before[name], after[name])]
-    assert {name.split(".")[1] for name in changed} == {kind, "classifier"}
+    assert {name.split(".")[1] for name in changed} == {kind, "weight", "bias"}
     assert not any("running" in name or "embed" in name for name in changed)
     assert any("embed" in name for name in learner.frozen_weights())
     assert not learner.context.warnings.messages
@@ -74,53 +76,6 @@ def new_project(network=None, **saving):
     if network is not None:
         network.save_pretrained("base", **saving)
     return CliRunner().invoke(main, ["new", "mine", "--data", "photos", "--pretrained", "base"])
-
-
-def test_a_site_leaves_the_head_of_a_resnet_alone_if_it_classifies_its_only_class_well(tmp_path, monkeypatch):
-    """With Adam's usual eps, this site would take a full step against the class that only other sites have."""
-    monkeypatch.chdir(tmp_path)
-    result = new_project(transformers.ResNetModel(transformers.ResNetConfig(**NETWORKS["resnet"])))
-    assert result.exit_code == 0, result.output
-    monkeypatch.syspath_prepend(tmp_path / "mine")
-    code = runpy.run_path("mine/learner.py")
-    del sys.modules["network"]
-    model = code["build_model"](2)
-    head = model.network.classifier[-1]
-    head.load_state_dict({"weight": torch.zeros(2, 8), "bias": torch.tensor([0.99, 0.01]).log()})
-
-    optimizer = code["build_optimizer"](model, learning_rate=1.0)
-    features = torch.full((16, 8), 0.04)  # This is the mean of ResNet-50's features for photographs.
-    torch.nn.functional.cross_entropy(head(features), torch.zeros(16, dtype=torch.long)).backward()
-    optimizer.step()
-    assert 0 < head.weight.abs().max() < 0.1
-
-
-@pytest.mark.parametrize(
-    ("kind", "counts", "has_note"),
-    [
-        ("resnet", [(9, 1), (1, 9)], True),
-        ("resnet", [(9, 0), (0, 9)], True),
-        ("resnet", [(7, 3), (3, 7)], False),
-        ("resnet", [(18, 2), (9, 1)], False),
-        ("resnet", [(9, 1)], False),
-        ("dinov2", [(9, 1), (1, 9)], False),
-    ],
-)
-def test_a_network_that_does_not_suit_sites_with_different_classes_is_named(
-    kind, counts, has_note, tmp_path, monkeypatch
-):
-    monkeypatch.chdir(tmp_path)
-    for site, of_site in enumerate(counts):
-        for label, count in zip("ab", of_site, strict=True):
-            for number in range(count):
-                Path(f"site{site}", label).mkdir(parents=True, exist_ok=True)
-                Image.new("RGB", (4, 4)).save(f"site{site}/{label}/{number}.png")
-    network = transformers.AutoModel.from_config(transformers.AutoConfig.for_model(kind, **NETWORKS[kind]))
-    network.save_pretrained("base")
-    data = [f"--data=site{site}" for site in range(len(counts))]
-    result = CliRunner().invoke(main, ["new", "mine", *data, "--pretrained", "base"])
-    assert result.exit_code == 0, result.output
-    assert ("the sites have mostly different classes" in result.output) == has_note
 
 
 def test_a_checkpoint_that_lacks_an_early_layer_is_refused(tmp_path, monkeypatch):

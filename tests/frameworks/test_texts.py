@@ -1,8 +1,10 @@
 """The projects for texts train, predict each text whatever its batch, and export what Transformers can load."""
 
+import json
 import runpy
 import shutil
 from pathlib import Path
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -108,16 +110,14 @@ def save_encoder():
 @pytest.mark.slow
 def test_a_frozen_encoder_stays_as_it_is_and_its_head_predicts(capsys):
     save_encoder()
-    # The features of a random encoder hardly differ, and need smaller steps.
-    settings = "--set table.text.frozenEncoder=true --set training.learningRate=0.01"
-    train(tickets(300), "--target team --pretrained base", rounds=3, settings=settings)
-    before, after = load_file("mine/pretrained.safetensors"), load_file("trained/model.safetensors")
+    train(tickets(300), "--target team --pretrained base", rounds=32, settings="--set table.text.frozenEncoder=true")
+    before, after = load_file("mine/pretrained.safetensors"), load_file("trained/final.safetensors")
     changed = {name for name in before if not torch.equal(before[name], after[name])}
-    assert changed == {"network.classifier.weight", "network.classifier.bias", "others"}
+    assert changed == {"head.weight", "head.bias"}
 
     new_rows = tickets(100, seed=1)
     predicted = metisfl.predict("trained", new_rows).columns["prediction"]
-    assert len(set(predicted)) == 2
+    assert np.mean(predicted == new_rows.team) > 0.8
     assert printed_by_the_card(new_rows, capsys) == list(predicted)
 
 
@@ -125,7 +125,7 @@ def test_a_frozen_encoder_stays_as_it_is_and_its_head_predicts(capsys):
 def test_the_export_of_an_encoder_gives_the_same_answers_in_a_pipeline():
     save_encoder()
     rows = tickets(300).drop(columns="amount")
-    told = train(rows, "--target team --pretrained base", rounds=2)
+    told = train(rows, "--target team --pretrained base", rounds=4, settings="--set training.gradientSteps.count=3")
     assert f"{sum(len(text.split()) > 10 for text in rows.message)} of 300 texts are cut at 12 tokens" in told
 
     with metisfl.load("trained") as model:
@@ -134,7 +134,60 @@ def test_the_export_of_an_encoder_gives_the_same_answers_in_a_pipeline():
     succeed("model export trained -o exported")
     answers = transformers.pipeline("text-classification", "exported")(TEXTS, truncation=True, top_k=None)
     found = [each["score"] for answer in answers for each in answer if each["label"] == "billing"]
-    np.testing.assert_allclose(found, expected, atol=1e-5)
+    np.testing.assert_allclose(found, expected, atol=1e-3)
+    # Transformers 4 does not know the class that release 5 would name.
+    assert (
+        json.loads(Path("exported/tokenizer_config.json").read_text())["tokenizer_class"] == "PreTrainedTokenizerFast"
+    )
+
+
+@pytest.mark.slow
+def test_an_encoder_predicts_a_number_from_texts_and_other_columns():
+    def with_cost(rows):
+        return rows.assign(cost=1000 + rows.amount + 80 * (rows.team == "billing")).drop(columns="team")
+
+    save_encoder()
+    train(with_cost(tickets(600)), "--target cost --pretrained base", rounds=30)
+    new_rows = with_cost(tickets(100, seed=1))
+    errors = metisfl.predict("trained", new_rows).columns["prediction"] - new_rows.cost
+    assert errors.std() < 28  # That is the error without the amount. Without the text, it is 40.
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("has_head", [False, True])
+@pytest.mark.parametrize("family", ["bert", "xlm-roberta", "camembert", "distilbert", "electra", "mpnet", "albert"])
+def test_a_family_of_encoders_gives_the_librarys_mean_and_an_export_with_the_same_answers(family, has_head):
+    torch.manual_seed(0)
+    sizes = {**SIZE, "max_position_embeddings": 64, "pad_token_id": 0, "initializer_range": 0.2}
+    config = transformers.AutoConfig.for_model(family, vocab_size=len(WORDS), **sizes)
+    auto = transformers.AutoModelForSequenceClassification if has_head else transformers.AutoModel
+    original = auto.from_config(config).eval()
+    original.save_pretrained("base")
+    transformers.BertTokenizer(vocab={word: number for number, word in enumerate(WORDS)}).save_pretrained("base")
+    tickets(60).drop(columns="amount").to_csv("rows.csv", index=False)
+    succeed("new mine --data rows.csv --target team --text message --pretrained base")
+
+    table = SimpleNamespace(classes=list(TOPICS), features=[], frozen_encoder=False)
+    model = runpy.run_path("mine/network.py")["Network"](table).eval()
+    model.load_state_dict(load_file("mine/pretrained.safetensors"))
+    torch.nn.init.normal_(model.head.weight, std=0.1)
+    batch = model.tokenize(TEXTS)
+    alone = [original.base_model(**model.tokenize([text])).last_hidden_state.mean(dim=1) for text in TEXTS]
+    layer_norm = torch.nn.functional.layer_norm(torch.cat(alone) - model.centre, [32], eps=0)
+    torch.testing.assert_close(model.embed(**batch), layer_norm * 20 / 32**0.5, rtol=0, atol=1e-3)
+
+    logits = model(torch.zeros(3, 0), **batch)
+    logits.square().sum().backward()
+    assert all(parameter.grad is not None for parameter in model.parameters() if parameter.requires_grad)
+    assert any(parameter.requires_grad for parameter in model.network.parameters())
+
+    classifier = model.plain_classifier()
+    # MPNet's attention prefers near tokens, and ALBERT's blocks share their weights.
+    assert (classifier is None) == (family in ("mpnet", "albert"))
+    if classifier is not None:
+        classifier.save_pretrained("exported")
+        loaded = transformers.AutoModelForSequenceClassification.from_pretrained("exported")
+        torch.testing.assert_close(loaded(**batch).logits, logits, rtol=0, atol=0.01)
 
 
 @pytest.mark.parametrize("side", ["right", "left"])

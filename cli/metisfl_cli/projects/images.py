@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 import re
 import shlex
-from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -180,21 +179,6 @@ def _show_near_duplicates(folder: Path) -> int:
             err=True,
         )
     return grouped + oversized
-
-
-def have_different_classes(folders: Sequence[Path], person: str | None) -> bool:
-    """Return whether over a third of the images would need another class for all sites to have the same shares."""
-    from metisfl_learner.images import images_by_class
-
-    sites = [
-        Counter({name: len(files) for name, files in images_by_class(folder, nested=bool(person))[0].items()})
-        for folder in folders
-    ]
-    pooled = sum(sites, Counter())
-    surplus = sum(
-        max(0, count - site.total() * pooled[name] / pooled.total()) for site in sites for name, count in site.items()
-    )
-    return surplus > pooled.total() / 3
 
 
 def has_large_images(folder: Path) -> bool:

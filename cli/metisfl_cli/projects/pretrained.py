@@ -23,12 +23,11 @@ _DINOV2_REMARK = "  # Any multiple of 14 works. 224 shows finer details, and tak
 
 
 def fetch_network(
-    source: str, classes: int, fill_in: Callable[[Mapping[str, str]], str], *, classes_differ: bool
+    source: str, classes: int, fill_in: Callable[[Mapping[str, str]], str]
 ) -> tuple[dict[str, str], bytes]:
     """Return the template's replacements for a network, and the file of its weights. Raises click.ClickException.
 
-    `fill_in` returns the project's network.py for some replacements, so that it can be tried. `classes_differ`
-    says whether the sites have mostly different classes.
+    `fill_in` returns the project's network.py for some replacements, so that it can be tried.
     """
     click.echo(f"loading {source}")
     from metisfl.display.formatting import size
@@ -51,22 +50,14 @@ def fetch_network(
         raise unusable(source, error, advice) from error
 
     weights = network.weights()
-    in_head = network.count(*network.head)
-    in_last_layers = network.count(*network.head, *network.last_block) - in_head
     click.echo(
-        f"network: {size(len(weights))} with {network.count(''):,} weights, of which {in_head:,} in a new head and "
-        f"{in_last_layers:,} in the last layers are trained"
+        f"network: {size(len(weights))} with {network.count(''):,} weights. A new head learns from its "
+        f"{network.width:,} features, and then {network.count(*network.last_block):,} weights are fine-tuned"
     )
     if network.pixels.is_assumed:
         click.echo(
             f"Note: {source} has no image processor, so MEAN and STD in network.py are those of ImageNet. If the "
             "network needs others, save its processor there, and run this command again",
-            err=True,
-        )
-    if classes_differ and not network.has_layer_norm:
-        click.echo(
-            "Note: the sites have mostly different classes, with which a network without LayerNorm can lose ten "
-            f"points of accuracy or more. --pretrained {DEFAULT_NETWORK} loses far less",
             err=True,
         )
     return replacements, weights
@@ -100,8 +91,6 @@ def _replacements(source: str, network: Pretrained) -> dict[str, str]:
         "CHANNELS = []": f"CHANNELS = {pixels.channels!r}",
         "MEAN = []": f"MEAN = {pixels.mean!r}",
         "STD = []": f"STD = {pixels.std!r}",
-        'learningRate: "0.001"': f'learningRate: "{network.learning_rate}"',
-        "HEAD_EPS = 1e-8": f"HEAD_EPS = {network.head_eps}",
-        "HEAD = []": f"HEAD = {quoted(network.head)}",
+        "OUTPUT_LAYERS = []": f"OUTPUT_LAYERS = {quoted(network.output_layers)}",
         "FINE_TUNED = []": f"FINE_TUNED = {quoted(network.last_block)}",
     }

@@ -142,7 +142,7 @@ def table_yaml(drafted: Mapping[str, Any]) -> str:
         if "buckets" in drafted["text"]:
             lines.append("      # minTexts: 3  # The default: a site drops the words of fewer texts or persons.")
         else:
-            lines.append("      # frozenEncoder: true  # Trains only a head, for which sites need no table.fineTuning.")
+            lines.append("      # frozenEncoder: true  # Trains and sends only the head, also where sites allow more.")
     if "time" in drafted:
         fields = ", ".join(_field_yaml(key, value) for key, value in drafted["time"].items())
         lines.append(f"    time: {{{fields}}}")

@@ -17,7 +17,6 @@ from metisfl_cli.projects.images import (
     classes_in,
     folder_of_classes,
     has_large_images,
-    have_different_classes,
     pattern_of_persons,
     split_parameters,
 )
@@ -116,8 +115,7 @@ def for_images(folders: Sequence[Path], person: str | None, pretrained: str | No
     binary_files = {}
     if pretrained:
         require("pretrained", "torch", "PIL", "transformers")
-        differ = have_different_classes(class_folders, person)
-        of_network, weights = fetch_network(pretrained, len(classes), _network_code, classes_differ=differ)
+        of_network, weights = fetch_network(pretrained, len(classes), _network_code)
         binary_files[WEIGHTS_FILE] = weights
         replacements |= of_network
     elif has_large_images(class_folders[0]):

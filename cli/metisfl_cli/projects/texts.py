@@ -64,7 +64,7 @@ def with_encoder(drafted: Mapping[str, Any], texts: Sequence[str], source: str) 
         )
     if features or not classes:
         show_note("Transformers' pipeline can load the export only if texts are the only inputs, and there are classes")
-    remedy = "External sites must allow that with table.fineTuning, unless you set frozenEncoder in federation.yaml"
+    remedy = "Only the head is trained, unless all external sites allow table.fineTuning"
     _show_texts(table, "with the encoder's tokenizer", remedy)
     return {
         "  table: TABLE": table_yaml(table),
@@ -72,8 +72,8 @@ def with_encoder(drafted: Mapping[str, Any], texts: Sequence[str], source: str) 
         "SPECIAL_TOKENS = {}": f"SPECIAL_TOKENS = {quoted(encoder.special_tokens)}",
         "TOKENIZER_BYTES = 0": f"TOKENIZER_BYTES = {len(encoder.tokenizer)}",
         "MAX_TOKENS = 0": f"MAX_TOKENS = {encoder.length}  # The encoder allows {encoder.longest}.",
-        'HEAD = ""': f"HEAD = {quoted(encoder.head)}",
-        "TRAINED = []": f"TRAINED = {quoted(encoder.trained)}",
+        "FINE_TUNED = []": f"FINE_TUNED = {quoted(encoder.trained)}",
+        "TorchLearner": "PretrainedLearner",
     }, weights
 
 

@@ -14,17 +14,20 @@ spec:
   initialModel: {from: File, file: pretrained.safetensors}
   training:
     seed: 0  # The same seed repeats a run on this machine.
+    # First the head learns from the frozen network's features, with the gradient of all sites' examples.
+    gradientSteps: {localRounds: 0, count: 30, learningRate: "0.01"}
+    # Later rounds fine-tune the network with these settings.
     epochs: 1
     batchSize: 16
-    learningRate: "0.2"
+    learningRate: "0.001"
   # Later rounds can overfit, so the result is the version with the lowest held-out loss. predict.py uses it, and so
   # does `metisfl model export trained`.
   evaluation:
     best: {metric: loss, goal: Minimise}
   termination:
-    # The run ends when three rounds in a row have not lowered the held-out loss by more than minDelta.
-    plateau: {metric: loss, goal: Minimise, rounds: 3, minDelta: "0.005"}
-    maxRounds: 30
+    # The run ends when a round of fine-tuning has not lowered the held-out loss by more than minDelta.
+    plateau: {metric: loss, goal: Minimise, rounds: 1, minDelta: "0.005"}
+    maxRounds: 60
   # In a cluster, the controller stops an hour after the end. Commands that need it start it again.
   ttlSecondsAfterFinished: 3600
   learnerGroups: GROUPS

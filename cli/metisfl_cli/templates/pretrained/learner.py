@@ -4,7 +4,7 @@ import numpy as np
 import torch
 from network import CHANNELS, MEAN, RESAMPLING, STD, Network
 
-from metisfl_learner.adapters.torch import TorchLearner, torch_predictor
+from metisfl_learner.adapters.torch import PretrainedLearner, torch_predictor
 from metisfl_learner.image_sets import split_images
 from metisfl_learner.images import image_reader, read_image
 
@@ -14,47 +14,28 @@ SIZE = 224
 # output for each, so run `metisfl new` again if their number changes.
 CLASSES = []
 
-# The parameters whose names begin like this are trained. The others are frozen, and are sent to each site only once.
-# For images that are unlike photographs, train more layers. FINE_TUNED = [""] trains all.
-HEAD = []
+# After the head, the parameters whose names begin like this are trained too. The others are frozen, and are sent to
+# each site only once. For images that are unlike photographs, train more layers. FINE_TUNED = [""] trains all.
 FINE_TUNED = []
-
-# Adam takes smaller steps for gradients below this size, such as those of a class that a site hardly has.
-HEAD_EPS = 1e-8
 
 
 def build_model(classes):
     model = Network(classes)
     for name, parameter in model.network.named_parameters():
-        parameter.requires_grad = name.startswith((*HEAD, *FINE_TUNED))
+        parameter.requires_grad = name.startswith(tuple(FINE_TUNED))
     return model
-
-
-def build_optimizer(model, learning_rate):
-    """The pretrained layers take smaller steps than the new head, so that they keep what they have learned."""
-    head = []
-    pretrained = []
-    for name, parameter in model.network.named_parameters():
-        if name.startswith(tuple(HEAD)):
-            head.append(parameter)
-        elif parameter.requires_grad:
-            pretrained.append(parameter)
-    groups = [{"params": head, "eps": HEAD_EPS}, {"params": pretrained, "lr": learning_rate / 20}]
-    return torch.optim.Adam(groups, learning_rate)
 
 
 def load_image(file):
     """Returns float32 of shape (3, SIZE, SIZE).
 
-    The result is cached, so pass random changes to split_images as `augment`.
+    The result is cached, so pass random changes to split_images as `augment`. They apply to the fine-tuning.
     """
     pixels = np.array(read_image(file).resize((SIZE, SIZE), RESAMPLING))[..., CHANNELS] / 255
     return torch.from_numpy((pixels - MEAN) / STD).permute(2, 0, 1).float()
 
 
-class MyLearner(TorchLearner):
-    needs_initial_model = True  # The weights of build_model are random.
-
+class MyLearner(PretrainedLearner):
     def __init__(self, context):
         # About a fifth of the images is held out. Learners that are given the same folder divide it.
         train, test = split_images(
@@ -68,8 +49,6 @@ class MyLearner(TorchLearner):
             model,
             train=train,
             test=test,
-            optimizer=lambda _, learning_rate: build_optimizer(model, learning_rate),
-            send="trainable",
             pooled_metrics=["confusion_matrix"] if len(CLASSES) <= 128 else [],
         )
 

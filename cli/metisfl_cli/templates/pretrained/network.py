@@ -6,11 +6,16 @@ import transformers
 from PIL import Image
 from torch import nn
 
+from metisfl_learner.adapters.torch import standardised
+
 # The network was pretrained on images that were resized with this filter, and had these channels of RGB and this scale.
 RESAMPLING = Image.Resampling.BICUBIC
 CHANNELS = []
 MEAN = []
 STD = []
+
+# The features are the inputs of these layers, which `head` replaces.
+OUTPUT_LAYERS = []
 
 # The checksum of the tensors' names in pretrained.safetensors.
 NAMES_CHECKSUM = 0
@@ -26,9 +31,18 @@ class Network(nn.Module):
         config = transformers.AutoConfig.for_model(**CONFIG, num_labels=classes)
         self.network = transformers.AutoModelForImageClassification(config).float()
         self.network.checkpoint_names = CHECKPOINT_NAMES
+        for name in OUTPUT_LAYERS:
+            self.network.get_submodule(name).register_forward_hook(lambda layer, inputs, outputs: inputs[0])
+        self.head = nn.Linear(self.network.get_submodule(OUTPUT_LAYERS[0]).in_features, classes)
+
+    def features(self, images):
+        return standardised(self.network(pixel_values=images).logits)
+
+    def from_features(self, features):
+        return self.head(features)
 
     def forward(self, images):
-        return self.network(pixel_values=images).logits
+        return self.from_features(self.features(images))
 
     def train(self, mode=True):
         """BatchNorm keeps its pretrained statistics, which are more reliable than those of a site's small batches."""

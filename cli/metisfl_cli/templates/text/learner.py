@@ -7,8 +7,6 @@ from metisfl_learner.adapters.torch import TorchLearner, torch_predictor
 
 
 class MyLearner(TorchLearner):
-    needs_initial_model = Network.is_pretrained
-
     def __init__(self, context):
         # Learners that are given the same file divide its rows. A site with its own file uses all of them.
         table = context.table(context.parameters["data"], held_out=0.2, divide=True)
@@ -31,7 +29,6 @@ class MyLearner(TorchLearner):
             collate=collate,
             loss=None if table.classes else squared_error,  # The default is cross-entropy.
             pooled_metrics=metrics if table.classes else ["rmse", "r2"],
-            **model.training_options,
         )
 
     @classmethod

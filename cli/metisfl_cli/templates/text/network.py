@@ -9,11 +9,10 @@ from torch import nn
 class Network(nn.Module):
     """Returns the logits of the classes, or a number in the unit of the target.
 
+    Plain SGD leaves the weights of unused buckets at 0, and suits sites that differ.
+
     `table` is a site's table, or the trained model in `create_predictor`.
     """
-
-    is_pretrained = False
-    training_options = {}  # Plain SGD leaves the weights of unused buckets at 0, and suits sites that differ.
 
     def __init__(self, table):
         super().__init__()

@@ -27,9 +27,9 @@ def export_module(model: nn.Module, folder: Path, context: LearnerContext, batch
     """Write a module to `folder`, and check that it loads again. `batch` has a few examples on which outputs are
     compared. This changes `model`. Raises ValueError."""
     inner = unwrapped(model)
-    if getattr(inner, "is_plain_classifier", False):  # See `TextEncoder`.
-        inner.full_tokenizer().save_pretrained(str(folder))
-        inner = inner.network
+    if hasattr(inner, "plain_classifier") and (classifier := inner.plain_classifier()):  # See `TextEncoder`.
+        inner.save_tokenizer(folder)
+        inner = classifier
     if merge:
         _export_merged(inner, folder, context, batch)
     elif not hasattr(inner, "save_pretrained"):

@@ -6,10 +6,12 @@ neither training nor prediction needs a download, and a model cannot be used wit
 
 from __future__ import annotations
 
+import json
 import lzma
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
+from pathlib import Path
 from typing import Any
 
 import safetensors.torch
@@ -19,11 +21,15 @@ import transformers
 from torch import Tensor, nn
 
 from metisfl.exits import ConfidentialError
+from metisfl_learner.adapters.torch.heads import standardised
 from metisfl_learner.adapters.torch.renamed_tensors import checkpoint_names
-from metisfl_learner.adapters.transformers.pretrained import architecture_of, last_layers, output_parameters
+from metisfl_learner.adapters.transformers.mean_pooling import as_classifier
+from metisfl_learner.adapters.transformers.pretrained import architecture_of, last_layers, used_parameters
 
 _USUAL_TOKENS = 256
 _TEXTS_AT_ONCE = 1000
+_COMMON_TOKENS = 5000
+"""Vocabularies begin with their most frequent tokens."""
 
 
 class TextEncoder(nn.Module):
@@ -33,7 +39,7 @@ class TextEncoder(nn.Module):
     """
 
     is_plain_classifier = False
-    """Whether `network` is the whole model. An export is then a folder for Transformers, with the tokenizer."""
+    """Whether the model predicts classes from texts alone. An export is then a folder for Transformers."""
 
     def __init__(
         self,
@@ -61,19 +67,48 @@ class TextEncoder(nn.Module):
         except Exception as error:  # The library raises the base class, and its message can quote the text.
             raise ConfidentialError(f"the tokenizer fails: {error}", shared="the tokenizer fails") from error
 
-    def embed(self, input_ids: Tensor, attention_mask: Tensor) -> Tensor:
-        """Return the mean of the encoder's outputs for each text, scaled to length 1. Nothing learns from it."""
-        encoder = self.network.base_model
-        was_training = encoder.training
-        with torch.no_grad():
-            tokens = encoder.eval()(input_ids=input_ids, attention_mask=attention_mask).last_hidden_state
-        encoder.train(was_training)
-        return nn.functional.normalize((tokens * attention_mask[..., None]).sum(dim=1))
+    def plain_classifier(self) -> Any:
+        """Return the whole model as a classifier of Transformers, or None if it is none."""
+        return self.network if self.is_plain_classifier else None
+
+    def save_tokenizer(self, folder: Path) -> None:
+        """Save the tokenizer for Transformers, as a class that all releases know. Release 5 would name a new one."""
+        self.full_tokenizer().save_pretrained(str(folder))
+        file = folder / "tokenizer_config.json"
+        settings = json.loads(file.read_bytes()) | {"tokenizer_class": "PreTrainedTokenizerFast"}
+        file.write_text(json.dumps(settings, indent=2), encoding="utf-8")
 
     def full_tokenizer(self) -> Any:
         """Return the tokenizer as an object of Transformers, which cuts texts as in training."""
         packed = self.tokenizer.cpu().numpy().tobytes()
         return _unpacked(packed, self._max_tokens, **self._special_tokens)
+
+
+class MeanEncoder(TextEncoder):
+    """A `TextEncoder` with a linear `head` for the mean of its outputs, and for `others` further inputs.
+
+    Only the base model of `network` is used. Its own head reads the first token, which is much less accurate.
+    """
+
+    def __init__(self, config: Mapping[str, Any], classes: Sequence[str], *tokenizer: Any, others: int) -> None:
+        super().__init__(config, classes, *tokenizer)
+        self.network.requires_grad_(False)
+        width = self.network.config.hidden_size
+        self.centre = nn.Parameter(torch.zeros(width), requires_grad=False)
+        """What the outputs for all texts have in common. With some encoders, it would hide their differences."""
+        self.head = nn.Linear(width + others, len(classes) or 1)
+
+    def embed(self, input_ids: Tensor, attention_mask: Tensor) -> Tensor:
+        """Return the features of each text, with the shape (texts, width)."""
+        return standardised(_mean_output(self.network, input_ids, attention_mask) - self.centre)
+
+    def plain_classifier(self) -> Any:
+        return as_classifier(self) if self.is_plain_classifier else None
+
+
+def _mean_output(model: Any, input_ids: Tensor, attention_mask: Tensor) -> Tensor:
+    tokens: Tensor = model.base_model(input_ids=input_ids, attention_mask=attention_mask).last_hidden_state
+    return (tokens * attention_mask[..., None]).sum(dim=1) / attention_mask.sum(dim=1, keepdim=True).clamp(min=1)
 
 
 @lru_cache(maxsize=1)
@@ -88,17 +123,15 @@ def _unpacked(packed: bytes, max_tokens: int, **special_tokens: str) -> Any:
 
 @dataclass(frozen=True)
 class LoadedEncoder:
-    """An encoder with a new head, and what `TextEncoder` needs to build it again."""
+    """An encoder with a new head, and what `MeanEncoder` needs to build it again."""
 
     model: Any
     config: dict[str, Any]
     checkpoint_names: dict[str, list[str]]
     trained: list[str]
-    """The beginnings of the names of the parameters in the last blocks, and after them."""
+    """The beginnings of the names of the base model's parameters in the last blocks, and after them."""
 
-    head: str
-    """The name of the linear layer that gives the outputs."""
-
+    centre: Tensor
     tokenizer: bytes
     special_tokens: dict[str, str]
     longest: int
@@ -113,15 +146,16 @@ class LoadedEncoder:
 
     @property
     def trained_bytes(self) -> int:
-        return sum(each.nbytes for name, each in self.model.named_parameters() if name.startswith(tuple(self.trained)))
+        parameters = self.model.base_model.named_parameters()
+        return sum(each.nbytes for name, each in parameters if name.startswith(tuple(self.trained)))
 
     def weights(self, features: int) -> bytes:
         """Return the safetensors file for a project whose table has so many features besides its texts."""
         tensors = {f"network.{name}": each.contiguous().clone() for name, each in self.model.state_dict().items()}
         tensors["tokenizer"] = torch.frombuffer(bytearray(self.tokenizer), dtype=torch.uint8)
-        if features:
-            tensors["others"] = torch.zeros(features, self.model.config.num_labels)
-        return safetensors.torch.save(tensors)
+        outputs = self.model.config.num_labels
+        head = {"head.weight": torch.zeros(outputs, len(self.centre) + features), "head.bias": torch.zeros(outputs)}
+        return safetensors.torch.save({**tensors, "centre": self.centre, **head})
 
 
 def load_encoder(source: str, outputs: int, texts: Sequence[str]) -> LoadedEncoder:
@@ -141,21 +175,29 @@ def load_encoder(source: str, outputs: int, texts: Sequence[str]) -> LoadedEncod
     if tokenizer.pad_token is None or model.config.pad_token_id is None or model.config.is_encoder_decoder:
         raise ValueError("it is a model that generates text, or has no padding token")
 
-    parameters = {name for name, _ in model.named_parameters()}
-    last_block, head = last_layers(model, pretrained=parameters - set(loading["missing_keys"]), used=parameters)
-    if lacking := [name for name in loading["missing_keys"] if not name.startswith(tuple(head))]:
+    # RoBERTa's first two positions are reserved, which a tokenizer without a stated length does not show.
+    positions = getattr(model.config, "max_position_embeddings", _USUAL_TOKENS)
+    longest = tokenizer.model_max_length if tokenizer.model_max_length <= positions else positions - 2
+    length = min(longest, _USUAL_TOKENS)
+
+    # Random tokens show what all texts have in common. The sites' own texts must not shape the project's files.
+    random = torch.Generator().manual_seed(0)
+    texts_of_tokens = tokenizer.batch_decode(
+        torch.randint(min(len(tokenizer), _COMMON_TOKENS), (32, 12), generator=random), skip_special_tokens=True
+    )
+    batch = tokenizer(texts_of_tokens, padding=True, truncation=True, max_length=length, return_tensors="pt")
+    centre = _mean_output(model, batch["input_ids"], batch["attention_mask"]).mean(dim=0)
+
+    used = used_parameters(model.base_model, centre)
+    if lacking := used & {name.removeprefix(f"{model.base_model_prefix}.") for name in loading["missing_keys"]}:
         raise ValueError(f"it has no weights for {min(lacking)}")
-    _reset_head(model, head)
+    last_block, later_layers = last_layers(model.base_model, pretrained=used, used=used)
     stack, _, last = last_block[0].removesuffix(".").rpartition(".")
     blocks = [f"{stack}.{index}." for index in range(max(0, int(last) - 1), int(last) + 1)]
 
     backend = tokenizer.backend_tokenizer
     backend.no_truncation()
     backend.no_padding()
-    # RoBERTa's first two positions are reserved, which a tokenizer without a stated length does not show.
-    positions = getattr(model.config, "max_position_embeddings", _USUAL_TOKENS)
-    longest = tokenizer.model_max_length if tokenizer.model_max_length <= positions else positions - 2
-    length = min(longest, _USUAL_TOKENS)
     cut_texts = tokens = unknown = 0
     for start in range(0, len(texts), _TEXTS_AT_ONCE):
         for encoding in backend.encode_batch(texts[start : start + _TEXTS_AT_ONCE]):
@@ -167,8 +209,8 @@ def load_encoder(source: str, outputs: int, texts: Sequence[str]) -> LoadedEncod
         model=model,
         config={name: value for name, value in architecture_of(model).items() if name != "problem_type"},
         checkpoint_names=checkpoint_names(model),
-        trained=[*blocks, *head],
-        head=min(output_parameters(model)).rpartition(".")[0],
+        trained=[*blocks, *later_layers],
+        centre=centre.detach(),
         tokenizer=lzma.compress(backend.to_str().encode()),
         special_tokens={name: token for name, token in tokenizer.special_tokens_map.items() if isinstance(token, str)},
         longest=longest,
@@ -176,17 +218,3 @@ def load_encoder(source: str, outputs: int, texts: Sequence[str]) -> LoadedEncod
         cut_texts=cut_texts,
         unknown_share=unknown / max(1, tokens),
     )
-
-
-def _reset_head(model: nn.Module, head: Sequence[str]) -> None:
-    """Let the head's hidden layer pass the encoder's output on, and begin its last layer at zero.
-
-    The hidden layer is random, or was trained for another task. Either would hide what the encoder knows.
-    """
-    for path, layer in model.named_modules():
-        if isinstance(layer, nn.Linear) and f"{path}.".startswith(tuple(head)):
-            nn.init.eye_(layer.weight)
-            if layer.bias is not None:
-                nn.init.zeros_(layer.bias)
-    for name in output_parameters(model):
-        nn.init.zeros_(model.get_parameter(name))

@@ -39,60 +39,47 @@ class Pretrained:
     model: Any
     config: dict[str, Any]
     pixels: Pixels
-    head: list[str]
-    """The beginnings of the names of the new parameters."""
+    output_layers: list[str]
+    """The names of the linear layers that give the library's logits. Their input is the features."""
     last_block: list[str]
-    """The beginnings of the names of the parameters in the last pretrained block, and after it."""
+    """The beginnings of the names of the parameters in the last pretrained block, and from there to the features."""
     checkpoint_names: dict[str, list[str]]
     """The tensors that a checkpoint names differently, with the network's names for their parts."""
 
     @property
-    def has_layer_norm(self) -> bool:
-        return any(isinstance(layer, nn.LayerNorm) for layer in self.model.modules())
-
-    @property
-    def learning_rate(self) -> float:
-        # The pooled features of a network without LayerNorm are small, so its head needs larger steps.
-        return 0.001 if self.has_layer_norm else 0.005
-
-    @property
-    def head_eps(self) -> float:
-        """Adam's `eps` for the head.
-
-        Without LayerNorm, the pooled features are mostly positive. A class that a site lacks then has small gradients
-        of one sign, which Adam would scale up to full steps, and which would undo the other sites' training.
-        """
-        return 1e-8 if self.has_layer_norm else 0.01
+    def width(self) -> int:
+        """The number of features."""
+        return int(self.model.get_submodule(self.output_layers[0]).in_features)
 
     @property
     def tensors(self) -> dict[str, torch.Tensor]:
-        """The state of the project's `Network`."""
-        return {f"network.{name}": tensor for name, tensor in self.model.state_dict().items()}
+        """The state of the project's `Network`. A head of zeros has no earlier classes."""
+        classes = self.model.config.num_labels
+        head = {"head.weight": torch.zeros(classes, self.width), "head.bias": torch.zeros(classes)}
+        return {f"network.{name}": tensor for name, tensor in self.model.state_dict().items()} | head
 
     def weights(self) -> bytes:
         """Return the tensors as a safetensors file."""
         tensors = {name: each.clone(memory_format=torch.contiguous_format) for name, each in self.tensors.items()}
         return safetensors.torch.save(tensors)
 
-    def parameters(self, *beginnings: str) -> dict[str, torch.Tensor]:
-        """Return the parameters whose names begin like this."""
-        return {name: each for name, each in self.model.named_parameters() if name.startswith(beginnings)}
-
     def count(self, *beginnings: str) -> int:
-        """Return the number of weights in these parameters."""
-        return sum(map(torch.numel, self.parameters(*beginnings).values()))
+        """Return the number of weights in the parameters whose names begin like this."""
+        return sum(each.numel() for name, each in self.model.named_parameters() if name.startswith(beginnings))
 
-    def confirm(self, build: Callable[[int], nn.Module], size: int) -> None:
+    @torch.no_grad()
+    def confirm(self, build: Callable[[int], Any], size: int) -> None:
         """Raise ValueError unless the project's network computes the same as the loaded one, on images of this size."""
         rebuilt = build(self.model.config.num_labels).eval()
-        # The head is zero, and would hide any difference.
-        head = {name: torch.randn_like(parameter) for name, parameter in self.parameters(*self.head).items()}
-        rebuilt.load_state_dict(self.tensors | {f"network.{name}": tensor for name, tensor in head.items()})
+        rebuilt.load_state_dict(self.tensors)
+        # The output layers are zero, and would hide any difference.
+        weight = torch.randn_like(rebuilt.head.weight)
+        weights = {f"{layer}.weight": weight for layer in self.output_layers}
         images = torch.randn(2, 3, size, size)
-        with torch.no_grad():
-            expected = torch.func.functional_call(self.model, head, (), {"pixel_values": images}).logits
-            if not (rebuilt(images) - expected).abs().max() <= 1e-3 * expected.abs().max():
-                raise ValueError("its configuration does not build the same network again")
+        expected = torch.func.functional_call(self.model, weights, (), {"pixel_values": images}).logits
+        found = rebuilt.network(pixel_values=images).logits @ weight.T
+        if not (found - expected).abs().max() <= 1e-3 * expected.abs().max():
+            raise ValueError("its configuration does not build the same network again")
 
 
 def load_pretrained(source: str, classes: int) -> Pretrained:
@@ -115,15 +102,14 @@ def load_pretrained(source: str, classes: int) -> Pretrained:
     else:
         pixels = pixels_of(transformers.AutoImageProcessor.from_pretrained(source, trust_remote_code=False))
 
-    used = _used_parameters(model, pixels.size)
-    outputs = output_parameters(model)
+    used = used_parameters(model, model(pixel_values=torch.randn(1, 3, pixels.size, pixels.size)).logits)
+    outputs = _output_parameters(model)
     mismatched = (entry if isinstance(entry, str) else entry[0] for entry in loading["mismatched_keys"])
     new = used & {*loading["missing_keys"], *mismatched, *outputs}
     last_block, later_layers = last_layers(model, pretrained=used - new, used=used)
     if lacking := [name for name in new - outputs if not name.startswith(tuple(later_layers))]:
         raise ValueError(f"it has no weights for {min(lacking)}")
 
-    # A head of zeros has no earlier classes, and its first gradients do not disturb the pretrained layers.
     for name in outputs:
         nn.init.zeros_(model.get_parameter(name))
     transformers.logging.disable_progress_bar()  # checkpoint_names would show one for a temporary file.
@@ -131,8 +117,8 @@ def load_pretrained(source: str, classes: int) -> Pretrained:
         model=model,
         config=architecture_of(model),
         pixels=pixels,
-        head=sorted({f"{name.rpartition('.')[0]}." for name in new}),
-        last_block=[layer for layer in (*last_block, *later_layers) if _has_any(layer, used - new)],
+        output_layers=sorted({name.rpartition(".")[0] for name in used & outputs}),
+        last_block=[layer for layer in (*last_block, *later_layers) if not _has_any(layer, outputs)],
         checkpoint_names=checkpoint_names(model),
     )
 
@@ -150,15 +136,14 @@ def _timm_refusal(architecture: str) -> str:
     return reason
 
 
-def _used_parameters(model: nn.Module, size: int) -> set[str]:
-    """Return the names of the parameters on which the logits depend. A checkpoint need not have the others."""
+def used_parameters(model: nn.Module, outputs: torch.Tensor) -> set[str]:
+    """Return the names of the parameters on which `outputs` depend. A checkpoint need not have the others."""
     parameters = {name: parameter for name, parameter in model.named_parameters() if parameter.requires_grad}
-    logits = model(pixel_values=torch.randn(1, 3, size, size)).logits
-    gradients = torch.autograd.grad(logits.sum(), list(parameters.values()), allow_unused=True)
+    gradients = torch.autograd.grad(outputs.sum(), list(parameters.values()), allow_unused=True)
     return {name for name, gradient in zip(parameters, gradients, strict=True) if gradient is not None}
 
 
-def output_parameters(model: Any) -> set[str]:
+def _output_parameters(model: Any) -> set[str]:
     """Return the names of the parameters whose shapes depend on the number of classes. They are new even if the
     checkpoint has as many classes."""
     config = copy.deepcopy(model.config)
