@@ -40,7 +40,7 @@ class Network(MeanEncoder):
         if self.target_scale is None:
             return self.head(features)
         mean, deviation = self.target_scale
-        return mean + deviation / 2 * self.head(features).squeeze(1)
+        return mean + deviation * self.head(features).squeeze(1)
 
     def forward(self, others, input_ids, attention_mask):
         return self.from_features(self.features(others, input_ids, attention_mask))
