@@ -24,8 +24,11 @@ def histograms_of(targets: NDArray[np.int64], logits: NDArray[np.float64]) -> ND
     if np.isnan(logits).any():
         return np.full(2 * BINS, np.nan)
 
-    bins = np.clip(_positions(logits), 0, BINS - 1).astype(np.int64)
-    return np.bincount(targets * BINS + bins, minlength=2 * BINS).astype(np.float64)
+    return np.bincount(targets * BINS + bins_of(logits), minlength=2 * BINS).astype(np.float64)
+
+
+def bins_of(logits: NDArray[np.float64]) -> NDArray[np.int64]:
+    return np.asarray(np.clip(_positions(logits), 0, BINS - 1), np.int64)
 
 
 def bin_centres() -> NDArray[np.float64]:
