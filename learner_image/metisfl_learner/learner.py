@@ -29,6 +29,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.tables.threads import limit_threads
 from metisfl.user_code.script_command import CANCEL_SECONDS
 from metisfl_learner.context.devices import Placement, automatic_device
+from metisfl_learner.context.held_out import HeldOutRows
 from metisfl_learner.context.parameters import unobserved, with_prefix
 from metisfl_learner.context.persons import PersonIds
 from metisfl_learner.context.reporter import Reporter
@@ -204,6 +205,7 @@ class LearnerContext:
     placement: Placement = field(default_factory=Placement, repr=False, compare=False, kw_only=True)
     tables: TableAccess = field(default_factory=TableAccess, repr=False, compare=False, kw_only=True)
     sources: SourcePartitions = field(default_factory=SourcePartitions, repr=False, compare=False, kw_only=True)
+    held_out_rows: HeldOutRows = field(default_factory=HeldOutRows, kw_only=True, repr=False, compare=False)
     person_ids: PersonIds = field(default_factory=PersonIds, repr=False, compare=False, kw_only=True)
     reporter: Reporter = field(default_factory=Reporter, repr=False, compare=False, kw_only=True)
     row_tally: RowTally = field(default_factory=RowTally, repr=False, compare=False, kw_only=True)
@@ -318,11 +320,12 @@ class LearnerContext:
         warn = stopping_at_faults(self.warn, self.stop_unless_accepted)
         table = self.tables.read(source, share, file_options, evaluate_on, self.logger, warn, partition)
         self.person_ids.note_table(table)
+        self.held_out_rows.note_table(table)
         return table
 
     def set_persons(self, train: Any, test: Any = None) -> None:
         """Declare which person each example belongs to, so that differential privacy can protect all examples of a
-        person together (`unit: Person`). In a federation without that setting, the call has no effect.
+        person together (`unit: Person`). The intervals of the result's metrics are then by person too.
 
         `train` lists a person id (a number or a string) for each training example, in the order of the examples. For
         example, `train=[7, 7, 9]` says that the first two examples belong to the same person. `test` lists the ids for
@@ -331,6 +334,7 @@ class LearnerContext:
         pass `table.train` and `table.test` unchanged to an adapter such as `TorchLearner`.
         """
         self.person_ids.declare(train, test)
+        self.held_out_rows.declare(test)
 
     def report(self, fraction: float | None = None) -> None:
         """Report that a long `evaluate`, or any other method that runs in a task, is advancing. Pass the finished

@@ -27,6 +27,7 @@ examples. Then return the object's `sums` as `Evaluation.sums`.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -46,10 +47,13 @@ from metisfl.metrics.pooled import (
     sums_of,
 )
 from metisfl.metrics.private import NOISY_COUNTS, PREDICTIONS, Predictions
+from metisfl.metrics.validation import Outcomes
 from metisfl_learner.concordance import count_pairs
 
 _CLASS_METRICS = ("precision", "recall", "f1")
 _NAMES = [name for name in POOLED_METRICS if name != NOISY_COUNTS]
+_MAX_ANSWERS = 1 << 22
+"""The most predictions that are kept for intervals. More are probably those of tokens or pixels, which get none."""
 
 
 def pooled_names(names: Iterable[str], *, private: bool) -> list[str]:
@@ -58,6 +62,17 @@ def pooled_names(names: Iterable[str], *, private: bool) -> list[str]:
     of `names` is not a pooled metric."""
     checked_names = PooledMetrics(names).names
     return [PREDICTIONS] if private else checked_names
+
+
+class _CollectedSums(dict[str, Any]):
+    """The sums by name, which also bring the single predictions to the site's gate. These never leave the site."""
+
+    outcomes: Outcomes | None = None
+
+
+def outcomes_of(sums: Mapping[str, Any]) -> Outcomes | None:
+    """Return the predictions behind `PooledMetrics.sums`, if the model has one class or number for each example."""
+    return sums.outcomes if isinstance(sums, _CollectedSums) else None
 
 
 class PooledMetrics:
@@ -73,7 +88,11 @@ class PooledMetrics:
         if unknown:
             raise ValueError(f"{unknown[0]!r} is not a pooled metric; choose from {', '.join(_NAMES)}")
         self._predictions = Predictions() if PREDICTIONS in self.names else None
-        self._sums: dict[str, Any] = {} if self._predictions is None else {PREDICTIONS: self._predictions}
+        self._sums = _CollectedSums({} if self._predictions is None else {PREDICTIONS: self._predictions})
+        self._answers: list[tuple[NDArray[Any], NDArray[Any]]] = []
+        self._logits: list[NDArray[np.float64]] = []
+        self._answer_count = self._classes = 0
+        self._are_risks = False
         self._survival: list[NDArray[np.float64]] = []
 
     @property
@@ -85,7 +104,22 @@ class PooledMetrics:
         missing = [name for name in self.names if name not in self._sums]
         if missing:
             raise ValueError(f"the pooled metric {missing[0]} cannot be computed from these outputs and targets")
+        self._sums.outcomes = self._outcomes()
         return self._sums
+
+    def _outcomes(self) -> Outcomes | None:
+        if not self._answers or self._answer_count > _MAX_ANSWERS:
+            return None
+        targets, predicted = map(np.concatenate, zip(*self._answers, strict=True))
+        outcomes = Outcomes(targets, predicted, self._classes, are_risks=self._are_risks)
+        logits = np.concatenate(self._logits or [np.zeros((0, 0))])
+        return replace(outcomes, logits=logits) if logits.shape == (len(targets), len(outcomes.columns)) else outcomes
+
+    def _keep_answers(self, targets: NDArray[Any], predicted: NDArray[Any], classes: int) -> None:
+        self._answer_count += len(targets)
+        if self._answer_count <= _MAX_ANSWERS:
+            self._answers.append((targets, predicted))
+            self._classes = classes
 
     @property
     def needs_classes(self) -> bool:
@@ -118,6 +152,8 @@ class PooledMetrics:
         targets = _class_numbers(targets.ravel(), classes)
         predicted = _class_numbers(predicted.ravel(), classes)
 
+        if self.needs_classes:
+            self._keep_answers(targets, predicted, classes)
         if self._predictions is not None:
             self._predictions.classes = classes
             self._predictions.decisions.append(np.array([targets, predicted]))
@@ -155,6 +191,7 @@ class PooledMetrics:
         model, both have the shape (examples, columns), with one column for each label or class, and each metric is the
         mean over the columns."""
         self.add_scores(targets, logits)
+        self._are_risks = True
         if CALIBRATION in self.names:
             with np.errstate(over="ignore"):
                 self.add_risks(targets, 1 / (1 + np.exp(-np.asarray(logits, np.float64))))
@@ -168,6 +205,8 @@ class PooledMetrics:
             if is_binary:
                 self._predictions.scores.append(np.array([_class_numbers(pair[:, 0], 2), pair[:, 1]], np.float64))
         self._add_columns(AUC, roc.histograms_of, targets, scores)
+        if AUC in self.names and self._answer_count <= _MAX_ANSWERS:
+            self._logits.append(_as_columns(targets, scores)[1].astype(np.float64))
 
     def add_risks(self, targets: Any, risks: Any) -> None:
         """Add predicted probabilities for the metric `calibration`. `targets` are 0 or 1, and `risks` are the predicted
@@ -204,6 +243,7 @@ class PooledMetrics:
             with np.errstate(divide="ignore"):
                 self.add_scores(targets, np.log(values) - np.log1p(-values))
             self.add_risks(targets, values)
+            self._are_risks = True
 
     def add_segmentation(self, targets: Any, predicted: Any, classes: int | None = None) -> None:
         """Add whole images or volumes, the *cases*, for the metric `dice`. Both arrays have the same shape.
@@ -248,6 +288,8 @@ class PooledMetrics:
         """Add the predictions of a regression, for the metrics `rmse` and `r2`. `targets` and `predicted` both have the
         shape (examples,) or (examples, outputs). With several outputs, each metric is averaged over the outputs."""
         targets, predicted = (array.astype(np.float64) for array in _as_columns(targets, predicted))
+        if self.needs_values and targets.shape[1] == 1:
+            self._keep_answers(targets[:, 0], predicted[:, 0], classes=0)
         with np.errstate(all="ignore"):
             count = np.full(targets.shape[1], len(targets))
             squared_errors = np.square(targets - predicted).sum(axis=0)

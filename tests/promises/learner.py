@@ -104,7 +104,9 @@ class Hospital(Learner):
         pooled.add_values(self._test, np.zeros(len(self._test)))
         decided = PooledMetrics(["predictions"])
         decided.add_decisions(self._test % 2, np.zeros(len(self._test)))
-        return Evaluation(len(self._test), **self._metrics(self._test), sums={**pooled.sums, **decided.sums})
+        sums = pooled.sums  # A copy would lack the single predictions, from which intervals are computed.
+        sums.update(decided.sums)
+        return Evaluation(len(self._test), **self._metrics(self._test), sums=sums)
 
     def _metrics(self, rows):
         metrics = {

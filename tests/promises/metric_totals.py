@@ -75,7 +75,7 @@ def draw_details(seed):
         offer = Offer(
             TERMS | {"secureAggregation": {"minContributors": 4, "clippingRange": 8}, "updates": True}, [], tasks
         )
-        policy = {"metricDetails": False, "maskedMetrics": ["calibration"]}
+        policy = {"metricDetails": False, "intervals": True, "maskedMetrics": ["calibration"]}
         return Start(policy, LISTED, "state", members=0, has_key=False, offers=[offer])
 
     return [start(SITES), start(SITES[:4])]

@@ -35,7 +35,9 @@ FIELDS = {
     "usableRows rowsWithoutTarget partitions fingerprints opened takesGradientSteps declinesFineTuning",
     "Heartbeat": "activity taskId progress advanced",
     "DelayedHeartbeat": "heartbeat ageMilliseconds",
-    "Evaluation": "taskId modelVersion examples metrics undefinedMetrics onlyForMeans localBaseline sums held model",
+    "Evaluation": "taskId modelVersion examples metrics undefinedMetrics onlyForMeans localBaseline sums held model "
+    "validation",
+    "Validation": "shapes sums own events minCount minRows hasPersons",
     "HeldMetrics": "sizes firstSites minCount scoredVersions",
     "TaskFailure": "taskId message budgetSpent refusedUpdate rangeExceeded",
     "MaskingReply": "taskId keys shares opened confirmed",
@@ -63,6 +65,7 @@ def check(transcripts):
         _own_estimates_need_consent(transcript)
         _values_need_consent(transcript)
         _gradient_steps_need_consent(transcript)
+        assert transcript.start.policy.get("intervals") or not validations([transcript]), "intervals were sent"
         assert "regressionDetails" in transcript.start.policy or not _with_details([transcript]), "details were sent"
         assert transcript.start.policy.get("analyses") or not transcript.of_kind("sums"), "analyses are not allowed"
     for starts in by_dataset.values():
@@ -366,6 +369,16 @@ def _histograms_and_cells_stay_unless_they_are_allowed(allowed, starts):
     cells = {name for _, name, _ in _all_figures(starts)} & {"precision", "recall", "f1"}
     assert allowed or (with_sums <= {"rmse", "c_index", "perplexity"} and not cells), f"{with_sums | cells} were sent"
     return "calibration" in {name for _, name, _ in _all_figures(starts)} - with_sums
+
+
+def validations(starts):
+    return [sent.fields["validation"] for _, sent in _each(starts, "evaluation") if "validation" in sent.fields]
+
+
+@promise("intervals")
+def _the_sums_behind_intervals_need_masks_unless_details_are_allowed(_, starts):
+    assert starts[0].start.policy.get("metricDetails") or not any("sums" in each for each in validations(starts))
+    return bool(validations(starts))
 
 
 @promise("maskedVotes")

@@ -31,6 +31,7 @@ SIZES = {"table.maxColumns", "table.maxValues"}
 DRAWN_ELSEWHERE = {
     ATTESTATIONS,
     COLLUDERS,
+    "intervals",
     "maskedMetrics",
     "maskedVotes",
     "metricDetails",
@@ -170,7 +171,7 @@ async def test_masked_metrics_leave_only_in_totals_that_cannot_be_subtracted(tmp
 
 async def test_details_of_metrics_leave_only_in_totals_that_cannot_be_subtracted(tmp_path):
     reached, [(first, restarted)] = await check_seeds([0], tmp_path, draw_details)
-    assert "metricDetails" in reached
+    assert {"metricDetails", "intervals"} <= reached
     assert {tuple(sent.question["sizes"]) for sent in oracle.opened_totals(first)} == {("calibration",)}
     assert any("already opened for other sites" in sent.text for sent in restarted.sent)
 
@@ -256,6 +257,7 @@ def test_each_field_of_the_policy_has_a_promise():
     consents = {"gradientSteps", "showOwnSums", "table.otherValues", "table.reportUnits", "table.splitByTime"}
     # The gate sees no words. tests/unit/learner/tables/test_texts.py checks which ones reach the counts and the model.
     consents |= {"table.texts", "table.minTexts", "table.fineTuning"}
+    consents |= {"subgroups"}  # tests/integration/sending/test_intervals.py
     consents |= {"plainUpdates"}  # tests/unit/learner/privacy/test_floors.py
     assert set(policy_fields()) - consents == set(oracle.PROMISES)
 

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator
+from typing import Any
 
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
@@ -97,7 +98,7 @@ def advance(question: Question, totals: Arrays, result: RegressionResult) -> Que
     # The four sums are Σw, Σwb, Σwb² and Σw², as in `contribute`.
     w, wb, wbb, ww = np.where(compared, totals.get("fixed", np.ones((4, 1))), 1.0)
     q = np.maximum(wbb - wb**2 / w, 0)
-    tau_squared = np.maximum(q - (site_counts - 1), 0) / np.maximum(w - ww / w, 1e-50) * compared
+    tau_squared = variance_between(q, site_counts, w, ww) * compared
     if compared.any() and question["heterogeneity"] == _MOMENTS:
         shown = site_estimates.request(question, totals, compared, _least(question))
         return question.replace(heterogeneity=_RANDOM, tau_squared=tau_squared, **shown)
@@ -139,6 +140,11 @@ def advance(question: Question, totals: Arrays, result: RegressionResult) -> Que
     return result.model_copy(
         update={"heterogeneity": heterogeneity, "site_effects": site_effects, "problems": problems}
     )
+
+
+def variance_between(q: Any, site_count: Any, w: Any, ww: Any) -> Any:
+    """Return τ², given Cochran's Q, and the sums of the sites' inverse variances and of their squares."""
+    return np.maximum(q - (site_count - 1), 0) / np.maximum(w - ww / w, 1e-50)
 
 
 def _problems(question: Question, totals: Arrays, terms: list[Term], few: NDArray[np.bool_]) -> Iterator[Problem]:

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 _MODULES = (
     *("format", "elements", "activities", "state", "coverage", "series", "spans", "charts", "table", "plot"),
     *("summary", "about", "warnings", "metrics", "flow", "statistics", "confusion", "roc", "calibration"),
-    *("forest", "survival", "analyses"),
+    *("forest", "survival", "decision", "analyses"),
     *("sites", "timeline", "learners", "models", "rounds"),
     *("sections", "connection", "main"),
 )
@@ -34,7 +34,7 @@ _MODULES = (
 _COMPARISON_MODULES = ("format", "elements", "series", "charts", "table", "comparison")
 _PUBLICATION_MODULES = (
     *("format", "elements", "series", "charts", "table", "plot", "flow", "statistics", "calibration"),
-    *("forest", "survival", "analyses", "publication"),
+    *("forest", "survival", "decision", "analyses", "publication"),
 )
 
 _OWN_SERVER = "'self'"

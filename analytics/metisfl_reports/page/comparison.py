@@ -7,6 +7,9 @@ from collections.abc import Sequence
 
 from pydantic import BaseModel
 
+from metisfl.display.formatting import number
+from metisfl.display.intervals import supported_digits
+
 
 class Spread(BaseModel):
     """The values of one number in runs that differ only in their seeds."""
@@ -21,6 +24,13 @@ class Spread(BaseModel):
     def of(cls, values: Sequence[float]) -> Spread:
         deviation = statistics.stdev(values) if len(values) > 1 else None
         return cls(mean=statistics.mean(values), deviation=deviation, values=list(values))
+
+
+def spread_with_interval(spread: Spread, limits: tuple[float, float]) -> str:
+    """Return a text such as "0.80 ± 0.004 (0.72 to 0.87)", with the deviation of the seeds if there are several."""
+    mean, lower, upper = supported_digits(spread.mean, *limits)
+    deviation = "" if spread.deviation is None else f" ± {number(spread.deviation, 2)}"
+    return f"{mean}{deviation} ({lower} to {upper})"
 
 
 class Point(BaseModel):
@@ -45,6 +55,9 @@ class RunGroup(BaseModel):
 
     errors: dict[str, float] = {}
     """For private metrics: the standard error that the noise gives to their mean, by the same names."""
+
+    intervals: dict[str, tuple[float, float]] = {}
+    """The mean limits of the runs' 95 % intervals, which come from the held-out examples, by the same names."""
 
 
 class RunComparison(BaseModel):

@@ -17,7 +17,7 @@ from metisfl.api.analyses import (
     ProblemReason,
     TreesResult,
 )
-from metisfl.api.documents import _Document
+from metisfl.api.documents import ValidationDocument, _Document
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.api.views import ResultView
 from metisfl.disclosure.counts import ROUNDING
@@ -26,7 +26,9 @@ from metisfl_reports.publication.corrections import corrected
 from metisfl_reports.publication.fields import with_rounded_numbers
 from metisfl_reports.publication.leaving_out import revealing_results, without_small_cells
 from metisfl_reports.publication.review import REVIEW, checks, findings
+from metisfl_reports.publication.validation import published_validation
 from metisfl_reports.publication.views import views_of
+from metisfl_reports.validation.view import validation_views
 
 _WITHHOLDING = (
     ProblemReason.SMALL_GROUP,
@@ -57,10 +59,16 @@ class Publication(_Document):
     review: str = REVIEW
     notes: list[str] = []
     analysis_views: dict[str, ResultView] = {}
+    validations: list[ValidationDocument] = []
+    methods: str = ""
+    """The paragraph on how the model was trained and validated."""
 
 
 def publication_of(
-    analyses: AnalysesDocument | None, statistics: StatisticsDocument | None = None, expected: Sequence[str] = ()
+    analyses: AnalysesDocument | None,
+    statistics: StatisticsDocument | None = None,
+    expected: Sequence[str] = (),
+    validations: Sequence[ValidationDocument] = (),
 ) -> Publication:
     """Return the results for publication, with all estimates rounded unless `minCount` is 1.
 
@@ -74,6 +82,10 @@ def publication_of(
             f"the statistics can describe fewer than {_USUAL_MIN_COUNT} persons, because table.minCount is "
             f"{statistics.min_count}; to publish them, run the study with a minCount of {_USUAL_MIN_COUNT} or more"
         )
+
+    if any(each.min_count < _USUAL_MIN_COUNT for each in validations):
+        raise NoPublicationError(f"the validation needs a study with a table.minCount of {_USUAL_MIN_COUNT} or more")
+    validations = list(map(published_validation, validations))
 
     team_results = analyses.root if analyses else {}
     left_out = revealing_results(team_results)
@@ -116,7 +128,8 @@ def publication_of(
         similar_rows=list(findings(built_in_results, min_count)),
         checks=list(checks(built_in_results, min_count)),
         notes=notes,
-        analysis_views=views_of(public.root),
+        analysis_views=views_of(public.root) | validation_views(validations),
+        validations=validations,
     )
 
 

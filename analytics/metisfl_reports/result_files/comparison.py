@@ -6,13 +6,13 @@ import math
 import re
 import textwrap
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 from metisfl.host.files import replacing, write_text
 from metisfl.tables.csv_writing import csv_text
-from metisfl_reports.page.comparison import Point, Spread
+from metisfl_reports.page.comparison import Point, Spread, spread_with_interval
 
 FIGURE_FORMATS = (".svg", ".pdf", ".png")
 
@@ -58,6 +58,7 @@ class Row:
     metrics: Mapping[str, Spread]
     curves: Mapping[str, Sequence[Point]]
     notes: Sequence[str]
+    intervals: Mapping[str, tuple[float, float]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -90,6 +91,8 @@ class Table:
             for name in self.metric_names:
                 spread = row.metrics.get(name)
                 cells |= {name: spread and spread.mean, f"{name} deviation": spread and spread.deviation}
+                if any(name in other.intervals for other in self.rows):
+                    cells[f"{name} lower"], cells[f"{name} upper"] = row.intervals.get(name, (None, None))
             dictionaries.append(cells | {"notes": " ".join([*row.notes, *self.notes, *self.explanations])})
         return dictionaries
 
@@ -99,17 +102,19 @@ class Table:
         cells = [[*self.label_names, "runs", "version", *self.metric_names, "notes"]]
         for row in self.rows:
             labels = [row.labels.get(name, "–") for name in self.label_names]
-            metrics = [_spread_text(row.metrics.get(name)) for name in self.metric_names]
+            metrics = [_spread_text(row.metrics.get(name), row.intervals.get(name)) for name in self.metric_names]
             references = ", ".join(str(numbered.index(note) + 1) for note in row.notes)
             cells.append([*labels, row.runs, row.version, *metrics, references])
         notes = [f"({number}) {note}" for number, note in enumerate(numbered, 1)]
         return cells if numbered else [row[:-1] for row in cells], [*notes, *self.notes, *self.explanations]
 
 
-def _spread_text(spread: Spread | None) -> str:
-    """Format a mean with four significant digits, and its deviation with as many decimals."""
+def _spread_text(spread: Spread | None, interval: tuple[float, float] | None = None) -> str:
+    """Format a mean with four significant digits, or those that its interval supports, and its deviation."""
     if spread is None:
         return "–"
+    if interval is not None:
+        return spread_with_interval(spread, interval)
     exponent = math.floor(math.log10(abs(spread.mean) or 1))
     form = f".{max(0, 3 - exponent)}f" if -4 <= exponent < 6 else ".3e"
     return " ± ".join(format(value, form) for value in (spread.mean, spread.deviation) if value is not None)

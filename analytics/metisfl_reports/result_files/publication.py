@@ -8,6 +8,7 @@ from metisfl_analyses.presenting import Rows
 from metisfl_reports.page import publication_page
 from metisfl_reports.publication import Publication
 from metisfl_reports.result_files.tables import files_of, marked_as_rounded
+from metisfl_reports.result_files.validation import validation_files
 
 PAGE = "index.html"
 
@@ -21,6 +22,10 @@ def publication_files(publication: Publication) -> dict[str, str]:
         for name, rows in _statistics_tables(publication.statistics).items():
             if rows:
                 texts[name] = csv_text(marked_as_rounded(rows) if is_rounded else rows)
+    for validation in publication.validations:
+        texts |= validation_files(validation)
+    if publication.methods:
+        texts["methods.txt"] = publication.methods
     return texts | files_of(publication.analyses.root)
 
 

@@ -314,6 +314,17 @@ spec:
                     type: string
                     description: Name of a column that identifies the person of each row. Do not list it in columns. A person's
                       rows are held out together, even after they were edited. The column's values never leave the site.
+                  subgroups:
+                    items:
+                      maxLength: 100
+                      minLength: 1
+                      type: string
+                    maxItems: 10
+                    minItems: 1
+                    type: array
+                    description: Names of categories, such as sex, for whose values the result's metrics are also reported.
+                      They may be derived or auxiliary, and have up to 50 values in all. A site with a policy must allow this
+                      with subgroups.
                   time:
                     description: Holds out the latest rows, so that the metrics describe a forecast. With person, only the
                       later rows of held-out persons and the earlier rows of the others are used. A site with a policy must
@@ -3817,6 +3828,15 @@ spec:
                           maxLength: 32
                           type: string
                           description: 'With private metrics: the standard error that the noise causes, as a decimal string.'
+                        lower:
+                          maxLength: 32
+                          type: string
+                          description: 'For the result of a complete federation: the lower limit of the 95 % interval, as
+                            a decimal string.'
+                        upper:
+                          maxLength: 32
+                          type: string
+                          description: The upper limit of that interval.
                         coverage:
                           maxLength: 1000
                           type: string
@@ -3855,6 +3875,15 @@ spec:
                       maxLength: 32
                       type: string
                       description: 'With private metrics: the standard error that the noise causes, as a decimal string.'
+                    lower:
+                      maxLength: 32
+                      type: string
+                      description: 'For the result of a complete federation: the lower limit of the 95 % interval, as a decimal
+                        string.'
+                    upper:
+                      maxLength: 32
+                      type: string
+                      description: The upper limit of that interval.
                     coverage:
                       maxLength: 1000
                       type: string
@@ -3903,6 +3932,15 @@ spec:
                           maxLength: 32
                           type: string
                           description: 'With private metrics: the standard error that the noise causes, as a decimal string.'
+                        lower:
+                          maxLength: 32
+                          type: string
+                          description: 'For the result of a complete federation: the lower limit of the 95 % interval, as
+                            a decimal string.'
+                        upper:
+                          maxLength: 32
+                          type: string
+                          description: The upper limit of that interval.
                         coverage:
                           maxLength: 1000
                           type: string
@@ -3933,6 +3971,15 @@ spec:
                           maxLength: 32
                           type: string
                           description: 'With private metrics: the standard error that the noise causes, as a decimal string.'
+                        lower:
+                          maxLength: 32
+                          type: string
+                          description: 'For the result of a complete federation: the lower limit of the 95 % interval, as
+                            a decimal string.'
+                        upper:
+                          maxLength: 32
+                          type: string
+                          description: The upper limit of that interval.
                         coverage:
                           maxLength: 1000
                           type: string

@@ -89,9 +89,13 @@ def predict(run: Path, data: Path, output: Path | None, threshold: float | None,
 
 @click.command(short_help="Score the result of a run on labelled data.")
 @click.option("as_json", "--json", is_flag=True, help="Print the scores as JSON.")
+@click.option("--by", metavar="COLUMN", multiple=True, help="Also score each value of this column. Can be repeated.")
+@click.option("--importance", is_flag=True, help="Rank the inputs by how much worse the model is if one is shuffled.")
 @_model_options
-def evaluate(run: Path, data: Path, as_json: bool, threshold: float | None, **options: Any) -> None:
-    """Score the result of RUN on DATA, beside a baseline that always gives the same answer.
+def evaluate(
+    run: Path, data: Path, as_json: bool, by: tuple[str, ...], importance: bool, threshold: float | None, **options: Any
+) -> None:
+    """Score the result of RUN on DATA, with 95 % intervals, beside a baseline that always gives the same answer.
 
     DATA is a table with the target column, or a folder with a subfolder of images for each class. It should contain
     nothing that the run has trained on. Rows that do not meet spec.where, or have no target, are left out.
@@ -103,13 +107,16 @@ def evaluate(run: Path, data: Path, as_json: bool, threshold: float | None, **op
     Examples:
       metisfl evaluate trained test.csv
       metisfl evaluate trained test.csv --threshold 0.1
+      metisfl evaluate trained test.csv --by sex --importance
       metisfl evaluate trained photos/test --json | jq .metrics
     """
     with _prediction_errors():
         from metisfl_driver.prediction.models import opened_request
         from metisfl_driver.prediction.python_api import evaluate_once
 
-        scores = evaluate_once(opened_request(run, **options), data, threshold, owns_process=True)
+        scores = evaluate_once(
+            opened_request(run, **options), data, threshold, by, importance=importance, owns_process=True
+        )
     click.echo(json.dumps(scores.as_json()) if as_json else str(scores))
 
 

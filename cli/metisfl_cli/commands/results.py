@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 @click.option(
     "--publication",
     is_flag=True,
-    help="Round the results and statistics, and write them with a page of figures to --output. "
+    help="Round the results, statistics and validation, and write them with their figures to --output. "
     "Default: the folder publication, in the run's folder or the current one.",
 )
 @cluster_options
@@ -85,7 +85,9 @@ def _show(document: AnalysesDocument, *, as_json: bool) -> None:
 def _publish(publication: Publication, folder: Path, *, as_json: bool) -> None:
     """Write the rounded results to `folder`, and print them."""
     from metisfl.display.formatting import printable
+    from metisfl_driver.display.analyses import view_lines
     from metisfl_driver.local.results.publication import check_folder, write_publication
+    from metisfl_reports.validation.view import validation_views
 
     def write() -> list[Path]:
         check_folder(publication, folder)
@@ -93,6 +95,8 @@ def _publish(publication: Publication, folder: Path, *, as_json: bool) -> None:
 
     _write_and_report(write, folder)
     _show(publication.analyses, as_json=as_json)
+    for name, view in validation_views(() if as_json else publication.validations).items():
+        click.echo("\n".join(view_lines(name, view)))
     for note in (*publication.similar_rows, *publication.checks, *publication.notes, publication.review):
         click.echo(printable(note), err=True)
 

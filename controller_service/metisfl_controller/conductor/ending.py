@@ -22,6 +22,7 @@ from metisfl_controller.conductor.monitoring.long_work import LongWork
 from metisfl_controller.conductor.monitoring.monitor import Monitor
 from metisfl_controller.conductor.specs import Specs
 from metisfl_controller.conductor.tables.table_work import TableWork
+from metisfl_controller.conductor.validating import validate_result
 from metisfl_controller.conductor.versions.versions import Versions
 from metisfl_controller.output.delivery import Delivery
 from metisfl_controller.rounds import messages as m
@@ -88,6 +89,9 @@ class Ending:
                 outcome = await self._reviewed(outcome)
                 if outcome.state == FederationState.COMPLETE and (result := self._result_of(outcome)) is not None:
                     await self.masked_metrics.complete_details(result, spec)
+                    await validate_result(result, spec, self.committed, self.masked_metrics)
+        elif spec.evaluates_only and command.complete and outcome.published_version is not None:
+            await validate_result(outcome.published_version, spec, self.committed, self.masked_metrics)
         await self.monitor.before_end(self.machine.plan, outcome.published_version)
         await self.active_time.before_end(command.reason)
 

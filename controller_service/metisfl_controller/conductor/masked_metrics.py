@@ -9,7 +9,7 @@ If metrics are not masked, the only total is that of the result's details (`stat
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Iterator, Mapping, Set
+from collections.abc import Collection, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Protocol, TypeVar
@@ -19,6 +19,7 @@ import numpy as np
 from metisfl.api.warnings import WarningReason
 from metisfl.metrics import calibration
 from metisfl.metrics.pooled import CALIBRATION, POOLED_METRICS
+from metisfl.metrics.validation import Shapes, ValidationSums
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.result import is_untrained
 from metisfl.secure_aggregation.roster import alias_of
@@ -27,6 +28,7 @@ from metisfl.spec.termination import MetricSource
 from metisfl.text import listed, shortened
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS
 from metisfl.wire.masked_metrics import KEEPS_TO_EARLIER_SITES, TOTALLED_BEFORE, Measured, MetricsQuestion
+from metisfl.wire.masked_validation import ValidationQuestion
 from metisfl.wire.sums import Shape, Summands
 from metisfl.wire.votes import VoteQuestion
 from metisfl_controller.conductor.background import Background
@@ -48,6 +50,7 @@ from metisfl_controller.rounds.machine import Machine
 from metisfl_controller.rounds.phases import Phase
 from metisfl_controller.rounds.training.masked.key_exchange import STEP_SECONDS
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, OfferedMetrics
+from metisfl_controller.rounds.values.validation import ValidationOffer, combined_offer
 from metisfl_controller.rounds.values.votes import Vote
 
 _MAX_ATTEMPTS = 3
@@ -75,6 +78,10 @@ _LAST_VERSIONS_UNJUDGED = "the last versions have no metrics because it {}, so t
 _ALLOW_VOTES = "ask the other sites to allow maskedVotes, and continue the run"
 
 Answer = TypeVar("Answer", covariant=True)
+
+
+class NoTotalError(Exception):
+    """The result has no masked total. The message says why."""
 
 
 class _Question(Protocol[Answer]):
@@ -151,27 +158,44 @@ class MaskedMetrics:
         if details is None or details.is_complete:
             return
         sites = details.sites
-        failures = _Failures()
-        metrics = None
         question = MetricsQuestion(version, sorted(map(alias_of, sites)), details.sizes)
-        if not spec.scheme.facts.masked:
-            problem = "this study has no masks"
-        elif len(sites) < self._least:
-            problem = f"that needs {self._least} such sites, but the result was evaluated at {len(sites)}"
-        elif absent := sorted(sites.keys() - self._streams.open.keys()):
-            problem = f"the run ended without {listed(absent, 3)}"
-        elif not details.sizes:
-            problem = "not all sites allow and report them alike"
-        else:
-            metrics = await self._add_up(version, sites.keys(), question, failures)
-            problem = _OTHER_SITES if failures.earlier_studies else f"that has failed ({failures.problem})"
-
-        if metrics is None:
-            completed = replace(details, problem=problem)
+        try:
+            metrics = await self._total_of_result(version, spec, sites.keys(), question)
+        except NoTotalError as error:
+            completed = replace(details, problem=str(error))
         else:
             min_count = max(self._tables.min_count, details.min_count)
             completed = details.with_total(self._report(question, metrics, sites, min_count))
         await committed.in_store(lambda: committed.store.record_details(version, completed))
+
+    async def validation_total(
+        self, version: int, spec: FederationSpec, sites: list[str], shapes: Shapes, groups: Sequence[list[int]] = ()
+    ) -> ValidationSums:
+        """Return the masked total of sums that these sites have kept for the result `version`. Raises NoTotalError."""
+        question = ValidationQuestion(version, sorted(map(alias_of, sites)), shapes, groups)
+        try:
+            return await self._total_of_result(version, spec, set(sites), question)
+        except NoTotalError as error:
+            raise NoTotalError(f"sites send their sums only in a masked total, and {error}") from error
+
+    async def _total_of_result(
+        self, version: int, spec: FederationSpec, sites: Set[str], question: _Question[Answer]
+    ) -> Answer:
+        """Try a total after the run, without waiting for an absent site. Raises NoTotalError."""
+        if not spec.scheme.facts.masked:
+            raise NoTotalError("this study has no masks")
+        if len(sites) < self.least_sites:
+            raise NoTotalError(
+                f"that needs {self.least_sites} such sites, but the result was evaluated at {len(sites)}"
+            )
+        if absent := sorted(sites - self._streams.open.keys()):
+            raise NoTotalError(f"the run ended without {listed(absent, 3)}")
+        if not question.shape.words:
+            raise NoTotalError("not all sites allow and report them alike")
+        failures = _Failures()
+        if (total := await self._add_up(version, sites, question, failures)) is None:
+            raise NoTotalError(_OTHER_SITES if failures.earlier_studies else f"that has failed ({failures.problem})")
+        return total
 
     async def _sum(self, command: m.SumMetrics) -> None:
         reports = command.reports
@@ -184,6 +208,9 @@ class MaskedMetrics:
                 sites = {site: reports[site].examples for site in sorted(choice.sites)}
                 min_count = max(self._tables.min_count, *(offered[site].min_count for site in sites))
                 total = self._report(choice.question, metrics, sites, min_count)
+                if any(reports[site].validation for site in sites):
+                    offers = [reports[site].validation or ValidationOffer() for site in sites]
+                    total = replace(total, validation=combined_offer(offers))
             lead = await self._ballots.compare(command.version, choice, partial(self._vote, offered))
             self._warn_of_gaps(command.version, choice, has_vote=lead is not None)
         self._connections.handle(m.MetricsSummed(total, lead))
@@ -194,7 +221,7 @@ class MaskedMetrics:
         if version != self._machine.version and self._machine.phase is Phase.EVALUATING:
             return  # An earlier version was evaluated again, and the later ones say what is missing.
 
-        effect = _VOTES if has_vote else _NO_VOTES.format(self._least)
+        effect = _VOTES if has_vote else _NO_VOTES.format(self.least_sites)
         gaps = dict(choice.gaps)
         for site in choice.absent:
             cause = _NO_TOTAL_EVER if site == REMOVED_SITE else _NO_TOTAL
@@ -213,7 +240,7 @@ class MaskedMetrics:
                 self._warnings.add(WarningReason.BEST_VERSION_MISSING, message, learner=site)
 
     @property
-    def _least(self) -> int:
+    def least_sites(self) -> int:
         assert self._machine.plan.min_contributors is not None
         return self._machine.plan.min_contributors
 
@@ -232,7 +259,7 @@ class MaskedMetrics:
                 version,
                 present,
                 plan.names_by_alias,
-                least=self._least,
+                least=self.least_sites,
                 needed=plan.criteria.values(),
                 earlier_sites=earlier_sites,
             )
@@ -242,7 +269,7 @@ class MaskedMetrics:
                 return choice, metrics
             if refusals := failures.earlier_studies:
                 refusing = {site for site in refusals if refusals[site] == KEEPS_TO_EARLIER_SITES}
-                candidates = candidates or candidates_for_earlier_sites(refusing, choice.sites, least=self._least)
+                candidates = candidates or candidates_for_earlier_sites(refusing, choice.sites, least=self.least_sites)
                 if earlier_sites := next(candidates, frozenset()):
                     continue
                 if refusing:
@@ -261,7 +288,7 @@ class MaskedMetrics:
         failures = _Failures()
         for _ in range(_MAX_ATTEMPTS):
             present = await self._present(offered, failures)
-            voters = choose_voters(vote.version, vote.rival, vote.criterion.metric, present, least=self._least)
+            voters = choose_voters(vote.version, vote.rival, vote.criterion.metric, present, least=self.least_sites)
             if not voters or vote.rival is None:
                 return replace(vote, voters=len(voters))
             question = VoteQuestion(vote.version, vote.rival, sorted(map(alias_of, voters)), *vote.criterion)
@@ -279,7 +306,9 @@ class MaskedMetrics:
         self, version: int, sites: Set[str], question: _Question[Answer], failures: _Failures
     ) -> Answer | None:
         """Try a sum once. If it fails, add the cause to `failures`, and return None."""
-        attempt = MaskedAttempt(self._streams, sites, question.to_json(), question.shape, STEP_SECONDS, self._least)
+        attempt = MaskedAttempt(
+            self._streams, sites, question.to_json(), question.shape, STEP_SECONDS, self.least_sites
+        )
         try:
             return question.read(await attempt.total_of_all())
         except ValueError as error:

@@ -36,6 +36,7 @@ from metisfl.display.formatting import metric_order
 from metisfl.result import is_untrained
 from metisfl.spec import Federation
 from metisfl.spec.best import baseline_criterion
+from metisfl.spec.termination import MetricSource
 from metisfl.text import listed
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.conductor.monitoring.final_version.account import Account
@@ -52,6 +53,7 @@ from metisfl_controller.state.history import HistoryReader
 from metisfl_controller.state.members import Member
 from metisfl_controller.state.records import LearnerEvaluation, Outcome, RoundRecord, StoredVersion
 from metisfl_controller.state.registry import Learner
+from metisfl_reports.validation.building import with_intervals
 
 T = TypeVar("T")
 
@@ -330,12 +332,16 @@ def _result(conductor: Conductor) -> ResultDocument | None:
     result = committed.result
     if result is None or not (result is committed.best_version or committed.published_version):
         return None
+    validations = committed.result_validations
+    metrics = _values({result.version: committed.result_metrics(result.version)}, result.version)
+    evaluator_metrics = _values(committed.evaluator_metrics, result.version)
     return ResultDocument(
         version=result.version,
         sha256=result.published.sha256,
         untrained=is_untrained(result.version, initial_model_is_given=conductor.machine.plan.initial_model_is_given),
-        metrics=_values({result.version: committed.result_metrics(result.version)}, result.version),
-        evaluator_metrics=_values(committed.evaluator_metrics, result.version),
+        metrics=with_intervals(metrics, validations, MetricSource.LEARNERS),
+        evaluator_metrics=with_intervals(evaluator_metrics, validations, MetricSource.EVALUATORS),
+        validations=validations,
         **pooled_figures(conductor, committed.result_totals(result.version)),
         named_models=list(committed.store.named_models.of(result.version)) or None,
     )

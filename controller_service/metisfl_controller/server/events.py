@@ -30,6 +30,7 @@ from metisfl_controller.conductor.view import ConductorView
 from metisfl_reports.page.content import settings_document
 from metisfl_reports.publication.corrections import for_web_page
 from metisfl_reports.publication.views import views_of
+from metisfl_reports.validation.view import validation_views
 
 MAX_VIEWERS = 16
 _PAUSE_SECONDS = 0.5
@@ -159,6 +160,8 @@ class Events:
             known.analyses = analyses
             changes["analyses"] = for_web_page(analyses)
             changes["analysis_views"] = views_of(analyses.root)
+        if "federation" in changes and document.result and document.result.validations:
+            changes["analysis_views"] = validation_views(document.result.validations)
 
         self._add_learners(known, document, changes)
         if activities := view.activities(known.position.activity, _MAX_ACTIVITIES):

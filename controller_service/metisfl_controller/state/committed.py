@@ -9,6 +9,7 @@ from functools import partial
 from typing import BinaryIO, TypeVar
 
 from metisfl.api import BestVersion
+from metisfl.api.documents import ValidationDocument
 from metisfl.api.warnings import WarningReason
 from metisfl.display import formatting
 from metisfl.host.disks import disk_errors
@@ -81,6 +82,7 @@ class CommittedState:
         self._best_totals: dict[MetricSource, dict[str, Total]] = {}
         self.result_details: dict[MetricSource, MetricDetails] = {}
         """The result's metrics whose counts sites have kept back. Set together with the outcome."""
+        self.result_validations: list[ValidationDocument] = []
         self.has_personal_tensors = False
         """Whether a learner has reported personal tensors, which the global model lacks."""
         self.code = CodeRecord()
@@ -431,6 +433,7 @@ class CommittedState:
             for source in MetricSource:
                 if details := await self.in_store(partial(self.store.history.details, result.version, source)):
                     self.result_details[source] = details
+            self.result_validations = await self.in_store(partial(self.store.history.validations, result.version))
 
     def result_metrics(self, version: int) -> dict[str, Mean]:
         """Return the learners' metrics of the result `version`, with those from its masked total."""

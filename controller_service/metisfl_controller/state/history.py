@@ -8,6 +8,7 @@ import sys
 from itertools import islice
 
 from metisfl.api import BestVersion, WarningDocument
+from metisfl.api.documents import ValidationDocument
 from metisfl.local_baseline import BaselineRound, Criterion, best_round
 from metisfl.metrics.pooled import sums_of
 from metisfl.metrics.private import NOISY_COUNTS
@@ -26,6 +27,7 @@ from metisfl_controller.state.metric_details import MetricDetails, read_details
 from metisfl_controller.state.panels import StoredComparison, read_evaluators, read_panels
 from metisfl_controller.state.records import LearnerEvaluation, MetricRow, RoundRecord, StoredVersion, TaskWeight
 from metisfl_controller.state.sources import CodeRevision, read_sources
+from metisfl_controller.state.validations import ValidationParts, read_parts, read_validations
 from metisfl_controller.state.version_table import read_versions
 from metisfl_controller.state.votes import read_votes
 from metisfl_controller.state.warnings import read_warnings
@@ -96,6 +98,12 @@ class HistoryReader:
 
     def details(self, version: int, source: MetricSource) -> MetricDetails | None:
         return read_details(self._database, version, source)
+
+    def validation_parts(self, version: int, source: MetricSource) -> ValidationParts | None:
+        return read_parts(self._database, version, source)
+
+    def validations(self, version: int) -> list[ValidationDocument]:
+        return read_validations(self._database, version)
 
     def best(self, by: BestSpec, *, stored: bool, last: int | None = None) -> BestVersion | None:
         """Return the comparable version with the best conclusive value of a metric, and the earliest of equal ones.

@@ -46,6 +46,7 @@ _VERSION_COLUMNS = {
     "earlier_results": "version",
     "metric_totals": "version",
     "metric_details": "version",
+    "validations": "version",
     "learner_evaluations": "version",
     "evaluated_models": "version",
     "named_models": "version",

@@ -218,6 +218,16 @@ CREATE TABLE IF NOT EXISTS metric_details (
   PRIMARY KEY (version, source)
 );
 
+-- What learners have sent for a version's validation, and the result's document: see `state/validations.py`.
+CREATE TABLE IF NOT EXISTS validations (
+  version  INTEGER NOT NULL REFERENCES versions (version),
+  source   TEXT NOT NULL,
+  parts    TEXT NOT NULL,
+  sums     BLOB,
+  document TEXT,
+  PRIMARY KEY (version, source)
+);
+
 -- Each learner's metrics of a version on its held-out examples, and those of the model that was trained on its data only.
 -- Learners can opt out.
 CREATE TABLE IF NOT EXISTS learner_evaluations (

@@ -17,6 +17,7 @@ from types import MappingProxyType
 from typing import BinaryIO
 
 from metisfl.api import BestVersion, WarningDocument
+from metisfl.api.documents import ValidationDocument
 from metisfl.archive.manifest import FROZEN_FILE, model_file
 from metisfl.formats import INSTRUCTED_VERSIONS, migrate_state, state_format
 from metisfl.host.disks import disk_errors
@@ -60,6 +61,7 @@ from metisfl_controller.state.records import (
 from metisfl_controller.state.rule_states import StoredState
 from metisfl_controller.state.splits import SplitTable
 from metisfl_controller.state.statistics import StatisticsTables
+from metisfl_controller.state.validations import ValidationParts, write_parts, write_validation
 from metisfl_controller.state.version_table import VersionTable
 from metisfl_controller.state.votes import write_vote
 from metisfl_controller.state.warnings import write_warnings
@@ -407,6 +409,7 @@ class Store:
             insert_metrics(self._database, version, means, totals(reports.values()), source, conclusive)
             insert_reports(self._database, version, reports)
             write_details(self._database, version, source, MetricDetails.of(reports))
+            write_parts(self._database, version, source, ValidationParts.of(reports))
             self.history.comparisons[source].forget_from(version)
             has_earlier_metrics = best is not None and best.voters is None and best.version < version
             if best and has_earlier_metrics and best.version not in self.history.comparable(source):
@@ -414,6 +417,9 @@ class Store:
 
     def record_details(self, version: int, details: MetricDetails) -> None:
         write_details(self._database, version, MetricSource.LEARNERS, details)
+
+    def record_validation(self, version: int, document: ValidationDocument) -> None:
+        write_validation(self._database, version, document)
 
     def record_vote(self, vote: Vote) -> None:
         write_vote(self._database, vote)

@@ -10,6 +10,7 @@ import numpy as np
 
 from metisfl.differential_privacy.accountant import ORDERS, as_divergences
 from metisfl.metrics.pooled import MAX_SUMS, POOLED_METRICS, sums_of
+from metisfl.metrics.validation import parse_shapes, unpacked
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.wire.codecs import Codec, Encoding
@@ -121,6 +122,8 @@ def check_evaluation(evaluation: pb.Evaluation) -> None:
     check_metrics(evaluation.metrics, [*evaluation.undefined_metrics, *evaluation.held.sizes])
     if max(evaluation.held.sizes.values(), default=0) > MAX_SUMS:
         raise UploadError(f"a metric has more than {MAX_SUMS} sums")
+    if evaluation.HasField("validation"):
+        _check_validation(evaluation.validation)
     if len(evaluation.sums) > len(POOLED_METRICS):
         raise UploadError(f"sums of {len(evaluation.sums)} metrics; this release knows {', '.join(POOLED_METRICS)}")
     for message in evaluation.sums:
@@ -130,6 +133,19 @@ def check_evaluation(evaluation: pb.Evaluation) -> None:
             raise UploadError(str(error)) from error
         if not np.isfinite(sums).all():
             raise UploadError(f"the sums of {message.name} are not finite")
+
+
+def _check_validation(message: pb.Validation) -> None:
+    try:
+        shapes = parse_shapes(message.shapes or "{}")
+        if message.sums:
+            unpacked(message.sums, shapes)
+    except ValueError as error:
+        raise UploadError(str(error)) from error
+    are_named = all(re.fullmatch(r"[a-z0-9_]{1,32}(/[0-9]{1,3})?", each.name) for each in message.own)
+    numbers = [(each.value, each.lower, each.upper, each.error) for each in message.own]
+    if len(numbers) > MAX_METRICS or not are_named or not np.isfinite(numbers).all():
+        raise UploadError("the intervals are too many, have invalid names, or are not finite")
 
 
 def check_metrics(metrics: Iterable[model_pb2.Metric], undefined: Iterable[str] = ()) -> None:

@@ -6,8 +6,10 @@ so an older command line can watch a newer controller.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from datetime import datetime
 from enum import StrEnum
+from typing import TYPE_CHECKING
 
 from pydantic import BaseModel, ConfigDict, Field
 from pydantic.alias_generators import to_camel
@@ -15,6 +17,9 @@ from pydantic.alias_generators import to_camel
 from metisfl.result import choose_result
 from metisfl.text import plural
 from metisfl.time_limits import LONG_WORK_SECONDS
+
+if TYPE_CHECKING:
+    from metisfl.metrics.intervals import Interval
 
 
 class FederationState(StrEnum):
@@ -87,6 +92,8 @@ class MetricValue(_Document):
     error: float | None = Field(
         default=None, exclude_if=_is_unset, description="Private metrics: the standard error that noise causes"
     )
+    lower: float | None = Field(default=None, exclude_if=_is_unset, description="The result's 95 % interval")
+    upper: float | None = Field(default=None, exclude_if=_is_unset)
 
 
 class ConfusionMatrix(_Document):
@@ -146,6 +153,64 @@ class RocCurve(_Document):
     auc: float
     true_positive_rates: list[float] = Field(description="At evenly spaced false positive rates from 0 to 1")
     thresholds: list[ThresholdMetrics] = Field(default=[], description="Only with two classes")
+
+
+class Estimate(_Document):
+    """A metric with its 95 % interval."""
+
+    value: float
+    lower: float
+    upper: float
+    error: float = Field(description="The standard error, on the scale on which the interval is symmetric")
+
+    @property
+    def numbers(self) -> tuple[float, float, float]:
+        return self.value, self.lower, self.upper
+
+
+class ValidationRow(_Document):
+    """The metrics of all held-out examples, of one site, or of one subgroup."""
+
+    label: str
+    column: str | None = Field(default=None, exclude_if=_is_unset, description="The column of a subgroup")
+    examples: int
+    events: int | None = Field(description="In the second of two classes, unless withheld; a site rounds them to 5")
+    metrics: dict[str, Estimate] = Field(description="Empty if they are withheld")
+
+    @classmethod
+    def of(
+        cls, label: str, examples: int, events: int | None, intervals: Mapping[str, Interval], column: str | None = None
+    ) -> ValidationRow:
+        metrics = {name: Estimate(**interval._asdict()) for name, interval in intervals.items()}
+        return cls(label=label, column=column, examples=examples, events=events, metrics=metrics)
+
+
+class NetBenefit(_Document):
+    """A point of a decision curve: the events found per example, less the false alarms weighted by the threshold."""
+
+    threshold: float
+    model: float
+    treat_all: float
+
+
+class ValidationDocument(_Document):
+    """The metrics of a model with their intervals, in all, by site and by subgroup."""
+
+    source: str = Field(description="Learners or Evaluators, or File for `metisfl evaluate`")
+    examples: int
+    site_count: int
+    has_persons: bool = Field(description="Whether the variances are by person")
+    persons: int | None = None
+    min_count: int
+    classes: list[str] = []
+    overall: ValidationRow | None = None
+    revealing: list[str] = Field(default=[], description="The overall metrics from which a small count follows")
+    sites: list[ValidationRow] = []
+    subgroups: list[ValidationRow] = []
+    calibration: list[list[CalibrationBin]] = Field(default=[], description="For the second of two classes, or each")
+    net_benefits: list[NetBenefit] = []
+    gains: list[ValidationRow] = Field(default=[], description="In a local run: the result minus a local baseline")
+    notes: list[str] = Field(default=[], description="What is missing, and why")
 
 
 class WorkDocument(_Document):
@@ -317,6 +382,7 @@ class ResultDocument(_Document):
     partial_confusion_matrices: list[PartialConfusionMatrix] = []
     roc_curves: list[RocCurve] = []
     calibration_curves: list[CalibrationCurve] = []
+    validations: list[ValidationDocument] = Field(default=[], description="Of a complete run, for each source")
     named_models: list[str] | None = Field(
         default=None,
         exclude_if=_is_unset,

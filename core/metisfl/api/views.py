@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from typing import Annotated, Literal, TypeAlias
 
-from pydantic import Field
+from pydantic import Field, computed_field
 
-from metisfl.api.documents import _Document
+from metisfl.api.documents import NetBenefit, _Document
 
 
 class _Text(_Document):
@@ -53,13 +53,14 @@ class ForestRow(_Document):
     value: float | None = None
     lower: float | None = None
     upper: float | None = None
-    mark: Literal["Square", "Reference", "Diamond"] = "Square"
+    mark: Literal["Square", "Reference", "Diamond", "Range"] = "Square"
 
 
 class ForestPlot(_Figure):
     kind: Literal["Forest"] = "Forest"
     effect: str = Field(description="What the axis shows, such as Odds ratio")
     is_ratio: bool
+    neutral: float | None = Field(default=None, description="Where its line is, if not at no effect")
     counts_title: str = ""
     rows: list[ForestRow]
 
@@ -99,6 +100,31 @@ class CalibrationPlot(_Figure):
     bins: list[CalibrationPoint]
 
 
+class DecisionCurve(_Figure):
+    kind: Literal["Decision"] = "Decision"
+    points: list[NetBenefit]
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def limits(self) -> tuple[float, float]:
+        """The ends of the axis of net benefits."""
+        share = self._share_of_events
+        return min(-share / 10, *(each.model for each in self.points)), share
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def treat_all(self) -> list[tuple[float, float]]:
+        """The net benefit of treating all by the threshold, up to where it leaves the plot."""
+        share = self._share_of_events
+        last = min(self.points[-1].threshold, 1 - (1 - share) / (1 - self.limits[0]))
+        return [(at, share - (1 - share) * at / (1 - at)) for at in (last * step / 20 for step in range(21))]
+
+    @property
+    def _share_of_events(self) -> float:
+        first = self.points[0]
+        return first.treat_all * (1 - first.threshold) + first.threshold
+
+
 class Bar(_Document):
     label: str
     value: float
@@ -117,7 +143,7 @@ class Listing(_Figure):
     text: str
 
 
-Block: TypeAlias = Note | TextTable | ForestPlot | SurvivalPlot | CalibrationPlot | BarChart | Listing
+Block: TypeAlias = Note | TextTable | ForestPlot | SurvivalPlot | CalibrationPlot | DecisionCurve | BarChart | Listing
 
 
 class Caution(_Document):

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, Self
 
 from pydantic import Field, FiniteFloat
 
 from metisfl.display.formatting import metric_order, number, printable
+from metisfl.display.intervals import interval_text
 from metisfl.host.files import regular_file
 from metisfl.local_baseline import BaselineRound, Criterion, best_round
+from metisfl.metrics.intervals import Interval
+from metisfl.metrics.paired import verdict
 from metisfl.sites.outcome import COMPARISON_FILE
 from metisfl.spec.fields import MetricName, SpecModel
 from metisfl.wire.limits import MAX_COUNT, MAX_METRICS
@@ -21,6 +24,7 @@ _MAX_REMARK = 2000
 
 _FEW_EXAMPLES = 100
 _Count = Annotated[int, Field(ge=0, le=MAX_COUNT)]
+_Interval = tuple[FiniteFloat, FiniteFloat, FiniteFloat]
 _Metrics = Annotated[dict[MetricName, FiniteFloat], Field(max_length=MAX_METRICS)]
 
 
@@ -44,6 +48,9 @@ class Comparison(OwnEvaluation):
     is_last_round: bool = False
     better_later: OwnEvaluation | None = None
     """The site's last evaluation, if that version is better than the result here. The run may lack its metrics."""
+
+    gains: Annotated[dict[MetricName, _Interval], Field(max_length=MAX_METRICS)] | None = None
+    """The result's metrics minus those of the baseline, each with the limits of its paired 95 % interval."""
 
     remark: Annotated[str, Field(max_length=_MAX_REMARK)] | None = None
     """The caveats of the result, as the controller has stated them."""
@@ -88,6 +95,9 @@ class Comparison(OwnEvaluation):
     def with_remark(self, remark: str) -> Self:
         return self.model_copy(update={"remark": remark[:_MAX_REMARK] or None})
 
+    def with_gains(self, gains: Mapping[str, Interval]) -> Self:
+        return self.model_copy(update={"gains": {name: gain[:3] for name, gain in gains.items()} or None})
+
     def lines(self) -> Iterator[str]:
         if self.remark:
             yield f"the result is version {self.version}: {printable(self.remark)}"
@@ -102,7 +112,9 @@ class Comparison(OwnEvaluation):
             names = [name for name in later.together if name in (first, self.chosen_by)]
             values = ", ".join(f"{name} {number(later.together[name], 3)}" for name in names)
             yield f"the later version {later.version} has a better {self.chosen_by} here than the result: {values}"
-        if caveat := self._caveat():
+        for name, (gain, lower, upper) in (self.gains or {}).items():
+            yield f"{name} together minus alone: {interval_text(gain, lower, upper)}, {verdict(name, lower, upper)}"
+        if not self.gains and (caveat := self._caveat()):
             yield caveat
         if not self.alone:
             return
@@ -110,7 +122,7 @@ class Comparison(OwnEvaluation):
             yield f"the model trained alone has no {self.chosen_by} to choose a round by, so it is shown at its last"
         elif self.is_last_round:
             yield f"the model trained alone still improved its {self.chosen_by} at the end, so it could become better"
-        else:
+        if self.chosen_by in self.alone and (self.gains or not self.is_last_round):
             yield f"the model trained alone is shown at its best {self.chosen_by} here, which favours it slightly"
 
     def _caveat(self) -> str:

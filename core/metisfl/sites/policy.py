@@ -189,6 +189,17 @@ class PolicySpec(SpecModel):
     `privacy.secureAggregation.metrics: Masked`. Any masked total, also that of a result, includes `calibration` and
     `c_index` only if they are listed here, because the site does not hide its small counts in it."""
 
+    intervals: bool | None = None
+    """Whether the site adds the sums behind the result's intervals, calibration and decision curve to a masked total,
+    or sends them with `metricDetails`. It then also sends its own intervals and its rounded number of events, from
+    `table.minCount` events and non-events on. `metrics` and `maskedMetrics` still apply. Without this field, the site
+    trains, but the metrics of all sites get no intervals."""
+
+    subgroups: bool | None = None
+    """Whether those sums may also leave for each value of the categories in a study's `table.subgroups`, with the
+    counts of each pair of values. A total can have small counts, which only the results hide. Without this field, the
+    site trains, but the study gets no subgroups."""
+
     masked_votes: bool | None = None
     """Whether the site votes on the best version while masked metrics have no total, because a site is absent. A vote
     is masked, and says which of two versions is better here by a metric that may be in a total. Without this field, the

@@ -31,6 +31,9 @@ MAX_OPERATIONS = 2000
 Expression = Annotated[str, StringConstraints(min_length=1, max_length=MAX_LENGTH)]
 _Model = TypeVar("_Model", bound=SpecModel)
 
+MAX_SUBGROUPS = 50
+"""The most values of all columns in `table.subgroups`. The sums of more would not fit into a message."""
+
 
 class DerivedSpec(SpecModel):
     """A column that each site computes from other values of the same row."""
@@ -199,6 +202,7 @@ class Recipe(SpecModel):
 
     def resolved(self) -> TableSpec:
         """Return the table that statistics, analyses and models see: with derived columns, and without hidden ones."""
+        self._check_subgroups()
         if self.is_plain and self.table.text is None:
             return self.table
         columns = [
@@ -211,6 +215,16 @@ class Recipe(SpecModel):
             )
         self.criteria  # noqa: B018 - raises if they are not valid
         return _validated(DerivedTable, "derived", {**dict(self.table), "columns": columns, "recipe": self})
+
+    def _check_subgroups(self) -> None:
+        names = self.table.subgroups or []
+        for name in names:
+            if name not in self.columns or not self.columns[name].values or names.count(name) > 1:
+                raise _field_error("table.subgroups", f"'{name}' must be a declared category, and be listed once")
+            if not self.behind([name]).isdisjoint(self.table.outcomes):
+                raise _field_error("table.subgroups", f"'{name}' depends on the outcome, so it cannot be a subgroup")
+        if (count := sum(len(self.columns[name].values or ()) for name in names)) > MAX_SUBGROUPS:
+            raise _field_error("table.subgroups", f"they have {count} values, and at most {MAX_SUBGROUPS} are allowed")
 
     def declaration(self) -> str:
         """Return the JSON text for `JoinResponse.table`, which is `spec.table` plus `derived` and `where`.
@@ -293,6 +307,17 @@ def recipe_of(table: TableSpec) -> Recipe:
 def input_columns(table: TableSpec) -> list[str]:
     """Return the names of the columns that a model reads: those behind its features, and then its texts."""
     return [*(column.name for column in table.inputs), *recipe_of(table).texts]
+
+
+def subgroup_values(table: TableSpec | None) -> list[tuple[str, str]]:
+    """Return each column of `table.subgroups` with the label of each of its values, and then with "missing"."""
+    values: list[tuple[str, str]] = []
+    for name in (table.subgroups or ()) if table else ():
+        assert table is not None
+        column = recipe_of(table).columns[name]
+        labels = [(column.value_labels or {}).get(value, value) for value in column.values or ()]
+        values += [(name, label) for label in (*labels, "missing")]
+    return values
 
 
 def table_from(fields: Mapping[str, Any]) -> TableSpec:

@@ -133,6 +133,12 @@ class MetricStatus(_ListItem):
     error: Annotated[str, StringConstraints(max_length=MAX_DECIMAL_LENGTH)] | None = None
     """With private metrics: the standard error that the noise causes, as a decimal string."""
 
+    lower: Annotated[str, StringConstraints(max_length=MAX_DECIMAL_LENGTH)] | None = None
+    """For the result of a complete federation: the lower limit of the 95 % interval, as a decimal string."""
+
+    upper: Annotated[str, StringConstraints(max_length=MAX_DECIMAL_LENGTH)] | None = None
+    """The upper limit of that interval."""
+
     coverage: Annotated[str, StringConstraints(max_length=MAX_TEXT_LENGTH)] | None = None
     """How many of the learners' held-out examples the metric covers. It is only set if some are missing."""
 

@@ -349,6 +349,10 @@ class TableSpec(SpecModel):
     """Name of a column that identifies the person of each row. Do not list it in columns. A person's rows are held out
     together, even after they were edited. The column's values never leave the site."""
 
+    subgroups: Annotated[list[Text], Field(min_length=1, max_length=10)] | None = None
+    """Names of categories, such as sex, for whose values the result's metrics are also reported. They may be derived
+    or auxiliary, and have up to 50 values in all. A site with a policy must allow this with subgroups."""
+
     time: TimeSpec | None = None
     """Holds out the latest rows, so that the metrics describe a forecast. With person, only the later rows of held-out
     persons and the earlier rows of the others are used. A site with a policy must allow this with table.splitByTime."""

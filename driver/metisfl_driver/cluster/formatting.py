@@ -9,6 +9,7 @@ from typing import Any
 from metisfl.api import Caveat
 from metisfl.display.caveats import result_facts
 from metisfl.display.formatting import duration, evaluators_name
+from metisfl.display.intervals import supported_digits
 from metisfl.display.rows import rows_facts
 from metisfl.federation.groups import group_name
 from metisfl.spec.federation import MANAGER
@@ -215,6 +216,10 @@ def _headline(federation: Json) -> str:
 
 
 def _value_with_error(metric: Json) -> str:
+    if "lower" in metric and "upper" in metric:
+        return "{}, 95 % CI {} to {}".format(
+            *supported_digits(*(float(metric[key]) for key in ("value", "lower", "upper")))
+        )
     return " ± ".join(filter(None, [metric["value"], metric.get("error")]))
 
 

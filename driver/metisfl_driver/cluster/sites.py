@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 
 from metisfl.api import EvaluationDocument, FederationDocument
-from metisfl.api.documents import LearnerState
+from metisfl.api.documents import LearnerState, ValidationRow
 from metisfl.display.formatting import number, state_name
+from metisfl.display.intervals import interval_text
+from metisfl.metrics.intervals import OF_CELLS
 from metisfl.text import listed
 from metisfl.wire.limits import GLOBAL_MODEL
 from metisfl_driver.display.columns import in_columns
@@ -32,9 +35,11 @@ def site_results(document: FederationDocument, evaluations: Sequence[EvaluationD
     lowest = {name: min(_values_of(name, metrics_by_learner)) for name in names}
     highest = {name: max(_values_of(name, metrics_by_learner)) for name in names}
 
+    sites = _validated_sites(document)
     rows = [["LEARNER", "EXAMPLES", *names]]
     for evaluation, learner_metrics in zip(evaluations, metrics_by_learner, strict=True):
-        rows.append([evaluation.learner, str(evaluation.examples), *_cells(learner_metrics, names)])
+        cells = [_site_cell(sites.get(evaluation.learner), learner_metrics, name) for name in names]
+        rows.append([evaluation.learner, str(evaluation.examples), *cells])
     rows.append(["(mean)", "", *_cells(means, names)])
     rows.append(["(lowest)", "", *_cells(lowest, names)])
     rows.append(["(highest)", "", *_cells(highest, names)])
@@ -42,6 +47,8 @@ def site_results(document: FederationDocument, evaluations: Sequence[EvaluationD
         models = ["MODEL", *(evaluation.model or GLOBAL_MODEL for evaluation in evaluations), "", "", ""]
         rows = [[row[0], model, *row[1:]] for row, model in zip(rows, models, strict=True)]
     lines = [f"version {version}", *in_columns(rows)]
+    if any(cell.startswith("≈") for row in rows for cell in row):
+        lines.append("≈: the site withholds the interval, usually because of too few events or errors")
     if rounds := [f"{each.best_baseline_round} at {each.learner}" for each in evaluations if each.best_baseline]:
         lines.append(f"each local baseline is shown at its own best round: {listed(rounds)}")
     return lines
@@ -61,12 +68,14 @@ def site_rows(document: FederationDocument) -> list[str]:
 
 
 def sites_as_json(document: FederationDocument, evaluations: Sequence[EvaluationDocument]) -> list[dict[str, object]]:
-    """Return the evaluations, each with the counts of rows if its learner reports them."""
+    """Return the evaluations, each with the counts of rows and the intervals that its learner reports."""
     counts = {
         learner.id: learner.model_dump(by_alias=True, include=_COUNTS)
         for learner in (*document.learners, *document.evaluators)
         if learner.usable_rows or learner.partitions
     }
+    for name, site in _validated_sites(document).items():
+        counts[name] = counts.get(name, {}) | {"events": site.events, "intervals": site.model_dump()["metrics"]}
     return [each.model_dump(mode="json", by_alias=True) | counts.get(each.learner, {}) for each in evaluations]
 
 
@@ -94,6 +103,20 @@ def site_states(document: FederationDocument) -> list[str]:
             if since := document.absent_since.get(learner.id):
                 lines[-1] += f" (since {since:%Y-%m-%d %H:%M} UTC)"
     return lines
+
+
+def _validated_sites(document: FederationDocument) -> dict[str, ValidationRow]:
+    return {row.label: row for each in (document.result.validations if document.result else ()) for row in each.sites}
+
+
+def _site_cell(site: ValidationRow | None, metrics: dict[str, float], name: str) -> str:
+    if site is None or name not in metrics:
+        return _cell(metrics, name)
+    estimate = site.metrics.get(name)
+    if not site.metrics or (estimate is None and name in OF_CELLS):
+        return f"≈{number(metrics[name], 2)}"
+    is_same = estimate is not None and math.isclose(estimate.value, metrics[name], rel_tol=1e-4, abs_tol=1e-6)
+    return interval_text(*estimate.numbers) if estimate and is_same else _cell(metrics, name)
 
 
 def _columns(evaluation: EvaluationDocument) -> dict[str, float]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from metisfl.api.analyses import AnalysisResult
-from metisfl.api.views import Block, Note, TextTable
+from metisfl.api.views import Block, Note, ResultView, TextTable
 from metisfl.display.formatting import printable
 from metisfl_driver.display.columns import in_columns
 from metisfl_reports.publication.views import views_of
@@ -16,16 +16,20 @@ FOR_THE_TEAM = "these results are for the study's team; `metisfl results --publi
 def analyses_lines(results: Mapping[str, AnalysisResult]) -> Iterator[str]:
     """Yield a heading, the tables, the problems and an empty line for each analysis."""
     for name, view in views_of(results).items():
-        lines = [line for block in view.blocks for line in _block_lines(block)]
-        lines += view.excluded
-        lines += [f"warning: {warning.reason}: {warning.message}" for warning in view.warnings]
-        yield printable(f"{name}: {view.heading}")
-        for line in lines:
-            yield printable(f"  {line}")
-        yield ""
+        yield from view_lines(name, view)
 
 
-def _block_lines(block: Block) -> list[str]:
+def view_lines(name: str, view: ResultView) -> Iterator[str]:
+    lines = [line for block in view.blocks for line in block_lines(block)]
+    lines += view.excluded
+    lines += [f"warning: {warning.reason}: {warning.message}" for warning in view.warnings]
+    yield printable(f"{name}: {view.heading}")
+    for line in lines:
+        yield printable(f"  {line}")
+    yield ""
+
+
+def block_lines(block: Block) -> list[str]:
     """Return the lines of a note or a table, and none for a figure. Only the first column is aligned to the left."""
     if isinstance(block, Note):
         return [block.text]

@@ -28,6 +28,7 @@ from metisfl_driver.local.plan import HostSettings, learners_environment, preloa
 from metisfl_driver.local.processes.group import Launch, ProcessGroup
 from metisfl_driver.local.processes.interrupts import Interrupted, Interrupts
 from metisfl_driver.local.processes.supervisor import ProcessFailedError, Supervisor
+from metisfl_driver.local.results.gains import with_gains
 from metisfl_driver.local.results.outcome import SCRIPT_UNFINISHED, FailedProcess, Outcome
 from metisfl_driver.local.results.publication import publication_of_run, write_publication
 from metisfl_driver.local.results.record import RunRecord, installed_versions
@@ -249,6 +250,7 @@ def conclude(
             "initial_sha256": folder.initial_sha256(),
         }
     )
+    record = with_gains(record, folder)
     _write_results(folder, record, write_report)
     return replace(
         _with_status(outcome, record.document),
@@ -282,7 +284,7 @@ def _ending(document: FederationDocument | None, failure: Failure | None, unsave
 def _write_results(folder: RunFolder, record: RunRecord, write_report: ReportWriter) -> None:
     if record.analyses is not None:
         write_text(folder.results, record.analyses.to_json(indent=2))
-    if record.analyses is not None or record.statistics is not None:
+    if record.analyses is not None or record.statistics is not None or record.validations:
         with suppress(NoPublicationError):
             write_publication(publication_of_run(record), folder.publication)
     write_report(record, folder.report)

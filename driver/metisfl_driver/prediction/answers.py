@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import os
+import time
 from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field, replace
@@ -12,11 +13,16 @@ from typing import Any, Protocol, TextIO
 
 from numpy.typing import NDArray
 
+from metisfl.api.documents import Estimate
+from metisfl.metrics.intervals import mean_interval
 from metisfl_driver.prediction import Notify, PredictionError
 from metisfl_driver.prediction.given_data import GivenData, GivenPath
-from metisfl_driver.prediction.models import Batch, Description
+from metisfl_driver.prediction.models import Batch, Description, Scoring
 from metisfl_driver.prediction.output import collect, with_labels, write_csv, write_lines
 from metisfl_driver.prediction.scores import Scores, score_classes, score_numbers
+from metisfl_driver.prediction.validating import Answered, answered, validation_of_file
+
+_PROGRESS_SECONDS = 2.0
 
 
 @dataclass(frozen=True)
@@ -42,7 +48,7 @@ class Predictions:
 
 
 class Batches(Protocol):
-    def __call__(self, data: GivenData, *, labelled: bool) -> Iterator[Batch]: ...
+    def __call__(self, data: GivenData, *, labelled: bool, scoring: Scoring | None = None) -> Iterator[Batch]: ...
 
 
 @dataclass(frozen=True)
@@ -68,10 +74,18 @@ class Answers:
                 return Predictions(write_csv(batches, classes, Path(output)))
             return Predictions(write_lines(batches, classes, output))
 
-    def evaluate(self, data: GivenData, threshold: float | None) -> Scores:
+    def evaluate(
+        self, data: GivenData, threshold: float | None, by: Sequence[str] = (), *, importance: bool = False
+    ) -> Scores:
         classes, held_out = self.model.classes, self.model.held_out
-        with closing(self._batches(data, threshold, labelled=True)) as batches:
-            scores = score_classes(batches, classes) if classes else score_numbers(batches)
+        by = list(dict.fromkeys([by] if isinstance(by, str) else by))
+        if (by or importance) and not self.model.features:
+            raise PredictionError("subgroups and the importance of inputs need a model of a table")
+        answers = self._answered(data, threshold, Scoring(by))
+        scores = score_classes(answers, classes) if classes else score_numbers(answers)
+        scores = replace(scores, validation=validation_of_file(answers, self.model))
+        if importance:
+            scores = replace(scores, importance=self._importance(data, answers))
         errors = [metrics["rmse"] for metrics in (scores.metrics, held_out) if "rmse" in metrics]
         if errors and max(errors) > 10 * min(errors):
             self.notify(
@@ -82,7 +96,26 @@ class Answers:
             held_out = {name: held_out[name] for name in ("auc", "loss", "log_loss") if name in held_out}
         return replace(scores, held_out=held_out, threshold=threshold)
 
-    def _batches(self, data: GivenData, threshold: float | None, *, labelled: bool) -> Generator[Batch, None, None]:
+    def _answered(self, data: GivenData, threshold: float | None, scoring: Scoring) -> Answered:
+        with closing(self._batches(data, threshold, labelled=True, scoring=scoring)) as batches:
+            return answered(batches, len(self.model.classes), scoring.by)
+
+    def _importance(self, data: GivenData, intact: Answered) -> dict[str, Estimate]:
+        """Predict once more for each input, with its values shuffled, and return the inputs by falling importance."""
+        losses = {}
+        noted_at = time.monotonic()
+        for done, name in enumerate(self.model.features):
+            if time.monotonic() - noted_at > _PROGRESS_SECONDS:
+                noted_at = time.monotonic()
+                self.notify(f"importance: {done} of {len(self.model.features)} inputs")
+            shuffled = self._answered(data, None, Scoring(shuffled=name))
+            if rise := mean_interval(shuffled.losses - intact.losses, intact.outcomes.persons):
+                losses[name] = Estimate(**rise._asdict())
+        return dict(sorted(losses.items(), key=lambda item: -item[1].value))
+
+    def _batches(
+        self, data: GivenData, threshold: float | None, *, labelled: bool, scoring: Scoring | None = None
+    ) -> Generator[Batch, None, None]:
         """Yield the model's batches. Raises PredictionError if there are none, or if the threshold does not fit."""
         classes = self.model.classes
         if threshold is not None and not 0 <= threshold <= 1:
@@ -91,7 +124,7 @@ class Answers:
             predicts = f"has {len(classes)}" if classes else "predicts numbers"
             raise PredictionError(f"a threshold needs a model with two classes, and this one {predicts}")
         is_empty = True
-        for batch in self.batches(data, labelled=labelled):
+        for batch in self.batches(data, labelled=labelled, scoring=scoring):
             is_empty = False
             yield replace(batch, threshold=threshold)
         if is_empty:

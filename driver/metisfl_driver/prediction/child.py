@@ -68,9 +68,9 @@ def _serve(requests: IO[bytes], answers: _Answers) -> None:
                         reads = FileReads(partial(answers.send, "note"))
                         model = loaded.enter_context(load_model(load.request, reads))
                         answers.send("model", asdict(model.description))
-                    case Predict(data, labelled):
+                    case Predict(data, labelled, scoring):
                         reads.data = set(map(absolute_path, paths_of(data)))
-                        for batch in model.batches(data, labelled=labelled):
+                        for batch in model.batches(data, labelled=labelled, scoring=scoring):
                             answers.send("batch", encode_batch(batch))
                     case _:
                         del model

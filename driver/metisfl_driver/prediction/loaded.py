@@ -126,12 +126,14 @@ class LoadedModel:
         _warn_of(notes)
         return replace(predictions, notes=_distinct(notes))
 
-    def evaluate(self, data: Any, *, threshold: float | None = None) -> Scores:
+    def evaluate(
+        self, data: Any, *, threshold: float | None = None, by: Sequence[str] = (), importance: bool = False
+    ) -> Scores:
         """Score the model on labelled data, as `metisfl.evaluate` does. Raises PredictionError."""
         given = given_data(data, keeps_rows=True)
         notes = list(self._metric_notes)
         with self._answers(given, notes) as answers:
-            scores = answers.evaluate(given, threshold)
+            scores = answers.evaluate(given, threshold, by, importance=importance)
         _warn_of(notes)
         return replace(scores, notes=_distinct(notes))
 

@@ -20,7 +20,7 @@ import numpy as np
 
 from metisfl_driver.prediction.given_data import GivenData
 from metisfl_driver.prediction.library_settings import LibrarySettings
-from metisfl_driver.prediction.models import Batch, ModelRequest
+from metisfl_driver.prediction.models import Batch, ModelRequest, Scoring
 
 _LENGTH_BYTES = 8
 _CHUNK_BYTES = 1 << 16
@@ -47,6 +47,7 @@ class Predict:
 
     data: GivenData
     labelled: bool
+    scoring: Scoring | None = None
 
 
 @dataclass(frozen=True)

@@ -18,6 +18,7 @@ from numpy.typing import NDArray
 from metisfl.api.analyses import TreesResult
 from metisfl.exits import DataError
 from metisfl.host.extras import TABLES, lacking
+from metisfl.sites.floors import MIN_COUNT
 from metisfl.spec.derived import Recipe, input_columns, read_table, recipe_of
 from metisfl.tables.preparation import Preparation, is_missing
 from metisfl.text import listed, plural
@@ -107,6 +108,30 @@ class Description:
     has_tokenizer: bool = False
     """Whether the examples of a model without a table are texts."""
 
+    features: Sequence[str] = ()
+    """The columns that are the model's inputs, which may be derived from those that it reads."""
+
+    min_count: int = MIN_COUNT
+
+
+PERSON = "\nperson"
+"""The key of each example's person among the identifiers of a labelled batch. No heading looks like it."""
+
+
+def subgroup_key(column: str) -> str:
+    return f"\nby {column}"
+
+
+@dataclass(frozen=True)
+class Scoring:
+    """What an evaluation asks of a table beyond its true answers."""
+
+    by: Sequence[str] = ()
+    """The columns whose values the batches' identifiers get, each under its `subgroup_key`."""
+
+    shuffled: str = ""
+    """The input whose values are shuffled among the rows."""
+
 
 @dataclass(frozen=True)
 class Batch:
@@ -165,7 +190,14 @@ class TableModel:
         columns = self.reader.input_columns
         inputs = {each.name: each.model_dump(mode="json", by_alias=True, exclude_none=True) for each in columns}
         return Description(
-            list(self.classes), list(self.labels), dict(self.held_out), "row", self.reader.target, inputs
+            list(self.classes),
+            list(self.labels),
+            dict(self.held_out),
+            "row",
+            self.reader.target,
+            inputs,
+            features=list(self.reader.inputs),
+            min_count=self.reader.recipe.table.min_count,
         )
 
     @property
@@ -179,7 +211,7 @@ class TableModel:
         numbers = list(map(float if "." in "".join(self.classes) else int, self.classes))
         return numbers if len(set(numbers)) == len(numbers) else self.classes
 
-    def batches(self, data: GivenData, *, labelled: bool) -> Iterator[Batch]:
+    def batches(self, data: GivenData, *, labelled: bool, scoring: Scoring | None = None) -> Iterator[Batch]:
         from metisfl_learner.tables.new_rows import identifying_columns
 
         if isinstance(data, list):
@@ -193,8 +225,20 @@ class TableModel:
             raise PredictionError(f"the model cannot be scored, because {self.why_no_scores}")
         notify = self.reader.notify
         taken = prediction_headings(self.classes)
-        for rows in self.reader.labelled_rows(data) if labelled else self.reader.all_rows(data):
+        scoring = scoring or Scoring()
+        texts = {subgroup_key(column): column for column in scoring.by}
+        if person := self.reader.recipe.table.person:
+            texts[PERSON] = person
+        random = np.random.default_rng(0)
+        for rows in self.reader.labelled_rows(data, texts) if labelled else self.reader.all_rows(data):
             identifiers = identifying_columns(rows, taken, lambda text: notify(f"warning: {text}"))
+            identifiers |= {key: rows.columns[key].tolist() for key in texts if key in rows.columns}
+            if lacking := [column for column in scoring.by if subgroup_key(column) not in identifiers]:
+                raise PredictionError(f"{rows.name} has no column '{lacking[0]}' to form subgroups by")
+            if labelled and person and PERSON not in identifiers:
+                notify(f"note: {rows.name} has no column '{person}', so the intervals take each row for another person")
+            if name := scoring.shuffled:
+                rows = replace(rows, columns={**rows.columns, name: random.permutation(rows.columns[name])})
             targets = self._targets(rows) if labelled else None
             size = _EXAMPLES_IN_BATCH if self.reader.recipe.texts else _ROWS_IN_BATCH
             for start in range(0, len(rows.numbers), size):
@@ -238,7 +282,7 @@ class ExampleModel:
         given = self.source.predictor.classes
         return self.classes if given is None else [np.asarray(label).item() for label in given]
 
-    def batches(self, data: GivenData, *, labelled: bool) -> Iterator[Batch]:
+    def batches(self, data: GivenData, *, labelled: bool, scoring: Scoring | None = None) -> Iterator[Batch]:
         examples = self._examples(data, labelled=labelled)
         while batch := list(islice(examples, _EXAMPLES_IN_BATCH)):
             names = [example.name for example in batch]

@@ -22,7 +22,7 @@ from metisfl_driver.prediction.confined import confined_request, confinement_of,
 from metisfl_driver.prediction.given_data import GivenData
 from metisfl_driver.prediction.library_settings import LibrarySettings
 from metisfl_driver.prediction.messages import Load, Predict, Unload, decode_batch, pickled, receive, send, take_text
-from metisfl_driver.prediction.models import Batch, Description, ModelRequest
+from metisfl_driver.prediction.models import Batch, Description, ModelRequest, Scoring
 from metisfl_driver.prediction.stored import StoredResult
 
 _CHILD = "metisfl_driver.prediction.child"
@@ -111,9 +111,11 @@ class ModelProcess:
         self.description = Description(**fields)
         return self.description
 
-    def batches(self, data: GivenData, listener: Listener, *, labelled: bool) -> Iterator[Batch]:
+    def batches(
+        self, data: GivenData, listener: Listener, *, labelled: bool, scoring: Scoring | None = None
+    ) -> Iterator[Batch]:
         """Yield the predictions of the loaded model. The child is stopped unless all of them are taken."""
-        yield from map(decode_batch, self._ask(Predict(data, labelled), listener))
+        yield from map(decode_batch, self._ask(Predict(data, labelled, scoring), listener))
 
     def unload(self, listener: Listener) -> None:
         self.description = None

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import sys
 import threading
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from pathlib import Path
@@ -82,12 +82,15 @@ def evaluate(
     key: str | os.PathLike[str] | None = None,
     threshold: float | None = None,
     model: str | None = None,
+    by: Sequence[str] = (),
+    importance: bool = False,
 ) -> Scores:
     """Score the result of a run on labelled data, as `metisfl evaluate` does. **This executes the run's code.** The
     arguments are those of `predict`. A table needs the target column, and a folder of images a subfolder for each
-    class. Raises PredictionError."""
+    class. `by` names columns for whose values the metrics are also computed, and `importance` ranks the inputs.
+    Raises PredictionError."""
     request = opened_request(run, parameters, analysis, project, key, is_current=current_code, model=model)
-    return evaluate_once(request, data, threshold, owns_process=False)
+    return evaluate_once(request, data, threshold, by, importance=importance, owns_process=False)
 
 
 @contextmanager
@@ -153,12 +156,18 @@ def predict_once(
 
 
 def evaluate_once(
-    request: AbstractContextManager[ModelRequest], data: Any, threshold: float | None, *, owns_process: bool
+    request: AbstractContextManager[ModelRequest],
+    data: Any,
+    threshold: float | None,
+    by: Sequence[str] = (),
+    *,
+    importance: bool = False,
+    owns_process: bool,
 ) -> Scores:
     """Do the work of `evaluate`. See `predict_once`."""
     given = given_data(data)
     with request as opened, _answers(opened, given, labelled=True, owns_process=owns_process) as answers:
-        return answers.evaluate(given, threshold)
+        return answers.evaluate(given, threshold, by, importance=importance)
 
 
 @contextmanager

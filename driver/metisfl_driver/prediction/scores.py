@@ -2,27 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
-from numpy.typing import NDArray
 
 from metisfl.api.changes import TrivialBaseline
+from metisfl.api.documents import Estimate, ValidationDocument
 from metisfl.display.formatting import metric_order, number, printable
+from metisfl.display.intervals import interval_text, metric_title
+from metisfl.metrics.paired import pseudo_values
 from metisfl.metrics.pooled import values_of
 from metisfl.text import plural
+from metisfl_analyses.presenting import table
+from metisfl_driver.display.analyses import block_lines
 from metisfl_learner.pooling import PooledMetrics
+from metisfl_reports.validation.view import cell, row_blocks
 
 if TYPE_CHECKING:
-    from metisfl_driver.prediction.models import Batch
-
-_MOST_CLASSES_FOR_AUC = 32
-"""The AUC needs all probabilities in memory."""
-
-_SMALLEST_PROBABILITY = float(np.finfo(np.float32).eps)
-"""The log loss counts smaller probabilities as this one, as scikit-learn does for float32."""
+    from metisfl_driver.prediction.validating import Answered
 
 
 @dataclass(frozen=True)
@@ -50,6 +49,22 @@ class Scores:
     notes: Sequence[str] = field(default=(), repr=False, compare=False)
     """From a `LoadedModel`: what `metisfl evaluate` would print about this data, such as the rows that it left out."""
 
+    validation: ValidationDocument | None = field(default=None, repr=False)
+    """The metrics with their 95 % intervals in `overall`, and `subgroups`, `calibration` and `net_benefits`.
+    `overall` also has `calibration_slope`, `observed_expected` and `specificity`."""
+
+    importance: Mapping[str, Estimate] = field(default_factory=dict, repr=False)
+    """With `importance`: by how much the log loss or the RMSE rises if an input is shuffled, the largest first."""
+
+    @property
+    def intervals(self) -> dict[str, tuple[float, float]]:
+        """The limits of each metric's 95 % interval, as far as it has one."""
+        return {name: (each.lower, each.upper) for name, each in self._estimates.items()}
+
+    @property
+    def _estimates(self) -> Mapping[str, Estimate]:
+        return self.validation.overall.metrics if self.validation and self.validation.overall else {}
+
     def as_json(self) -> dict[str, Any]:
         """Return what `metisfl evaluate --json` prints."""
         return {
@@ -59,13 +74,18 @@ class Scores:
             "classes": list(self.classes),
             "heldOut": dict(self.held_out),
             "threshold": self.threshold,
+            "intervals": self.intervals,
+            "validation": self.validation and self.validation.model_dump(by_alias=True),
+            "importance": {name: each.model_dump() for name, each in self.importance.items()},
         }
 
     def __str__(self) -> str:
         rows = []
-        for name, value in self.metrics.items():
+        further = {name: each.value for name, each in self._estimates.items() if name not in self.metrics}
+        for name, value in (self.metrics | further).items():
+            text = interval_text(value, *self.intervals[name]) if name in self._estimates else number(value)
             in_run = f"  (held out in the run: {number(self.held_out[name])})" if name in self.held_out else ""
-            rows.append((name, f"{number(value)}{in_run}"))
+            rows.append((metric_title(name, self.classes), f"{text}{in_run}"))
         baseline = self.baseline
         rows.append(("baseline", f"{baseline.metric} {number(baseline.value)} by {baseline.method}"))
         title = plural(self.examples, "example")
@@ -73,64 +93,42 @@ class Scores:
             title += f"; the positive class is {self.classes[1]!r}"
         if self.threshold is not None:
             title += f", from a probability of {self.threshold:g}"
-        return "\n".join(map(printable, [title, *(f"  {name:<10} {text}" for name, text in rows)]))
+        width = max(10, *(len(name) for name, _ in rows))
+        lines = [title, *(f"  {name:<{width}} {text}" for name, text in rows), *self._further_lines()]
+        return "\n".join(map(printable, lines))
+
+    def _further_lines(self) -> Iterator[str]:
+        if self.validation is None:
+            return
+        if self._estimates:
+            persons = f", from {plural(self.validation.persons, 'person')}" if self.validation.persons else ""
+            yield f"in brackets: the 95 % interval{persons}"
+        yield from self.validation.notes
+        losses = [[name, cell(loss)] for name, loss in self.importance.items()]
+        title = f"rise of {'log_loss' if self.classes else 'rmse'} if shuffled"
+        for block in (*row_blocks("subgroup", self.validation.subgroups, None), *table(["input", title], losses)):
+            if lines := block_lines(block):
+                yield from ["", *lines]
 
 
-def score_numbers(batches: Iterable[Batch]) -> Scores:
-    """Score a regression. There must be at least one example."""
-    pooled = PooledMetrics(["rmse", "r2"])
-    absolute_errors = 0.0
-    for batch in batches:
-        assert batch.targets is not None
-        pooled.add_values(batch.targets, batch.outputs)
-        absolute_errors += float(np.abs(batch.targets - batch.outputs).sum())
-    count, _, _, squared_deviations = pooled.sums["r2"][:, 0].tolist()
-    values = values_of(pooled.sums)
-    metrics = {"rmse": values["rmse"], "mae": absolute_errors / count}
-    if squared_deviations > 0:
-        metrics["r2"] = values["r2"]
-    deviation = (squared_deviations / count) ** 0.5
-    return Scores(
-        int(count), metrics, TrivialBaseline(metric="rmse", value=deviation, method="always answering the mean")
-    )
+def score_numbers(answers: Answered) -> Scores:
+    targets, predicted = answers.outcomes.targets.astype(np.float64), answers.outcomes.predicted
+    rmse, deviation = float(answers.losses.mean()), float(targets.std())
+    metrics = {"rmse": rmse, "mae": float(np.abs(targets - predicted).mean())}
+    if np.ptp(targets):
+        metrics["r2"] = 1 - (rmse / deviation) ** 2
+    baseline = TrivialBaseline(metric="rmse", value=deviation, method="always answering the mean")
+    return Scores(len(targets), metrics, baseline)
 
 
-def score_classes(batches: Iterable[Batch], classes: Sequence[str]) -> Scores:
-    """Score a classifier. There must be at least one example."""
+def score_classes(answers: Answered, classes: Sequence[str]) -> Scores:
+    targets = answers.outcomes.targets
     pooled = PooledMetrics(["precision", "recall", "f1"])
-    correct = 0
-    log_loss = 0.0
-    all_targets = []
-    probabilities = []
-    for batch in batches:
-        assert batch.targets is not None
-        predicted = batch.predicted
-        pooled.add_classes(batch.targets, predicted, len(classes))
-        correct += int((predicted == batch.targets).sum())
-        of_true_class = batch.outputs[np.arange(len(predicted)), batch.targets].astype(np.float64)
-        log_loss -= float(np.log(of_true_class.clip(_SMALLEST_PROBABILITY, 1)).sum())
-        all_targets.append(batch.targets)
-        if len(classes) <= _MOST_CLASSES_FOR_AUC:
-            probabilities.append(batch.outputs)
-
-    targets = np.concatenate(all_targets)
+    pooled.add_classes(targets, answers.outcomes.predicted, len(classes))
+    of_examples = pseudo_values(answers.outcomes) | {"log_loss": answers.losses}
+    metrics = values_of(pooled.sums) | {name: float(values.mean()) for name, values in of_examples.items()}
     sizes = np.bincount(targets, minlength=len(classes))
-    metrics = {"accuracy": correct / len(targets), **values_of(pooled.sums), "log_loss": log_loss / len(targets)}
-    present = np.flatnonzero(sizes)
-    if probabilities and len(present) > 1:
-        scores = np.concatenate(probabilities)
-        positives = [1] if len(classes) == 2 else present.tolist()
-        metrics["auc"] = float(np.mean([_auc(targets == index, scores[:, index]) for index in positives]))
     method = f"always answering {classes[int(sizes.argmax())]!r}"
     baseline = TrivialBaseline(metric="accuracy", value=sizes.max() / len(targets), method=method)
     metrics = {name: metrics[name] for name in sorted(metrics, key=metric_order)}
     return Scores(len(targets), metrics, baseline, classes)
-
-
-def _auc(is_positive: NDArray[np.bool_], scores: NDArray[Any]) -> float:
-    """Return the share of the pairs of a positive and a negative example that are in order. A tie counts half."""
-    negatives = np.sort(scores[~is_positive])
-    positives = scores[is_positive]
-    below = negatives.searchsorted(positives, "left").sum()
-    not_above = negatives.searchsorted(positives, "right").sum()
-    return float((below + not_above) / 2 / (len(positives) * len(negatives)))

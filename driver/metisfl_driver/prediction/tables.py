@@ -81,12 +81,15 @@ class TableReader:
         for rows, _ in self._pieces(source, self._recipe_without_where, target=None):
             yield rows
 
-    def labelled_rows(self, source: Any) -> Iterator[TableRows]:
-        """Yield the rows that a site would use: those that meet `where`, and have a value in the target."""
+    def labelled_rows(self, source: Any, texts: Mapping[str, str] = {}) -> Iterator[TableRows]:
+        """Yield the rows that a site would use: those that meet `where`, and have a value in the target.
+
+        They also have the columns in `texts` as texts, each under its key, as far as the file has them.
+        """
         if self.target is None:
             raise PredictionError("the model cannot be scored, because its spec.table names no target")
         outside = unlabelled = 0
-        for rows, excluded in self._pieces(source, self.recipe, self.target):
+        for rows, excluded in self._pieces(source, self.recipe, self.target, texts):
             kept = np.flatnonzero(~is_missing(rows.columns[self.target]))
             outside += excluded
             unlabelled += len(rows.numbers) - len(kept)
@@ -97,9 +100,14 @@ class TableReader:
         if unlabelled:
             self.notify(f"left out {plural(unlabelled, 'row')} without a value in column '{self.target}'")
 
-    def _pieces(self, source: Any, recipe: Recipe, target: str | None) -> Iterator[tuple[TableRows, int]]:
+    def _pieces(
+        self, source: Any, recipe: Recipe, target: str | None, texts: Mapping[str, str] = {}
+    ) -> Iterator[tuple[TableRows, int]]:
         """Yield the rows that meet the recipe's `where`, each time with the number of those that do not."""
         names = [*self.inputs, target] if target else list(self.inputs)
+        declared = {comparable(name): name for name in recipe.columns}
+        categories = {key: declared[comparable(name)] for key, name in texts.items() if comparable(name) in declared}
+        names += [name for name in categories.values() if name not in names]
         criteria = [name for criterion in recipe.criteria for name in criterion.columns]
         needed = recipe.behind([*names, *criteria])
         columns = [column for column in recipe.table.columns if column.name in needed]
@@ -131,7 +139,7 @@ class TableReader:
                 lambda text: self.notify(f"warning: {text}"),
                 others=[*recipe.columns, recipe.table.person],
                 lenient=behind_inputs,
-                keep_unused=target is None,
+                keep_unused=target is None or len(categories) < len(texts),
             )
             for piece in pieces:
                 rows, counts = clip(piece, tolerant)
@@ -148,6 +156,10 @@ class TableReader:
                 missing.add(selected.columns, selected.numbers)
                 if recipe.texts and list(self.inputs) == recipe.texts:
                     without_text += int(np.all([is_missing(selected.columns[name]) for name in self.inputs], 0).sum())
+                if texts:
+                    found = {key: _as_texts(recipe.columns[name], selected) for key, name in categories.items()}
+                    found = self._unused_texts(piece, selected, texts) | found
+                    selected = replace(selected, columns={**selected.columns, **found}, unused=())
                 yield selected, len(rows.numbers) - len(selected.numbers)
         except TableError as error:
             advice = _advice_for_program(str(error)) if isinstance(source, Examples) else self._advice(str(error))
@@ -166,6 +178,13 @@ class TableReader:
             self.notify(f"warning: {where}; the model gets a missing value for every row")
         if invalid:
             self.notify(f"warning: derived values that are not valid were replaced; at least {'; '.join(invalid)}")
+
+    def _unused_texts(self, piece: TableRows, selected: TableRows, names: Mapping[str, str]) -> dict[str, Any]:
+        """Return the selected rows' cells in those of the named columns that were not converted."""
+        cells = {comparable(heading): column for heading, column in piece.unused}
+        headings = {key: comparable(self._heading(name)) for key, name in names.items()}
+        rows = piece.numbers.searchsorted(selected.numbers)
+        return {key: np.array(cells[name].all_texts(), object)[rows] for key, name in headings.items() if name in cells}
 
     def _sheet_of(self, examples: Examples, inputs: Sequence[ColumnSpec]) -> Sheet:
         """Return the cells of rows from memory, and name the inputs that records have left out.
@@ -209,6 +228,16 @@ def _advice_for_program(message: str) -> str:
     if f"parameter {PREFIX}" in message.replace("'", ""):
         return "\nGive a parameter in the argument `parameters` of metisfl.load"
     return ""
+
+
+def _as_texts(column: ColumnSpec, rows: TableRows) -> Any:
+    """Return the values of a converted column as texts, which are empty where it has none."""
+    values = rows.columns[column.name]
+    if column.values:
+        return np.array([*column.values, ""], object)[values]
+    if values.dtype.kind != "f":
+        raise PredictionError(f"column '{column.name}' has free text, so it cannot form subgroups")
+    return np.array(["" if np.isnan(value) else f"{value:.15g}" for value in values], object)
 
 
 def _has_only_other(column: ColumnSpec, rows: TableRows) -> bool:

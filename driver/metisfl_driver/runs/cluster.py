@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from rich.console import Console
 
@@ -33,6 +33,9 @@ from metisfl_driver.display.choice import display_for
 from metisfl_driver.local.results.record import RunRecord, collect_record
 from metisfl_driver.runs import NoStatisticsError, RunAccessError
 from metisfl_driver.runs.interface import Run
+
+if TYPE_CHECKING:
+    from metisfl_reports.publication import Publication
 
 T = TypeVar("T")
 
@@ -160,6 +163,14 @@ class ClusterRun(Run):
         expected = [entry["name"] for entry in with_controller(self.cluster, self.name)["spec"].get("analyses", ())]
         with controller.client(self.cluster, self.name) as client:
             return client.analyses() if expected else AnalysesDocument({}), expected
+
+    def publication(self) -> Publication | None:
+        from metisfl_driver.local.results.publication import publication_of_run
+
+        has_model = "result" in self.status_json().get("status", {})
+        if has_model and (record := self.record()).validations:
+            return publication_of_run(record)
+        return super().publication()
 
     # ---- models and code
 

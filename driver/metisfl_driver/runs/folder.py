@@ -281,7 +281,7 @@ class FolderRun(StoredRun):
         if self._has_only_results:
             return ResultsFile(self.folder.results).publication()
         record = self._required_record()
-        has_results = record.statistics or (record.analyses and record.analyses.root)
+        has_results = record.statistics or record.validations or (record.analyses and record.analyses.root)
         return publication_of_run(record) if has_results else None
 
     # ---- models and code

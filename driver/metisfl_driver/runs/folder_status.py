@@ -12,7 +12,7 @@ from metisfl.display.work import work_status
 from metisfl.spec import Federation
 from metisfl_driver.cluster.sites import absences
 from metisfl_driver.display.columns import in_columns
-from metisfl_driver.local.results.metrics import metric_texts
+from metisfl_driver.local.results.metrics import metric_texts, validation_texts
 
 INTERRUPTED = "Interrupted"
 
@@ -42,6 +42,7 @@ class FolderStatus(NamedTuple):
             if is_running and (absent := absences(document)):
                 facts.append(("absent", absent))
             facts += metric_texts(document.of_result(), says_if_pooled=False).items()
+            facts += validation_texts(document)
             result, last = document.result, document.global_model
             if_earlier = ", the best one" if result and last and result.version != last.version else None
             named_models = document.named_models or ()

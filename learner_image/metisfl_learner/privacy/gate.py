@@ -27,16 +27,17 @@ from typing import TYPE_CHECKING
 import numpy as np
 from numpy.typing import NDArray
 
-from metisfl.disclosure.persons import least_rows
+from metisfl.disclosure.persons import histogram, least_rows
 from metisfl.faults import Warn
 from metisfl.logs import ContextLogger
 from metisfl.metrics import calibration
 from metisfl.metrics.pooled import AUC, CALIBRATION, POOLED_METRICS, sums_of
 from metisfl.metrics.private import METRICS, NOISY_COUNTS
+from metisfl.metrics.validation import Outcomes
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.schemes import Scheme
 from metisfl.sites.earlier_studies import EarlierStudies
-from metisfl.sites.floors import SiteLimits
+from metisfl.sites.floors import MIN_COUNT, SiteLimits
 from metisfl.user_code.code_digest import Code
 from metisfl.wire.layout import Buffer
 from metisfl_learner.context.row_tally import DataSize
@@ -54,6 +55,7 @@ from metisfl_learner.privacy.protection import Protection
 from metisfl_learner.privacy.record import SiteRecord, fatal_if_unusable
 from metisfl_learner.privacy.rules import PolicyRules, check_never_private, withhold_metrics
 from metisfl_learner.privacy.safeguards import Safeguards
+from metisfl_learner.privacy.validation import validation_message
 from metisfl_learner.terms import Terms, has_texts
 from metisfl_learner.user_code.checks import LearnerError
 from metisfl_learner.warnings.pending_warnings import PendingWarnings
@@ -658,6 +660,37 @@ class Gate:
         if protected and any(sums.name == AUC for sums in evaluation.sums):
             message = "the histograms behind auc have neither masks nor noise, and nearly list a small site's labels"
             warn("ScoresNotMasked", f"{message}; --no-sums, or shareSums: false in site.yaml, withholds them")
+
+    def release_validation(
+        self, evaluation: pb.Evaluation, outcomes: Outcomes, model_digest: Callable[[], str]
+    ) -> None:
+        """Add to a released evaluation what may leave for its validation, and keep the sums that need masks."""
+        is_private = self._terms is not None and (self._terms.learners_add_noise or self.private_metrics)
+        if is_private or not self.limits.intervals or evaluation.examples < self.limits.min_examples:
+            return
+        needs_masks = self.masks_metrics or not self.limits.metric_details
+        shows_own = self._share_metrics and not self.masks_metrics
+
+        def allows(metric: str, *, masked: bool) -> bool:
+            return self._rules is None or self._rules.allows_metric(metric, masked=masked)
+
+        # The publication of a study without a table has the usual limit.
+        min_count = self._min_count if self._terms and self._terms.table else max(self._min_count, MIN_COUNT)
+        message = validation_message(
+            outcomes,
+            self.limits,
+            min_count,
+            allows_sums=lambda metric: self._share_sums and allows(metric, masked=needs_masks),
+            allows_own=lambda metric: shows_own and allows(metric, masked=False),
+        )
+        if outcomes.persons is not None:
+            message.min_rows = least_rows(histogram(outcomes.persons), min_count)
+        if needs_masks:
+            if message.sums and self.adds_to_totals:
+                self.totals.keep_validation(evaluation, message, model_digest())
+            message.ClearField("sums")
+        if message.shapes or message.own:
+            evaluation.validation.CopyFrom(message)
 
     def _hold_for_total(self, evaluation: pb.Evaluation, warn: Warn, model_digest: str) -> None:
         """Keep the metrics that may be added to a masked total, and leave only their names in the evaluation."""

@@ -19,11 +19,13 @@ from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
 
 from metisfl import logs
+from metisfl.metrics.validation import MOMENTS
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.earlier_studies import CONSENT_FIELD
 from metisfl.sites.ledger import LedgerError, LedgerFile, open_ledger, read_ledger
 from metisfl.wire.layout import Buffer
 from metisfl.wire.masked_metrics import MetricsQuestion
+from metisfl.wire.masked_validation import ValidationQuestion
 from metisfl.wire.votes import VoteQuestion
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.updates.encoder import Content
@@ -141,10 +143,14 @@ class Ledger:
         self._answer_kind = "sums"
         self.write("analysis", **step, question=_digest_if_long(question), examples=rows)
 
-    def total(self, question: MetricsQuestion) -> None:
+    def total(self, question: MetricsQuestion | ValidationQuestion) -> None:
         """Record a question for a total of metrics. Blocks until the entry is on disk."""
         self._answer_kind = "maskedMetrics"
-        self.write("total", modelVersion=question.version, names=list(question.sizes), sites=len(question.sites))
+        if isinstance(question, ValidationQuestion):
+            names = ["intervals" if MOMENTS in question.shapes else "subgroups"]
+        else:
+            names = list(question.sizes)
+        self.write("total", modelVersion=question.version, names=names, sites=len(question.sites))
 
     def vote(self, question: VoteQuestion) -> None:
         """Record a question for a vote. Blocks until the entry is on disk."""
@@ -231,6 +237,8 @@ def fields_of(message: Message) -> dict[str, Any]:
                 entry["array"]["data"] = f"sha256:{hashlib.sha256(value.array.data).hexdigest()}"
         if isinstance(digest := _digest_if_long(fields.get("values")), str):
             fields |= {"values": [{"name": value.name} for value in message.values], "valuesDigest": digest}
+    if isinstance(message, pb.Evaluation) and message.validation.sums:
+        fields["validation"]["sums"] = f"sha256:{hashlib.sha256(message.validation.sums).hexdigest()}"
     for sums in fields.get("sums", []):
         sums["values"] = _digest_if_long(sums.get("values", []))  # so that the name stays readable
     return {name: _digest_if_long(value) for name, value in fields.items()}

@@ -19,6 +19,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 
 FILE = "metric-details.jsonl"
+VALIDATIONS_FILE = "validation-sums.jsonl"
 
 
 def take_cells(metrics: MutableSequence[model_pb2.Metric], undefined: MutableSequence[str]) -> list[model_pb2.Metric]:
@@ -46,9 +47,9 @@ def take_details(evaluation: pb.Evaluation) -> pb.Evaluation:
 class StoredDetails:
     """The details of one federation's versions. Errors are ignored, because the result then only lacks a total."""
 
-    def __init__(self, state_dir: Path | None, uids: Collection[str] = ()) -> None:
+    def __init__(self, state_dir: Path | None, uids: Collection[str] = (), name: str = FILE) -> None:
         """Use the details of the federations `uids`. New ones belong to the first."""
-        self._file = None if state_dir is None else state_dir / FILE
+        self._file = None if state_dir is None else state_dir / name
         self._uids = uids
 
     def add(self, details: pb.Evaluation, model_digest: str) -> None:

@@ -24,6 +24,7 @@ from numpy.typing import NDArray
 
 from metisfl.host.files import write_private
 from metisfl.metrics.pooled import sums_of
+from metisfl.metrics.validation import parse_shapes, unpacked
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation.roster import alias_of
 from metisfl.sites.budget_file import RecordError
@@ -31,11 +32,12 @@ from metisfl.sites.record import Record
 from metisfl.sites.totalled_models import TotalledModel, add_models, read_models
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS
 from metisfl.wire.masked_metrics import KEEPS_TO_EARLIER_SITES, TOTALLED_BEFORE, Measured, MetricsQuestion
+from metisfl.wire.masked_validation import ValidationQuestion
 from metisfl.wire.votes import VoteQuestion
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.privacy.masking import Masks
-from metisfl_learner.privacy.metric_details import StoredDetails
+from metisfl_learner.privacy.metric_details import VALIDATIONS_FILE, StoredDetails
 from metisfl_learner.privacy.own_scores import OwnScores
 from metisfl_learner.privacy.protection import Protection
 from metisfl_learner.privacy.record import fatal_if_unusable
@@ -63,7 +65,7 @@ class _Sum:
     """The total that is being added up. `words` is this site's part, and `statement` what all sites must agree on."""
 
     task_id: str
-    question: MetricsQuestion | VoteQuestion
+    question: MetricsQuestion | ValidationQuestion | VoteQuestion
     words: NDArray[np.uint32]
     statement: str
     examples: int
@@ -107,7 +109,7 @@ class MetricTotals:
         self._dataset = dataset
         self._may_vote = may_vote
         self._scores = OwnScores(None)
-        self._details = StoredDetails(None)
+        self._details = self._validations = StoredDetails(None)
         self._file = None if state_dir is None else state_dir / FILE
         self._records: dict[str, _Record] = {}
         self._record = _Record()
@@ -131,6 +133,7 @@ class MetricTotals:
         uids = (terms.federation_uid, *terms.earlier_uids)
         self._scores = OwnScores(self._state_dir, uids)
         self._details = StoredDetails(self._state_dir, uids)
+        self._validations = StoredDetails(self._state_dir, uids, VALIDATIONS_FILE)
         known_uids = (uid for uid in uids if uid in self._records)
         self._record = self._records.setdefault(next(known_uids, terms.federation_uid), _Record())
         self._terms = terms
@@ -161,6 +164,13 @@ class MetricTotals:
         with suppress(RecordError):  # The site then refuses the total.
             self._remember_model(model_digest, details.model_version)
         self._details.add(details, model_digest)
+
+    def keep_validation(self, evaluation: pb.Evaluation, validation: pb.Validation, model_digest: str) -> None:
+        """Store the sums of a version's validation, as `keep_details` does."""
+        kept = pb.Evaluation(
+            model_version=evaluation.model_version, examples=evaluation.examples, validation=validation
+        )
+        self._validations.add(kept, model_digest)
 
     def _remember_model(self, digest: str, version: int) -> list[str]:
         """Return the only sites with which a model's metrics may be added up, or nothing if it has none yet.
@@ -207,10 +217,14 @@ class MetricTotals:
 
     def _begin(self, task: pb.SumTask) -> _Sum:
         """Check a question, record it in the ledger, and compute the answer. Raises ValueError."""
-        question = VoteQuestion.from_json(task.question) or MetricsQuestion.from_json(task.question)
+        text = task.question
+        question = VoteQuestion.from_json(text) or ValidationQuestion.from_json(text) or MetricsQuestion.from_json(text)
         if self._sum is not None and self._sum.task_id == task.task_id:
             raise ValueError("each query needs new keys")
-        offered = self._offered or self._details.of(question.version)
+        if isinstance(question, ValidationQuestion):
+            offered = self._validations.of(question.version)
+        else:
+            offered = self._offered or self._details.of(question.version)
         if offered is None or self._terms is None:
             raise ValueError("this learner has restarted since it evaluated the version")
         evaluation, model_digest = offered
@@ -222,6 +236,11 @@ class MetricTotals:
                 raise ValueError("this learner has not offered this vote")
             words = question.answer(self._scores.of(question.version), self._scores.of(question.rival)).words()
             self._ledger.vote(question)
+        elif isinstance(question, ValidationQuestion):
+            self._check_earlier_federations(question, model_digest)
+            validation = evaluation.validation
+            words = question.answer(unpacked(validation.sums, parse_shapes(validation.shapes))).words()
+            self._ledger.total(question)
         else:
             self._check_earlier_federations(question, model_digest)
             words = question.answer(metrics).words()
@@ -253,7 +272,7 @@ class MetricTotals:
             self._record_opening(current)
         return current
 
-    def _check_earlier_federations(self, question: MetricsQuestion, model_digest: str) -> None:
+    def _check_earlier_federations(self, question: MetricsQuestion | ValidationQuestion, model_digest: str) -> None:
         """Raise ValueError if another federation's total of this model, or of one that it descends from, has other
         sites. That federation may be running at the same time."""
         try:
@@ -268,7 +287,7 @@ class MetricTotals:
             raise ValueError(TOTALLED_BEFORE)
 
     def _record_opening(self, current: _Sum) -> None:
-        if isinstance(current.question, MetricsQuestion):
+        if not isinstance(current.question, VoteQuestion):
             self._record.first_sites = self._record.first_sites or list(current.question.sites)
             self._check_earlier_federations(current.question, current.model_digest)
         self._record.opened |= current.subjects(current.sites_digest)

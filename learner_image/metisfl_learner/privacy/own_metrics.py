@@ -12,6 +12,7 @@ from metisfl.local_baseline import Criterion
 from metisfl.logs import logger
 from metisfl.metrics.pooled import AUC, CONFUSION_MATRIX, sums_of
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.sites.gains import paired_gains
 from metisfl.sites.outcome import COMPARISON_FILE
 from metisfl_learner.user_code.checks import own_metrics
 
@@ -81,6 +82,8 @@ class OwnMetrics:
                         evaluations.append(OwnEvaluation.model_validate(entry))
             comparison = Comparison.of(evaluations, result.version, Criterion(result.metric, result.maximise))
             comparison = comparison.with_remark(result.remark)
+            if comparison.round is not None:
+                comparison = comparison.with_gains(paired_gains(self._file.parent, result.version, comparison.round))
             for text in comparison.lines():
                 _log.info("%s", text)
             if folder is not None:

@@ -327,7 +327,7 @@ class TableAccess:
         row_digests = rows.digests[0]
         rows = replace(rows, digests=rows.digests[-1])
         file_derivation = Derivation(rows, recipe, clips=self.clips)
-        names = [column.name for column in spec.columns]
+        names = list(dict.fromkeys([*(column.name for column in spec.columns), *(spec.subgroups or ())]))
         file_derivation.require_rows()
         kept = file_derivation.selection.kept
         if recipe.chooses_rows:

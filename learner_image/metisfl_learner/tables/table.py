@@ -83,6 +83,8 @@ class Table:
         """With `table.person`: for each row of `train`, a uint64 that is equal for the rows of one person."""
         self.test_persons = split.names[split.test] if has_persons else None
         """Identifies the person of each row of `test`, as `train_persons` does for `train`."""
+        self.test_subgroups = self._subgroups(split.test) if self._table.subgroups else None
+        """With `table.subgroups`: whether each row of `test` has each value of these columns, or lacks a value."""
 
     @property
     def target_scale(self) -> tuple[float, float]:
@@ -99,6 +101,11 @@ class Table:
             return Examples(x, self._survival_targets(self._table.target, self._table.event, rows))
         targets = self._rows.columns[self._table.target][rows]
         return Examples(x, targets.astype(np.int64 if self.classes else np.float32))
+
+    def _subgroups(self, rows: NDArray[np.intp]) -> NDArray[np.bool_]:
+        declared = recipe_of(self._table).columns
+        codes = {name: [*range(len(declared[name].values or ())), -1] for name in self._table.subgroups or ()}
+        return np.hstack([self._rows.columns[name][rows, None] == codes[name] for name in codes])
 
     def _survival_targets(self, time: str, event: str, rows: NDArray[np.intp]) -> NDArray[np.float32]:
         """Return the time and the event of these rows, with the shape (rows, 2). Raises TableError if invalid."""

@@ -15,6 +15,7 @@ import threadpoolctl
 
 from metisfl.logs import ContextLogger
 from metisfl.metrics.private import PREDICTIONS, Predictions
+from metisfl.metrics.validation import Outcomes
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.codecs import CodecError
 from metisfl.wire.layout import Buffer, Layout, LayoutError, aligned_zeros
@@ -49,6 +50,7 @@ from metisfl_learner.learner import (
     TrainingTask,
     Weights,
 )
+from metisfl_learner.pooling import outcomes_of
 from metisfl_learner.private_training import PrivateTraining
 from metisfl_learner.script.job import ScriptRefusedError
 from metisfl_learner.state.checkpoints import Checkpoints
@@ -420,12 +422,22 @@ def export(prepared: PreparedLearner, weights: Weights, frozen_weights: Weights,
 
 
 def evaluate(
-    prepared: PreparedLearner, task: pb.Task, model: Buffer, progress: Progress | None = None
+    prepared: PreparedLearner,
+    task: pb.Task,
+    model: Buffer,
+    progress: Progress | None = None,
+    on_outcomes: Callable[[Outcomes], object] = lambda outcomes: None,
 ) -> pb.Evaluation:
-    """Return the metrics of a downloaded model. Raises LearnerError, and TaskCancelled if `progress` was cancelled."""
+    """Return the metrics of a downloaded model. Raises LearnerError, and TaskCancelled if `progress` was cancelled.
+
+    `on_outcomes` gets the single predictions, if intervals can be computed from them.
+    """
     if prepared.description.test_examples == 0:
         return pb.Evaluation(task_id=task.task_id, model_version=task.model_version)
-    evaluation = checks.evaluation(_call_evaluate(prepared, task, model, progress), task.task_id, task.model_version)
+    result = _call_evaluate(prepared, task, model, progress)
+    evaluation = checks.evaluation(result, task.task_id, task.model_version)
+    if outcomes := prepared.context.held_out_rows.described(outcomes_of(result.sums), result.examples):
+        on_outcomes(outcomes)
     if (check := prepared.predictor_check) and check.is_pending and task.model_version > 0:
         check.run(prepared.learner, prepared.description, prepared.weights(model), checks.own_metrics(evaluation))
     if (persons := prepared.description.persons) is not None:

@@ -8,9 +8,11 @@ from dataclasses import replace
 from typing import TypeAlias
 
 from metisfl.faults import Warn
+from metisfl.metrics.validation import Outcomes
 from metisfl.proto.v1 import model_pb2
 from metisfl.wire.layout import Buffer
 from metisfl_learner.learner import Evaluation, Learner, TaskCancelled, TrainingTask, Weights
+from metisfl_learner.pooling import outcomes_of
 from metisfl_learner.privacy.rules import PolicyError
 from metisfl_learner.state.array_stores import ArrayStore
 from metisfl_learner.state.own_state import OwnState
@@ -40,6 +42,8 @@ class LocalBaseline:
         self._store = store
         self._warn = warn
         self._created: tuple[Learner, OwnState] | None = None
+        self.outcomes: Outcomes | None = None
+        """The single predictions of the last evaluation, if it has had any."""
 
     def train(self, received: Buffer, version: int, task: TrainingTask, check: Callable[[], object]) -> None:
         """Train for one round. Training starts from `received` if that is version 0, and for learners that join later
@@ -64,6 +68,7 @@ class LocalBaseline:
 
     def evaluate(self) -> list[model_pb2.Metric]:
         """Return the baseline's metrics on the learner's held-out examples; empty before it has been trained."""
+        self.outcomes = None
         model = self._store.load(None)
         if model is None:
             return []
@@ -73,6 +78,7 @@ class LocalBaseline:
             result = learner.evaluate(self._unpack(model))
             checks.require_type("evaluate()", result, Evaluation)
             message = checks.evaluation(result, "", 0)
+            self.outcomes = outcomes_of(result.sums)
             metrics, _ = checks.metrics("evaluate()", checks.own_metrics(message))
             for metric in metrics:
                 # The site's policy judges each metric by the examples behind it.

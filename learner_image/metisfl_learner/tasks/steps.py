@@ -17,14 +17,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import cache, partial
 from typing import TypeVar
 
 from metisfl.logs import ContextLogger
 from metisfl.metrics.pooled import CONFUSION_MATRIX
 from metisfl.metrics.private import NOISY_COUNTS
+from metisfl.metrics.validation import Outcomes
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.shared_noise import SharedStep
+from metisfl.sites.gains import keep_outcomes
 from metisfl.wire.layout import Buffer, aligned_zeros
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl_learner.context.usage import Usage
@@ -110,6 +112,7 @@ class TaskSteps:
         transport = self.prepared.encoder.transport
         self.gate.begin_evaluation(self.task)
 
+        outcomes: list[Outcomes] = []
         parts = 2 if self.task.local_baseline else 1
         self.progress.begin(0, parts)
         if self.gate.private_metrics and self.prepared.learner.framework != AGGREGATOR:
@@ -118,11 +121,13 @@ class TaskSteps:
             # The learner's code is not called, so the checksum for a second attempt is not needed.
             evaluation = execution.evaluate(self.prepared, self.task, model)
         else:
-            evaluate = partial(execution.evaluate, self.prepared, self.task, model, self.progress)
+            evaluate = partial(execution.evaluate, self.prepared, self.task, model, self.progress, outcomes.append)
             evaluation = with_second_attempt(evaluate, self.prepared, model, self.progress)
         if evaluation.examples and self._has_baseline():
             self.progress.begin(1, parts)
             evaluation.local_baseline.extend(self.prepared.baseline.evaluate())
+            if outcomes and (alone := self.prepared.baseline.outcomes) and context.state_dir:
+                keep_outcomes(context.state_dir, self.task.model_version, outcomes[-1], alone)
 
         self.log.info("version %d: %s", self.task.model_version, _describe_metrics(evaluation))
         self.gate.own_metrics.add(context.federation_uid, evaluation)
@@ -131,13 +136,12 @@ class TaskSteps:
         # With sites, the histograms that arrive are the coordinator's own, or a steward has permitted them.
         protected = context.private_training or not (transport.scheme.facts.readable_updates or context.has_sites)
         tables = context.tables
+        digest = cache(partial(model_digest, self.task.frozen_sha256, model, self.prepared.layout))
         self.gate.release_evaluation(
-            evaluation,
-            context.warn,
-            protected=protected,
-            persons=tables.held_out_persons,
-            model_digest=partial(model_digest, self.task.frozen_sha256, model, self.prepared.layout),
+            evaluation, context.warn, protected=protected, persons=tables.held_out_persons, model_digest=digest
         )
+        if outcomes:
+            self.gate.release_validation(evaluation, outcomes[-1], digest)
         if tables.persons_not_counted and any(sums.name == CONFUSION_MATRIX for sums in evaluation.sums):
             context.warn(
                 "PersonsNotCounted",

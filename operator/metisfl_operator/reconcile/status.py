@@ -177,7 +177,8 @@ def _metrics(values: Iterable[MetricValue], target: str | None) -> list[MetricSt
 
 def _metric_status(metric: MetricValue) -> MetricStatus:
     error = decimal_text(metric.error) if metric.error else None
-    return MetricStatus(name=metric.name, value=decimal_text(metric.value), error=error)
+    lower, upper = (None if limit is None else decimal_text(limit) for limit in (metric.lower, metric.upper))
+    return MetricStatus(name=metric.name, value=decimal_text(metric.value), error=error, lower=lower, upper=upper)
 
 
 def _evaluators(situation: Situation) -> EvaluatorsStatus | None:

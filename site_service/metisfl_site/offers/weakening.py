@@ -115,6 +115,7 @@ RULES: Mapping[str, _IsWeaker] = {
     "policy.metricDetails": _is_set,
     "policy.parameters": _allows_more_values,
     **{f"policy.{name}": _is_set for name in ("expressions", "maskedVotes", "gradientSteps")},
+    **{f"policy.{name}": _is_set for name in ("intervals", "subgroups")},
     **{f"policy.table.{name}": _is_set for name in ("otherValues", "reportUnits", "splitByTime", "texts")},
     "policy.table.fineTuning": _is_set,
     "policy.regressionDetails": lambda old, new: not old or new == "Always",

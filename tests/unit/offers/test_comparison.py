@@ -1,10 +1,16 @@
 """What a site reads about its gain."""
 
+import re
+
+import numpy as np
 import pytest
+from sklearn.metrics import roc_auc_score
 
 from metisfl.local_baseline import Criterion
+from metisfl.metrics.validation import Outcomes
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.comparison import Comparison, OwnEvaluation
+from metisfl.sites.gains import keep_outcomes
 from metisfl_learner.pooling import PooledMetrics
 from metisfl_learner.privacy.own_metrics import OwnMetrics
 
@@ -74,3 +80,21 @@ def test_a_rare_outcome_is_counted(tmp_path, names, events, caveat):
     text = "\n".join(Comparison.read(tmp_path).lines())
     assert caveat in text
     assert (names[-1] in text) == bool(events)
+
+
+def test_the_gain_pairs_the_result_with_the_best_round_of_the_baseline(tmp_path):
+    y = np.arange(200) % 2
+    noise = np.random.default_rng(0).normal(size=(2, 200))
+    own = OwnMetrics(tmp_path)
+    for version, (signal, loss) in enumerate([(0.5, 0.6), (0.0, 0.7)], 1):
+        scores = [3 * y + noise[0], signal * y + noise[1]]
+        keep_outcomes(tmp_path, version, *(Outcomes(y, y, 2, each[:, None], are_risks=False) for each in scores))
+        metrics = {"metrics": [{"name": "loss", "value": 0.2}], "local_baseline": [{"name": "loss", "value": loss}]}
+        own.add("uid", pb.Evaluation(model_version=version, examples=200, **metrics))
+    own.report(["uid"], pb.RunResult(version=2, metric="loss"), tmp_path)
+    comparison = Comparison.read(tmp_path)
+    gain = roc_auc_score(y, 3 * y + noise[0]) - roc_auc_score(y, 0.5 * y + noise[1])
+    assert comparison.gains["auc"][0] == pytest.approx(gain, abs=1e-6)
+    text = "\n".join(comparison.lines())
+    assert re.search(r"auc together minus alone: 0\.\d+ \(0\.\d+ to 0\.\d+\), better", text)
+    assert "which favours it" in text

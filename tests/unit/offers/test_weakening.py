@@ -25,6 +25,8 @@ PAIRS = [
     ({}, {"analyses": ["Cox"]}),
     ({}, {"expressions": True}),
     ({}, {"maskedVotes": True}),
+    ({}, {"intervals": True}),
+    ({}, {"subgroups": True}),
     ({}, {"gradientSteps": True}),
     ({}, {"sentValues": ["a"]}),
     ({"receivedValues": ["a"]}, {"receivedValues": ["a", "b"]}),

@@ -187,10 +187,8 @@ def test_a_classifier_is_scored_as_by_scikit_learn_on_the_rows_of_the_study(pati
     assert scores.baseline.value == y.value_counts(normalize=True).max()
 
     result = command("evaluate", "run", "test.csv")
-    assert (
-        f"  baseline   accuracy {scores.baseline.value:.4g} by always answering '{classes[y.mode()[0]]}'"
-        in result.stdout
-    )
+    baseline = f"baseline accuracy {scores.baseline.value:.4g} by always answering '{classes[y.mode()[0]]}'"
+    assert baseline in " ".join(result.stdout.split())
     assert ("the positive class is 'yes'" in result.stdout) == is_binary
     assert f"left out {200 - len(cohort)} rows outside of the study's where" in result.stderr
     assert metisfl.predict("run", "test.csv").examples == 200
@@ -394,3 +392,27 @@ def test_a_threshold_decides_when_the_second_class_is_predicted(patients):
     scores = json.loads(command("evaluate", "run", "test.csv", "--json", "--threshold", threshold).stdout)["metrics"]
     assert list(scores)[:3] == ["auc", "recall", "precision"]
     assert scores["precision"] == pytest.approx(metrics.precision_score(y, risks >= threshold))
+
+
+def test_evaluate_has_intervals_subgroups_and_the_importance_of_inputs(patients):
+    risks = classifier(["no", "yes"])(patients)[:, 1]
+    ill = np.random.default_rng(1).random(len(risks)) < risks
+    clinic = np.where(np.arange(len(risks)) < 4, "tiny", np.where(np.arange(len(risks)) % 2, "east", "west"))
+    patients.assign(outcome=np.where(ill, "yes", "no"), clinic=clinic).to_csv("new.csv", index=False)
+
+    scores = metisfl.evaluate("run", "new.csv", by=["clinic", "ward"], importance=True)
+    lower, upper = scores.intervals["auc"]
+    assert lower < metrics.roc_auc_score(ill, risks) < upper
+    columns = {"clinic": clinic, "ward": patients.ward.fillna("missing")}
+    assert len(scores.validation.subgroups) == 5
+    for row in scores.validation.subgroups:
+        rows = np.isin(columns[row.column], row.label.split(" or "))
+        assert row.examples == rows.sum() > 4
+        assert row.metrics["log_loss"].value == pytest.approx(metrics.log_loss(ill[rows], risks[rows]), rel=1e-5)
+
+    order = np.random.default_rng(0).permutation(len(risks))
+    shuffled = network(2)(inputs(patients.assign(age=patients.age.to_numpy()[order]))).softmax(dim=1).detach()[:, 1]
+    rise = metrics.log_loss(ill, shuffled) - metrics.log_loss(ill, risks)
+    assert scores.importance.keys() == {"age", "weight", "ward"}
+    assert scores.importance["age"].value == pytest.approx(rise, abs=1e-5)
+    assert "no column 'town' to form subgroups by" in command("evaluate", "run", "new.csv", "--by", "town").stderr

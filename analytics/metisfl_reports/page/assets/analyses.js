@@ -1,6 +1,7 @@
-// The results of spec.analyses. It renders their views (metisfl.api.views), and knows no type of analysis.
+// The results of spec.analyses, and a model's validation. It renders their views (metisfl.api.views), and knows no type of analysis.
 
 import { drawCalibration } from "./calibration.js";
+import { drawDecision } from "./decision.js";
 import { element, find, show } from "./elements.js";
 import { drawForest } from "./forest.js";
 import { withDashes } from "./format.js";
@@ -8,7 +9,7 @@ import { plotFigure } from "./plot.js";
 import { drawSurvival } from "./survival.js";
 import { Table } from "./table.js";
 
-const DRAWINGS = { Forest: drawForest, Survival: drawSurvival, Calibration: ({ bins }, width) => drawCalibration(bins, width) };
+const DRAWINGS = { Forest: drawForest, Survival: drawSurvival, Decision: drawDecision, Calibration: ({ bins }, width) => drawCalibration(bins, width) };
 
 export class AnalysesSection {
   static fields = ["analysisViews"];

@@ -42,6 +42,9 @@ function showComparison({ runs, groups, settings, results, curves }) {
     const text = "Runs that differ only in their seeds are shown as their mean. ± and the bands are one standard deviation.";
     find("#results").append(element("p", { class: "soft" }, text));
   }
+  if (groups.some((group) => Object.keys(group.intervals ?? {}).length)) {
+    find("#results").append(element("p", { class: "soft" }, "In brackets: the 95 % interval, which comes from the held-out examples and not from seeds."));
+  }
   if (groups.some((group) => Object.keys(group.errors ?? {}).length)) {
     const text = "Noise ± is the standard error that differential privacy adds to a metric. The points of its curve have noise too.";
     find("#results").append(element("p", { class: "soft" }, text));

@@ -12,7 +12,7 @@ const P_WIDTH = 58;
 const MAX_RATIO = 1000;
 
 /** On a narrow screen, an interval is drawn below its text, and otherwise between its label and its numbers. */
-export function drawForest({ effect, isRatio, countsTitle, rows: given }, width) {
+export function drawForest({ effect, isRatio, neutral: marked, countsTitle, rows: given }, width) {
   const rows = given.map((row) => ({ ...row, counts: withDashes(row.counts), text: withDashes(row.text), indent: row.indented ? LEVEL_INDENT : 0 }));
   const title = `${effect} (95 % CI)`, isWide = width >= MIN_WIDE_FOREST, hasP = rows.some(({ p }) => p);
   const countsWidth = isWide && countsTitle ? 12 + Math.max(textWidth(countsTitle, true), ...rows.map(({ counts }) => textWidth(counts))) : 0;
@@ -21,7 +21,7 @@ export function drawForest({ effect, isRatio, countsTitle, rows: given }, width)
   const widest = Math.max(...rows.map(({ label, indent }) => indent + textWidth(label, !indent))) + 1;
   const labelWidth = Math.max(60, Math.min(widest, isWide ? 0.45 * (textLeft - countsWidth) : textLeft - 8));
   const [left, right] = isWide ? [labelWidth + countsWidth + 24, textLeft - 24] : [16, width - 16];
-  const { x, marks, neutral } = forestScale(rows, isRatio, left, right);
+  const neutral = marked ?? (isRatio ? 1 : 0), { x, marks } = forestScale(rows, isRatio, neutral, left, right);
   const parts = [
     plotText(title, textRight, 13, { anchor: "end", bold: true }),
     ...(countsWidth ? [plotText(countsTitle, labelWidth + countsWidth, 13, { anchor: "end", bold: true })] : []),
@@ -47,14 +47,14 @@ export function drawForest({ effect, isRatio, countsTitle, rows: given }, width)
   return { height: top + 48, parts };
 }
 
-function forestScale(rows, isRatio, left, right) {
-  const neutral = isRatio ? 1 : 0, place = isRatio ? Math.log10 : Number, limit = isRatio ? Math.log10(MAX_RATIO) : Infinity;
+function forestScale(rows, isRatio, neutral, left, right) {
+  const place = isRatio ? Math.log10 : Number, limit = isRatio ? Math.log10(MAX_RATIO) : Infinity;
   const places = [neutral, ...rows.flatMap(({ value, lower, upper }) => [value, lower, upper])]
     .filter((each) => each !== undefined).map((each) => Math.max(-limit, Math.min(limit, place(each))));
   const margin = 0.05 * (Math.max(...places) - Math.min(...places)) || 0.3;
   const low = Math.min(...places) - margin, high = Math.max(...places) + margin, room = Math.max(2, Math.floor((right - left) / 42));
   const x = (value) => left + ((place(value) - low) / (high - low)) * (right - left);
-  return { x, neutral, marks: isRatio ? ratioTicks(10 ** low, 10 ** high, room) : ticks(low, high, room - 1) };
+  return { x, marks: isRatio ? ratioTicks(10 ** low, 10 ** high, room) : ticks(low, high, room - 1) };
 }
 
 /** Round ratios from `low` to `high`, among them 1, and at most `room` of them if that is possible. */

@@ -67,3 +67,9 @@ export function seconds(time) {
 
 /** A terminal marks a hidden value with a hyphen, and the page with a dash. */
 export const withDashes = (text) => text.replace(/(?<=^|[ (/])-(?=$|[ )/])/g, "–");
+
+/** A value with the digits that its interval supports, as in metisfl.display.intervals. */
+export function supported(value, { lower, upper }) {
+  const places = 1 - Math.floor(Math.log10(2 * (upper - lower)));
+  return (Math.round(value * 10 ** places) / 10 ** places).toFixed(Math.min(20, Math.max(0, places)));
+}

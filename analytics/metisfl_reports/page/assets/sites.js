@@ -2,7 +2,7 @@
 
 import { SpreadChart } from "./charts.js";
 import { element, find, resize, setText, show } from "./elements.js";
-import { decimals } from "./format.js";
+import { decimals, supported } from "./format.js";
 import { describeSpread, metricOrder, spreadOf } from "./series.js";
 import { byName } from "./state.js";
 import { Table } from "./table.js";
@@ -33,7 +33,7 @@ export class SitesSection {
     resize(this.cards, spreads.length, () => this.createCard());
     spreads.forEach((spread, index) => this.updateCard(this.cards.children[index], spread));
     show(this.table.node, !inAggregate);
-    if (!inAggregate) this.updateTable([...evaluations].sort((a, b) => byName({ id: a.learner }, { id: b.learner })), names);
+    if (!inAggregate) this.updateTable([...evaluations].sort((a, b) => byName({ id: a.learner }, { id: b.learner })), names, measured.validations ?? []);
   }
 
   createCard() {
@@ -49,19 +49,27 @@ export class SitesSection {
     setText(find("figcaption", node), describeSpread(spread));
   }
 
-  updateTable(evaluations, names) {
+  updateTable(evaluations, names, validations) {
     const hasBaseline = (name) => evaluations.some(({ localBaseline = {} }) => name in localBaseline);
     this.table.update([
       { title: "learner", cell: ({ learner }) => learner },
       { title: "examples", number: true, cell: ({ examples }) => examples },
       ...names.flatMap((name) => [
-        { title: name, number: true, cell: ({ metrics }) => decimals(metrics[name]) },
+        { title: name, number: true, cell: ({ learner, metrics }) => siteText(learner, name, metrics[name], validations) },
         ...(hasBaseline(name)
           ? [{ title: `${name} (local baseline)`, number: true, kind: "soft", cell: ({ localBaseline = {} }) => decimals(localBaseline[name]) }]
           : []),
       ]),
     ], evaluations, ({ learner }) => learner);
   }
+}
+
+/** A value has the digits that the site's interval supports, and two if the site has too few events for one. */
+function siteText(learner, name, value, validations) {
+  const site = validations.flatMap(({ sites }) => sites).find(({ label }) => label === learner), interval = site?.metrics[name];
+  if (!site || value === undefined) return decimals(value);
+  if (interval) return supported(value, interval);
+  return Object.keys(site.metrics).length && !["precision", "recall", "f1"].includes(name) ? decimals(value) : `≈${value.toPrecision(2)}`;
 }
 
 const metricNames = (evaluations) =>

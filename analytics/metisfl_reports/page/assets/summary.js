@@ -3,7 +3,7 @@
 import { activityText } from "./activities.js";
 import { Coverage } from "./coverage.js";
 import { element, find, resize, setText, show } from "./elements.js";
-import { duration, number, plural, seconds, size, wholeDuration } from "./format.js";
+import { duration, number, plural, seconds, size, wholeDuration, supported } from "./format.js";
 import { isHealthy } from "./state.js";
 
 const STATES = {
@@ -130,8 +130,11 @@ function statusText({ federation, learners, isDisconnected, final }) {
 function showFigures(state) {
   const { federation, run, members, final, learners, isLive, hasRounds, result } = state;
   const { metrics = [], evaluatorMetrics = [] } = state.measured;
-  const metric = (label, { value, error, version, pooled }, coverage = "") =>
-    ({ label, value: `${number(value)}${error ? ` ± ${number(error, 2)}` : ""}`, remark: `version ${version}, ${pooled ? "pooled" : "mean over sites"}${coverage}` });
+  const metric = (label, { value, error, version, pooled, lower, upper }, coverage = "") => {
+    const text = (each) => (lower === undefined ? number(each) : supported(each, { lower, upper }));
+    const interval = lower === undefined ? "" : `, 95 % CI ${text(lower)} to ${text(upper)}`;
+    return { label, value: `${text(value)}${error ? ` ± ${number(error, 2)}` : ""}`, remark: `version ${version}, ${pooled ? "pooled" : "mean over sites"}${interval}${coverage}` };
+  };
   const coverage = new Coverage(state);
   const figures = [
     ...metrics.slice(0, MAX_LEARNER_METRICS).map((each) => metric(each.name, each, coverage.remark(each))),

@@ -31,6 +31,16 @@ def load_image(file):
     return torch.from_numpy(pixels).permute(2, 0, 1) / 127.5 - 1
 
 
+def choose_metrics(context):
+    """The metrics that are computed over the held-out images of all sites together."""
+    metrics = ["confusion_matrix"] if len(CLASSES) <= 128 else []
+    # auc brings the calibration too. It needs histograms of scores, which only sites and masked metrics protect.
+    protects_scores = context.has_sites or context.masks_metrics
+    if len(CLASSES) <= 8 and (protects_scores or not context.protects_updates):
+        metrics.append("auc")
+    return metrics
+
+
 class MyLearner(TorchLearner):
     def __init__(self, context):
         # About a fifth of the images is held out. Learners that are given the same folder divide it.
@@ -44,7 +54,7 @@ class MyLearner(TorchLearner):
             train=train,
             test=test,
             optimizer=torch.optim.Adam,
-            pooled_metrics=["confusion_matrix"] if len(CLASSES) <= 128 else [],
+            pooled_metrics=choose_metrics(context),
         )
 
     @classmethod

@@ -6,6 +6,18 @@ from network import Network
 from metisfl_learner.adapters.torch import TorchLearner, torch_predictor
 
 
+def choose_metrics(table, context):
+    """The metrics that are computed over the held-out texts of all sites together."""
+    if not table.classes:
+        return ["rmse", "r2"]
+    metrics = ["recall", "precision", "confusion_matrix"] if len(table.classes) <= 128 else []
+    # auc brings the calibration too. It needs histograms of scores, which only sites and masked metrics protect.
+    protects_scores = context.has_sites or context.masks_metrics
+    if len(table.classes) <= 8 and (protects_scores or not context.protects_updates):
+        metrics.append("auc")
+    return metrics
+
+
 class MyLearner(TorchLearner):
     def __init__(self, context):
         # Learners that are given the same file divide its rows. A site with its own file uses all of them.
@@ -20,7 +32,6 @@ class MyLearner(TorchLearner):
             """Its size does not depend on the target's unit, and it keeps the steps of a regression stable."""
             return torch.nn.functional.mse_loss(predictions, targets) / (2 * table.target_scale[1]) ** 2
 
-        metrics = ["recall", "precision", "confusion_matrix"] if len(table.classes) <= 128 else []
         super().__init__(
             context,
             model,
@@ -28,7 +39,7 @@ class MyLearner(TorchLearner):
             test=list(zip(*table.test, strict=True)),
             collate=collate,
             loss=None if table.classes else squared_error,  # The default is cross-entropy.
-            pooled_metrics=metrics if table.classes else ["rmse", "r2"],
+            pooled_metrics=choose_metrics(table, context),
         )
 
     @classmethod

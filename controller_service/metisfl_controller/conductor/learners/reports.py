@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from metisfl.metrics.intervals import Interval
 from metisfl.metrics.pooled import sums_of
+from metisfl.metrics.validation import parse_shapes, unpacked
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, OfferedMetrics
+from metisfl_controller.rounds.values.validation import ValidationOffer
 
 
 def evaluation_report(evaluation: pb.Evaluation, *, is_masked: bool = False) -> EvaluationReport:
@@ -31,4 +34,18 @@ def evaluation_report(evaluation: pb.Evaluation, *, is_masked: bool = False) -> 
         offered=offered if is_masked else None,
         details=None if is_masked else offered,
         model=evaluation.model,
+        validation=_validation_offer(evaluation.validation) if evaluation.HasField("validation") else None,
+    )
+
+
+def _validation_offer(message: pb.Validation) -> ValidationOffer:
+    shapes = parse_shapes(message.shapes or "{}")
+    return ValidationOffer(
+        shapes=shapes,
+        sums=unpacked(message.sums, shapes) if message.sums else {},
+        own={each.name: Interval(each.value, each.lower, each.upper, each.error) for each in message.own},
+        events=message.events,
+        min_count=message.min_count,
+        min_rows=message.min_rows,
+        has_persons=message.has_persons,
     )

@@ -11,6 +11,7 @@ from metisfl.metrics.pooled import CALIBRATION, CELL_METRICS, POOLED_METRICS, Su
 from metisfl.metrics.private import NOISY_COUNTS, NoisyCounts
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.rounds.values.training_report import TrainingReport
+from metisfl_controller.rounds.values.validation import ValidationOffer
 
 
 @dataclass(frozen=True)
@@ -55,6 +56,8 @@ class EvaluationReport:
 
     model: str = ""
     """The named model that was evaluated; empty for the global model."""
+
+    validation: ValidationOffer | None = None
 
     @property
     def own_metrics(self) -> dict[str, float]:

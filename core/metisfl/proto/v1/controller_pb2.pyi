@@ -1627,6 +1627,7 @@ class Evaluation(_message.Message):
     SUMS_FIELD_NUMBER: _builtins.int
     HELD_FIELD_NUMBER: _builtins.int
     MODEL_FIELD_NUMBER: _builtins.int
+    VALIDATION_FIELD_NUMBER: _builtins.int
     task_id: _builtins.str
     model_version: _builtins.int
     examples: _builtins.int
@@ -1654,6 +1655,8 @@ class Evaluation(_message.Message):
         adds to a masked total if this version becomes the result.
         """
 
+    @_builtins.property
+    def validation(self) -> Global___Validation: ...
     def __init__(
         self,
         *,
@@ -1667,14 +1670,96 @@ class Evaluation(_message.Message):
         sums: _abc.Iterable[Global___MetricSums] | None = ...,
         held: Global___HeldMetrics | None = ...,
         model: _builtins.str = ...,
+        validation: Global___Validation | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["held", b"held"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["held", b"held", "validation", b"validation"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["examples", b"examples", "held", b"held", "local_baseline", b"local_baseline", "metrics", b"metrics", "model", b"model", "model_version", b"model_version", "only_for_means", b"only_for_means", "sums", b"sums", "task_id", b"task_id", "undefined_metrics", b"undefined_metrics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["examples", b"examples", "held", b"held", "local_baseline", b"local_baseline", "metrics", b"metrics", "model", b"model", "model_version", b"model_version", "only_for_means", b"only_for_means", "sums", b"sums", "task_id", b"task_id", "undefined_metrics", b"undefined_metrics", "validation", b"validation"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Evaluation: _TypeAlias = Evaluation  # noqa: Y015
+
+@_typing.final
+class Validation(_message.Message):
+    """What a learner contributes to the intervals, the calibration and the subgroups of a version, in case that becomes the
+    result. See metisfl.metrics.validation.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SHAPES_FIELD_NUMBER: _builtins.int
+    SUMS_FIELD_NUMBER: _builtins.int
+    OWN_FIELD_NUMBER: _builtins.int
+    EVENTS_FIELD_NUMBER: _builtins.int
+    MIN_COUNT_FIELD_NUMBER: _builtins.int
+    MIN_ROWS_FIELD_NUMBER: _builtins.int
+    HAS_PERSONS_FIELD_NUMBER: _builtins.int
+    shapes: _builtins.str
+    """JSON: the shape of each sum that the learner offers, by name. Empty if it offers none."""
+    sums: _builtins.bytes
+    """Those sums in their order, as little-endian doubles, compressed with zlib. Empty if they are only for a masked total."""
+    events: _builtins.int
+    """Its examples in the second of two classes, rounded to a multiple of 5. 0 if they are withheld."""
+    min_count: _builtins.int
+    """The fewest persons that a result may describe, and a number of rows that is sure to have so many."""
+    min_rows: _builtins.int
+    has_persons: _builtins.bool
+    @_builtins.property
+    def own(self) -> _containers.RepeatedCompositeFieldContainer[Global___Interval]:
+        """The learner's own metrics. Empty if it has too few events, or withholds them."""
+
+    def __init__(
+        self,
+        *,
+        shapes: _builtins.str = ...,
+        sums: _builtins.bytes = ...,
+        own: _abc.Iterable[Global___Interval] | None = ...,
+        events: _builtins.int = ...,
+        min_count: _builtins.int = ...,
+        min_rows: _builtins.int = ...,
+        has_persons: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["events", b"events", "has_persons", b"has_persons", "min_count", b"min_count", "min_rows", b"min_rows", "own", b"own", "shapes", b"shapes", "sums", b"sums"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Validation: _TypeAlias = Validation  # noqa: Y015
+
+@_typing.final
+class Interval(_message.Message):
+    """A metric with its 95 % interval, and its standard error on the scale of metisfl.metrics.intervals."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    VALUE_FIELD_NUMBER: _builtins.int
+    LOWER_FIELD_NUMBER: _builtins.int
+    UPPER_FIELD_NUMBER: _builtins.int
+    ERROR_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    value: _builtins.float
+    lower: _builtins.float
+    upper: _builtins.float
+    error: _builtins.float
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        value: _builtins.float = ...,
+        lower: _builtins.float = ...,
+        upper: _builtins.float = ...,
+        error: _builtins.float = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "lower", b"lower", "name", b"name", "upper", b"upper", "value", b"value"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Interval: _TypeAlias = Interval  # noqa: Y015
 
 @_typing.final
 class HeldMetrics(_message.Message):

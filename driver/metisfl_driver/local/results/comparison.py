@@ -15,13 +15,14 @@ from numpy.typing import NDArray
 
 from metisfl.api import MetricValue
 from metisfl.display.formatting import best_text, duration, number, size, training_time
+from metisfl.display.intervals import interval_text
 from metisfl.display.rows import partial_coverage
 from metisfl.spec.flat import flat_fields, flat_values, shown_value
 from metisfl.text import listed
 from metisfl_driver.display.columns import in_blocks
 from metisfl_driver.local.results.metrics import by_shown_name, metrics_by_round
 from metisfl_driver.local.results.record import RunRecord
-from metisfl_reports.page.comparison import Point, RunComparison, RunGroup, Spread
+from metisfl_reports.page.comparison import Point, RunComparison, RunGroup, Spread, spread_with_interval
 
 T = TypeVar("T")
 
@@ -57,7 +58,12 @@ def compare(names: Sequence[str], records: Sequence[RunRecord]) -> RunComparison
     return RunComparison(
         runs=[first.name + (f" +{len(others)}" if others else "") for first, *others in groups],
         groups=[
-            RunGroup(runs=[run.name for run in group], metrics=_metrics(its_records), errors=noise_errors(its_records))
+            RunGroup(
+                runs=[run.name for run in group],
+                metrics=_metrics(its_records),
+                errors=noise_errors(its_records),
+                intervals=mean_intervals(list(map(_result_metrics, its_records))),
+            )
             for group, its_records in zip(groups, records_by_group, strict=True)
         ],
         settings=_differing_settings(groups),
@@ -77,6 +83,8 @@ def comparison_lines(comparison: RunComparison, width: int) -> list[str]:
         lines.insert(0, "all fields of spec are the same")
     if any(len(group.runs) > 1 for group in comparison.groups):
         lines += ["", "± is the standard deviation of runs that differ only in their seeds"]
+    if any(group.intervals for group in comparison.groups):
+        lines += ["", "in brackets: the 95 % interval, which comes from the held-out examples and not from seeds"]
     if len(comparison.groups) > 1:
         lines += ["", "choosing the best run by these held-out examples flatters it"]
     if any(group.errors for group in comparison.groups):
@@ -242,6 +250,17 @@ def _metrics(records: Sequence[RunRecord]) -> dict[str, Spread]:
     return {name: Spread.of([metric.value for metric in metrics if metric]) for name, metrics in by_name.items()}
 
 
+def mean_intervals(runs: Sequence[Mapping[str, MetricValue]]) -> dict[str, tuple[float, float]]:
+    """Return the mean limits of each metric that has an interval in all runs. More seeds do not narrow them."""
+    intervals = {}
+    for name, metrics in _by_name(runs, missing=None).items():
+        limits = [(metric.lower, metric.upper) for metric in metrics if metric and metric.lower is not None]
+        if len(limits) == len(runs):
+            lower, upper = np.mean(np.array(limits, np.float64), axis=0).tolist()
+            intervals[name] = lower, upper
+    return intervals
+
+
 def noise_errors(records: Sequence[RunRecord]) -> dict[str, float]:
     """Return the standard error that noise gives to the mean of each private metric."""
     errors = {}
@@ -255,10 +274,11 @@ def noise_errors(records: Sequence[RunRecord]) -> dict[str, float]:
 def _metric_cells(records: Sequence[RunRecord]) -> dict[str, str]:
     """Return the cells with a group's metrics, by row."""
     noise = {name: f" (noise ± {error:.2g})" for name, error in noise_errors(records).items()}
+    intervals = mean_intervals(list(map(_result_metrics, records)))
     if len(records) == 1:
         last_model = records[0].document.global_model
         return {
-            name: number(metric.value)
+            name: (interval_text(metric.value, *intervals[name]) if name in intervals else number(metric.value))
             + noise.get(name, "")
             + ("" if last_model is None or metric.version == last_model.version else f" (version {metric.version})")
             for name, metric in _result_metrics(records[0]).items()
@@ -269,6 +289,8 @@ def _metric_cells(records: Sequence[RunRecord]) -> dict[str, str]:
         cells[name] = number(spread.mean)
         if spread.deviation is not None:
             cells[name] += f" ± {spread.deviation:.2g}"
+        if name in intervals:
+            cells[name] = spread_with_interval(spread, intervals[name])
         cells[name] += noise.get(name, "")
         if len(spread.values) < len(records):
             cells[name] += f" ({len(spread.values)} of {len(records)} runs)"

@@ -8,7 +8,11 @@ from itertools import chain
 
 from metisfl.api import FederationDocument, MetricValue, ModelDocument, RoundDocument
 from metisfl.display.formatting import evaluators_name, number
+from metisfl.display.intervals import supported_digits
 from metisfl.display.rows import partial_coverage
+from metisfl.metrics.intervals import OBSERVED_EXPECTED, SLOPE
+from metisfl.spec.termination import MetricSource
+from metisfl.text import plural
 from metisfl_driver.local.results.record import RunRecord
 
 
@@ -42,13 +46,37 @@ def metric_texts(document: FederationDocument, *, says_if_pooled: bool = True) -
     texts = {}
     for name, metric in by_shown_name(document).items():
         error = f" ± {metric.error:.2g}" if metric.error else ""
-        parts = [f"{number(metric.value)}{error} (version {metric.version})"]
+        value, *limits = metric_digits(metric)
+        parts = [f"{value}{error} (version {metric.version})"]
         if says_if_pooled:
             parts.append("pooled" if metric.pooled else "mean over sites")
+        if limits:
+            parts.append(f"95 % CI {' to '.join(limits)} from {plural(metric.examples, 'example')}")
         if name in coverage:
             parts.append(coverage[name])
         texts[name] = ", ".join(parts)
     return texts
+
+
+def metric_digits(metric: MetricValue) -> list[str]:
+    """Return a metric's value, followed by the limits of its interval if it has one."""
+    if metric.lower is None or metric.upper is None:
+        return [number(metric.value)]
+    return supported_digits(metric.value, metric.lower, metric.upper)
+
+
+def validation_texts(document: FederationDocument) -> list[tuple[str, str]]:
+    """Describe the metrics that only the result's validation has, and then what that lacks."""
+    texts, notes = [], []
+    known = by_shown_name(document.of_result())
+    for validation in document.result.validations if document.result else ():
+        shown = evaluators_name if validation.source == MetricSource.EVALUATORS else str
+        metrics = validation.overall.metrics if validation.overall else {}
+        for name in (name for name in (SLOPE, OBSERVED_EXPECTED, "specificity") if name in metrics):
+            if shown(name) not in known:
+                texts.append((shown(name), "{}, 95 % CI {} to {}".format(*supported_digits(*metrics[name].numbers))))
+        notes += [(shown("intervals"), note) for note in validation.notes]
+    return texts + notes
 
 
 def _name_version_value(lists: Iterable[Iterable[MetricValue]]) -> Iterator[tuple[str, int, float]]:

@@ -29,7 +29,7 @@ from metisfl_driver.display.analyses import analyses_lines
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.results.baseline import trivial_baseline
 from metisfl_driver.local.results.gains import better_alone
-from metisfl_driver.local.results.metrics import by_shown_name, metric_texts
+from metisfl_driver.local.results.metrics import by_shown_name, metric_texts, validation_texts
 from metisfl_driver.local.results.record import RunRecord
 from metisfl_reports.publication.leaving_out import revealing_results
 
@@ -147,6 +147,11 @@ class Outcome:
         if model and (names := record.document.named_models):
             folder = RunFolder(model.parent)
             result["namedModels"] = {name: str(folder.named_model(name, model)) for name in names}
+        metrics = by_shown_name(record.result).items()
+        if intervals := {name: [each.lower, each.upper] for name, each in metrics if each.lower is not None}:
+            result["intervals"] = intervals
+        if record.validations:
+            result["validations"] = [each.model_dump(by_alias=True) for each in record.validations]
         if record.is_untrained:
             result["untrained"] = True
         if caveats := record.caveats:
@@ -244,6 +249,7 @@ def _file_lines(outcome: Outcome, folder: RunFolder) -> list[str]:
     files = {
         **(_model_files(outcome, record) if record else {}),
         "results": (outcome.results, ""),
+        "paper": (folder.publication if record and record.validations else None, " (review it before you share it)"),
         "report": (outcome.report, ""),
         "logs": (folder.logs, "" if outcome.results else " (with what the learners print)"),
         "history": (folder.history, ""),
@@ -263,7 +269,8 @@ def _file_lines(outcome: Outcome, folder: RunFolder) -> list[str]:
     if document.has_personal_tensors and outcome.model:
         lines += _personal_lines(folder)
     has_external_sites = any(group.external for group in record.federation.spec.learner_groups)
-    if (has_external_sites or document.global_model is None) and folder.publication.exists():
+    has_exact_results = record.statistics or record.analyses
+    if has_exact_results and (has_external_sites or document.global_model is None) and folder.publication.exists():
         lines.append(_publication_line(document, folder))
         if record.analyses and (left_out := revealing_results(record.analyses.root)):
             lines.append(f"the publication leaves out {', '.join(left_out)}, from which a hidden count would follow")
@@ -271,7 +278,7 @@ def _file_lines(outcome: Outcome, folder: RunFolder) -> list[str]:
 
 
 def _publication_line(document: FederationDocument, folder: RunFolder) -> str:
-    """Say where the rounded results are. For a model, these are only the statistics of the table."""
+    """Say where the rounded results are. For a model, the report has the exact statistics of the table."""
     if document.privacy and "statistics" in document.privacy.covers:
         noisy = f"the table's statistics have noise, within the study's ε of {document.privacy.budget:g}"
         return f"{noisy}; a copy to pass on is in {shown_path(folder.publication)}"
@@ -297,7 +304,7 @@ def _result_metric_lines(record: RunRecord) -> list[str]:
     unmeasured = f"not measured for version {record.document.result_version}"
     for name, text in metric_texts(record.document).items():
         texts.setdefault(name, unmeasured if record.has_earlier_result else text)
-    rows = list(texts.items())
+    rows = [*texts.items(), *validation_texts(record.document)]
     if baseline := trivial_baseline(record):
         rows.append(("baseline", f"{baseline.metric} {number(baseline.value)} by {baseline.method}"))
     if alone := better_alone(record):

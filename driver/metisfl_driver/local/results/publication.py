@@ -5,10 +5,12 @@ from __future__ import annotations
 from pathlib import Path
 
 from metisfl.api.warnings import WarningReason
+from metisfl_driver.local.results.methods import methods_text
 from metisfl_driver.local.results.record import RunRecord
 from metisfl_reports.publication import Publication, publication_of
 from metisfl_reports.result_files.publication import PAGE, publication_files
 from metisfl_reports.result_files.tables import ROUNDED_MARK, write_texts
+from metisfl_reports.validation.view import file_stem
 
 
 def publication_of_run(record: RunRecord) -> Publication:
@@ -17,10 +19,10 @@ def publication_of_run(record: RunRecord) -> Publication:
     A publication is passed on without the run, so it repeats the warnings that put all of its numbers in doubt.
     """
     expected = [entry.name for entry in record.federation.spec.analyses or ()]
-    publication = publication_of(record.analyses, record.statistics, expected)
+    publication = publication_of(record.analyses, record.statistics, expected, record.validations)
     reasons = (WarningReason.MOCK_RUN, WarningReason.STATISTICS_INCOMPLETE, WarningReason.DISCLOSURE_NOT_CHECKED)
     warnings = [f"{warning.reason}: {warning.message}." for warning in record.warnings if warning.reason in reasons]
-    return publication.model_copy(update={"notes": [*warnings, *publication.notes]})
+    return publication.model_copy(update={"notes": [*warnings, *publication.notes], "methods": methods_text(record)})
 
 
 def check_folder(publication: Publication, folder: Path) -> None:
@@ -48,10 +50,12 @@ def write_publication(publication: Publication, folder: Path) -> list[Path]:
 
 
 def _earlier_tables(publication: Publication, folder: Path) -> list[Path]:
-    """Return the published tables of the same analyses. An earlier release may have written more of them."""
+    """Return the published files of the same results. An earlier run or release may have written more of them."""
     names = {*publication.analyses.root, *publication.left_out}
-    files = [file for file in folder.glob("*.csv") if file.stem.partition("_")[0] in names]
-    return [file for file in files if _is_marked_as_rounded(file)]
+    stems = set(map(file_stem, publication.validations))
+    tables = [file for file in folder.glob("*.csv") if file.stem.partition("_")[0] in names | stems]
+    figures = [file for file in folder.glob("*.svg") if file.stem.partition("_")[0] in stems]
+    return [*filter(_is_marked_as_rounded, tables), *figures]
 
 
 def _is_marked_as_rounded(table: Path) -> bool:

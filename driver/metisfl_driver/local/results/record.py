@@ -27,6 +27,7 @@ from metisfl.api import (
 from metisfl.api.analyses import AnalysesDocument
 from metisfl.api.changes import evaluated_version
 from metisfl.api.client import ControllerClient
+from metisfl.api.documents import ValidationDocument
 from metisfl.api.rounds import read_rounds
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.display.caveats import caveats_of
@@ -107,6 +108,10 @@ class RunRecord(BaseModel):
     def result(self) -> FederationDocument:
         """The document with the metrics, matrices and curves of the run's result."""
         return self.document.of_result()
+
+    @property
+    def validations(self) -> list[ValidationDocument]:
+        return self.document.result.validations if self.document.result else []
 
     @property
     def has_earlier_result(self) -> bool:

@@ -13,6 +13,7 @@ from metisfl_reports.page import report_page
 from metisfl_reports.page.content import settings_document, shown_yaml
 from metisfl_reports.publication.corrections import for_web_page
 from metisfl_reports.publication.views import views_of
+from metisfl_reports.validation.view import validation_views
 
 
 def write_report(record: RunRecord, target: Path) -> None:
@@ -29,6 +30,7 @@ def render(record: RunRecord) -> str:
         "yaml": shown_yaml(federation, record.federation_yaml),
         "shape": shape(federation, record.simulated_clients),
     }
+    views = views_of(record.analyses.root) if record.analyses else validation_views(record.validations) or None
     return report_page(
         ChangesDocument(
             settings=settings_document(federation).model_copy(update=run_settings),
@@ -40,7 +42,7 @@ def render(record: RunRecord) -> str:
             evaluations=[each for each in record.evaluations if not result or each.version == result.version],
             statistics=record.statistics,
             analyses=record.analyses and for_web_page(record.analyses),
-            analysis_views=views_of(record.analyses.root) if record.analyses else None,
+            analysis_views=views,
             activities=list(record.activities),
             run=RunDocument(
                 ending=record.ending,

@@ -69,7 +69,7 @@ def table_of(runs: Sequence[LabelledRun]) -> Table:
     # A note that all rows have needs no number.
     common = [note for note in rows[0].notes if all(note in row.notes for row in rows)]
     rows = [replace(row, notes=[note for note in row.notes if note not in common]) for row in rows]
-    return Table(rows, [*common, *_general_notes(runs)], list(_explanations(len(runs), len(rows))))
+    return Table(rows, [*common, *_general_notes(runs)], list(_explanations(len(runs), rows)))
 
 
 def table_lines(table: Table) -> list[str]:
@@ -82,9 +82,13 @@ def _row(runs: Sequence[LabelledRun]) -> Row:
     records = [run.record for run in runs if run.record and not run.failure]
     values = defaultdict(list)
     versions = set()
-    for record in records:
-        for name, metric in by_shown_name(record.result).items():
-            values[f"{name} (pooled)" if metric.pooled else name].append(metric.value)
+    of_runs = [
+        {f"{name} (pooled)" if metric.pooled else name: metric for name, metric in by_shown_name(record.result).items()}
+        for record in records
+    ]
+    for metrics in of_runs:
+        for name, metric in metrics.items():
+            values[name].append(metric.value)
             versions.add(metric.version)
     version = "–".join(map(str, sorted({min(versions), max(versions)}))) if versions else "–"
 
@@ -99,6 +103,7 @@ def _row(runs: Sequence[LabelledRun]) -> Row:
         version=version,
         metrics={name: Spread.of(each) for name, each in values.items()},
         curves=comparison.mean_curves(records),
+        intervals=comparison.mean_intervals(of_runs),
         notes=[comparison.printable(note) for note in (*notes, *_notes_of_results(records))],
     )
 
@@ -119,11 +124,13 @@ def _notes_of_results(records: Sequence[RunRecord]) -> Iterator[str]:
         yield f"The same in all seeds: {unvaried}."
 
 
-def _explanations(runs: int, rows: int) -> Iterator[str]:
+def _explanations(runs: int, rows: Sequence[Row]) -> Iterator[str]:
     yield "The metrics are those of held-out examples, for the model version in the column version."
-    if rows < runs:
+    if len(rows) < runs:
         yield "± is the sample standard deviation over the seeds."
-    if rows > 1:
+    if any(row.intervals for row in rows):
+        yield "In brackets is the 95 % interval, which comes from the held-out examples; more seeds do not narrow it."
+    if len(rows) > 1:
         yield "Choosing the best row by these numbers flatters it; confirm the choice on other data."
 
 

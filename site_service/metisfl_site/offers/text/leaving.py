@@ -245,6 +245,12 @@ def _metrics(terms: StudyTerms, dataset: Dataset) -> _Lines:
         yield row("", "with the sums behind pooled metrics, such as the number of examples in each class")
     elif not dataset.policy.metric_details:
         yield row("", "without precision, recall, F1, histograms of scores and counts of classes")
+    if dataset.policy.intervals and privacy is None:
+        yield row(
+            "", "with their 95 % intervals, those of calibration, and the events rounded to 5, unless these are few"
+        )
+        if sends_details:
+            yield from _validation_sums(terms, dataset, "not masked")
     yield row("", _NOT_MASKED)
     if least := SiteLimits(dataset.policy, has_floors=True).min_examples:
         yield row("", f"none if the site holds out fewer than {least} examples")
@@ -268,6 +274,7 @@ def _masked_metrics(terms: StudyTerms, dataset: Dataset) -> _Lines:
     if not (terms.kind.facts.has_model and terms.masked_metrics):
         yield from _details_of_result(terms, dataset)
         return
+    yield from _validation_sums(terms, dataset, f"masked, over at least {terms.min_contributors} sites")
     names = "all that the code reports"
     if policy.metrics is not None:
         names = ", ".join(dict.fromkeys([*policy.metrics, *(policy.masked_metrics or ())]))
@@ -283,6 +290,13 @@ def _masked_metrics(terms: StudyTerms, dataset: Dataset) -> _Lines:
     yield row("", "all totals of this study cover the same sites, so there are none while one of them is away")
 
 
+def _validation_sums(terms: StudyTerms, dataset: Dataset, protection: str) -> _Lines:
+    if dataset.policy.intervals and dataset.share_sums and terms.differential_privacy is None:
+        yield row("intervals", f"histograms of risks, and sums of products of each person's counts; {protection}")
+        if dataset.policy.subgroups and terms.table and terms.table.subgroups:
+            yield row("subgroups", f"the same for each value of {', '.join(terms.table.subgroups)}; {protection}")
+
+
 def _details_of_result(terms: StudyTerms, dataset: Dataset) -> _Lines:
     privacy = terms.differential_privacy
     has_exact_metrics = dataset.policy.metrics != [] and not (privacy and privacy.private_evaluations)
@@ -290,6 +304,7 @@ def _details_of_result(terms: StudyTerms, dataset: Dataset) -> _Lines:
         sites = f"at least {terms.min_contributors} sites"
         yield Plain(f"For the result, counts of right and wrong predictions, masked in a total over {sites}.")
         yield row("totals", f"the result's histograms of scores and counts of classes; masked, over {sites}")
+        yield from _validation_sums(terms, dataset, f"masked, over {sites}")
 
 
 def _votes(terms: StudyTerms, dataset: Dataset) -> _Lines:

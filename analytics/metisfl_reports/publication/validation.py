@@ -1,0 +1,52 @@
+"""A model's validation as it is published. Subgroups and thresholds already have no small counts. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from metisfl.api.documents import Estimate, ValidationDocument, ValidationRow
+from metisfl.disclosure.counts import rounded_count
+from metisfl.display.intervals import supported_digits
+from metisfl.metrics.intervals import OF_CELLS
+
+_OF_COUNTS = OF_CELLS | {"accuracy"}
+"""A site's own counts of right and wrong answers could be subtracted from the total, so none is published."""
+
+
+def published_validation(document: ValidationDocument) -> ValidationDocument:
+    """Return the validation with the digits that its intervals support, and without what reveals a small count."""
+    notes = list(document.notes)
+    if document.revealing:
+        notes.append(f"left out, because a small count would follow from them: {', '.join(document.revealing)}")
+    if document.sites:
+        notes.append("a site's examples and events are rounded to multiples of 5")
+    with_intervals = {row.label for row in document.sites if row.metrics}
+    fields = {
+        "overall": document.overall and _rounded(document.overall, document.revealing),
+        "sites": list(map(published_site, document.sites)),
+        "gains": [published_site(row) for row in document.gains if row.label in with_intervals],
+        "subgroups": [_rounded(row, document.revealing) for row in document.subgroups],
+        "calibration": [
+            [each.model_copy(update={"risk": float(f"{each.risk:.2g}")}) for each in bins]
+            for bins in document.calibration
+        ],
+        "net_benefits": [
+            each.model_copy(update={"model": round(each.model, 3), "treat_all": round(each.treat_all, 3)})
+            for each in document.net_benefits
+        ],
+        "notes": notes,
+    }
+    return document.model_copy(update=fields)
+
+
+def published_site(row: ValidationRow) -> ValidationRow:
+    return _rounded(row, _OF_COUNTS).model_copy(update={"examples": rounded_count(row.examples)})
+
+
+def _rounded(row: ValidationRow, without: Collection[str]) -> ValidationRow:
+    metrics = {}
+    for name, estimate in row.metrics.items():
+        if name not in without:
+            value, lower, upper = map(float, supported_digits(*estimate.numbers))
+            metrics[name] = Estimate(value=value, lower=lower, upper=upper, error=float(f"{estimate.error:.2g}"))
+    return row.model_copy(update={"metrics": metrics})

@@ -1,0 +1,123 @@
+"""Makes the document of a validation from the total of its sums, without small counts. Pure."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+
+import numpy as np
+
+from metisfl.api.documents import CalibrationBin, MetricValue, NetBenefit, ValidationDocument, ValidationRow
+from metisfl.disclosure.counts import is_small
+from metisfl.metrics.intervals import OF_CELLS, Estimator, Interval
+from metisfl.metrics.validation import RISKS, THRESHOLDS, Floats, ValidationSums
+from metisfl_reports.validation.subgroups import Values, subgroup_rows
+
+_PREFERRED_THRESHOLDS = (0.5, 0.1, 0.2, 0.05, 0.3, 0.8, 0.02, 0.4, 0.7, 0.9, 0.6, 0.15, 0.01, 0.95)
+"""The order in which THRESHOLDS are kept. The first is that of the confusion matrix."""
+
+
+def validation_of(
+    document: ValidationDocument,
+    sums: ValidationSums,
+    min_rows: int,
+    values: Values = (),
+    groups: Sequence[Sequence[int]] = (),
+    *,
+    is_own_data: bool = False,
+) -> ValidationDocument:
+    """Add to a document what follows from the total `sums`, which has subgroups for these `groups` of `values`.
+
+    `min_rows` is the number of rows that is sure to be `min_count` persons. A reader who `is_own_data` has the rows,
+    and so gets the overall intervals also for a few events.
+    """
+    estimator = Estimator(sums)
+    intervals = estimator.intervals(2 if is_own_data else document.min_count)
+    if not intervals:
+        note = f"there are no intervals, because fewer than {document.min_count} persons are in a class, or in all"
+        return document.model_copy(update={"notes": [*document.notes, note]})
+
+    subgroups, notes = subgroup_rows(sums, values, groups, document.min_count, min_rows) if groups else ([], [])
+    has_classes = estimator.fewest("classes") >= document.min_count
+    bins = [_merged_bins(risks, min_rows) for risks in sums.get(RISKS, ()) if has_classes]
+    # If the predicted class has no threshold of its own, its cells could differ by a few from another threshold's.
+    is_near_threshold = document.has_persons and len(bins) == 1 and 0.5 not in bins[0][0]
+    revealing = {"accuracy"} if estimator.fewest("answers") < document.min_count or is_near_threshold else set()
+    if estimator.fewest("cells") < document.min_count or is_near_threshold:
+        revealing |= OF_CELLS
+    fields = {
+        "overall": ValidationRow.of("all", estimator.examples, estimator.events, intervals),
+        "persons": estimator.persons if document.has_persons else None,
+        "revealing": sorted(revealing & intervals.keys()),
+        "subgroups": subgroups,
+        "calibration": [_calibration(totals) for _, totals in bins],
+        "net_benefits": _net_benefits(*bins[0]) if len(bins) == 1 else [],
+        "notes": [*document.notes, *notes],
+    }
+    return document.model_copy(update=fields)
+
+
+def with_intervals(
+    metrics: Sequence[MetricValue], validations: Sequence[ValidationDocument], source: str
+) -> list[MetricValue]:
+    """Give each metric its interval, unless the learner's code means something else by that name."""
+    overall = next((each.overall for each in validations if each.source == source), None)
+    described = []
+    for metric in metrics:
+        estimate = overall.metrics.get(metric.name) if overall and overall.examples == metric.examples else None
+        if estimate is not None and math.isclose(estimate.value, metric.value, rel_tol=1e-4, abs_tol=1e-6):
+            metric = metric.model_copy(update={"lower": estimate.lower, "upper": estimate.upper})
+        described.append(metric)
+    return described
+
+
+def site_rows(sites: Mapping[str, tuple[int, int, Mapping[str, Interval]]], site_count: int) -> list[ValidationRow]:
+    """Return the rows of the sites, given the examples, the rounded events and the intervals of each.
+
+    If any of the `site_count` sites withholds its events, so does the smallest other one. The rest of the total is then
+    neither small nor that of one site.
+    """
+    with_events = [site for site, (_, events, _) in sites.items() if events]
+    second = min(with_events, key=lambda site: sites[site][0]) if 0 < len(with_events) < site_count else None
+    rows = []
+    for site, (examples, events, intervals) in sites.items():
+        if site == second:
+            events, intervals = 0, {name: each for name, each in intervals.items() if name not in OF_CELLS}
+        rows.append(ValidationRow.of(site, examples, events or None, intervals))
+    return rows
+
+
+def _merged_bins(risks: Floats, min_rows: int) -> tuple[list[float], Floats]:
+    """Return the thresholds between which no count of events or non-events is small, and the sums between them.
+
+    The calibration plot and the decision curve share them, so that their differences are not small either.
+    """
+    examples, _, events = risks
+    starts = [0]
+    for threshold in _PREFERRED_THRESHOLDS:
+        tried = sorted([*starts, THRESHOLDS.index(threshold) + 1])
+        counts = np.add.reduceat([events, examples - events], tried, axis=1).round()
+        if counts.any(axis=0).all() and not is_small(counts, min_rows).any():
+            starts = tried
+    return [THRESHOLDS[start - 1] for start in starts[1:]], np.add.reduceat(risks, starts, axis=1)
+
+
+def _calibration(totals: Floats) -> list[CalibrationBin]:
+    return [
+        CalibrationBin(examples=round(examples), events=round(events), risk=risks / examples)
+        for examples, risks, events in totals.T
+    ]
+
+
+def _net_benefits(thresholds: Sequence[float], totals: Floats) -> list[NetBenefit]:
+    """Return the decision curve of Vickers and Elkin (Medical Decision Making 26:565, 2006)."""
+    examples, _, events = totals
+
+    def net_benefit(first_treated: int, threshold: float) -> float:
+        found, treated = events[first_treated:].sum(), examples[first_treated:].sum()
+        return float((found - (treated - found) * threshold / (1 - threshold)) / examples.sum())
+
+    return [
+        NetBenefit(threshold=threshold, model=net_benefit(index, threshold), treat_all=net_benefit(0, threshold))
+        for index, threshold in enumerate(thresholds, 1)
+    ]

@@ -1,0 +1,145 @@
+"""The tables and figures of a validation, for the terminal, the web page and the publication. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from metisfl.api.documents import Estimate, ValidationDocument, ValidationRow
+from metisfl.api.views import (
+    Block,
+    CalibrationPlot,
+    CalibrationPoint,
+    DecisionCurve,
+    ForestPlot,
+    ForestRow,
+    Note,
+    ResultView,
+)
+from metisfl.display.intervals import interval_text, metric_title
+from metisfl.metrics.intervals import OBSERVED_EXPECTED, SLOPE
+from metisfl.metrics.paired import verdict
+from metisfl.text import plural
+from metisfl_analyses.presenting import table, with_counts
+
+_ORDER = ("auc", SLOPE, OBSERVED_EXPECTED, "accuracy", "recall", "specificity", "precision", "f1", "rmse", "mae", "r2")
+_AXES = {"auc": "AUC", SLOPE: "Calibration slope", OBSERVED_EXPECTED: "Observed / expected", "rmse": "RMSE", "r2": "R²"}
+FAVOURS_BASELINE = "the model trained alone is shown at its best round on these examples, which favours it"
+
+
+def validation_views(documents: Sequence[ValidationDocument]) -> dict[str, ResultView]:
+    """Return the view of each validation, by the name that its files begin with."""
+    return {file_stem(document): view_of(document) for document in documents}
+
+
+def file_stem(document: ValidationDocument) -> str:
+    return "validation-evaluators" if document.source == "Evaluators" else "validation"
+
+
+def view_of(document: ValidationDocument) -> ResultView:
+    events = document.overall.events if document.overall else None
+    counts = {"example": document.examples, "person": document.persons, "event": events, "site": document.site_count}
+    heading = with_counts(f"the result on the held-out examples of the {document.source.lower()}", **counts)
+    return ResultView(heading=heading, blocks=list(_blocks(document)))
+
+
+def metric_names(rows: Sequence[ValidationRow]) -> list[str]:
+    """Return the metrics that any of the rows has, the most important first."""
+    names = dict.fromkeys(name for row in rows for name in row.metrics)
+    return sorted(names, key=lambda name: _ORDER.index(name) if name in _ORDER else len(_ORDER))
+
+
+def cell(estimate: Estimate | None) -> str:
+    return "–" if estimate is None else interval_text(*estimate.numbers)
+
+
+def _blocks(document: ValidationDocument) -> Iterator[Block]:
+    if overall := document.overall:
+        rows = [[metric_title(name, document.classes), cell(overall.metrics[name])] for name in metric_names([overall])]
+        yield from table(["metric", "estimate (95 % CI)"], rows)
+    yield from (Note(text=note) for note in document.notes)
+    yield from _calibration_plots(document)
+    if document.net_benefits:
+        points = [
+            [f"{each.threshold:g}", f"{each.model:.3f}", f"{each.treat_all:.3f}"] for each in document.net_benefits
+        ]
+        caption = "Net benefit of treating those whose risk reaches a threshold, of treating all, and of treating none."
+        numbers = table(["threshold", "model", "treat all"], points)[0]
+        yield DecisionCurve(part="decision", points=document.net_benefits, caption=caption, table=numbers)
+
+    yield from row_blocks("site", document.sites, overall)
+    if withheld := sum(not row.metrics for row in document.sites):
+        yield Note(
+            text=f"no intervals at {plural(withheld, 'site')}: a site needs {document.min_count} persons with an event "
+            "and as many without, and its policy's permission"
+        )
+    yield from row_blocks("subgroup", document.subgroups, overall)
+    if document.gains:
+        names = metric_names(document.gains)
+        rows = [[row.label, *(gain_text(name, row.metrics.get(name)) for name in names)] for row in document.gains]
+        yield from table(["gain over training alone", *names], rows)
+        yield Note(text=FAVOURS_BASELINE)
+
+
+def gain_text(name: str, gain: Estimate | None) -> str:
+    return "–" if gain is None else f"{cell(gain)}, {verdict(name, gain.lower, gain.upper)}"
+
+
+def _calibration_plots(document: ValidationDocument) -> Iterator[CalibrationPlot]:
+    for index, bins in enumerate(document.calibration):
+        label = f"/{index}" if len(document.calibration) > 1 else ""
+        title = metric_title(f"Calibration{label}", document.classes)
+        rows = [[f"{each.risk:.2g}", str(each.examples), str(each.events)] for each in bins]
+        yield CalibrationPlot(
+            part=f"calibration{label.replace('/', '_')}",
+            bins=[CalibrationPoint(**dict(each)) for each in bins],
+            caption=f"{title}. Each point is a bin of risks; its 95 % interval takes the examples as independent.",
+            table=table(["mean risk", "examples", "events"], rows)[0],
+        )
+
+
+def row_blocks(kind: str, rows: Sequence[ValidationRow], overall: ValidationRow | None) -> Iterator[Block]:
+    """Yield a table of the sites or the subgroups, and a forest plot of their leading metric."""
+    names = [name for name in metric_names(rows) if name in _ORDER]
+    if not names:
+        return
+    mark = "≈" if kind == "site" else ""
+    has_events = any(row.events for row in rows)
+    cells = [
+        [
+            _label(row),
+            str(row.examples),
+            *([f"{mark}{row.events}" if row.events else "–"] if has_events else []),
+            *(cell(row.metrics.get(name)) for name in names),
+        ]
+        for row in rows
+    ]
+    yield from table([kind, "examples", *(["events"] if has_events else []), *names], cells)
+    lines = [forest_row(_label(row), row.metrics.get(names[0]), str(row.examples)) for row in rows]
+    if overall and names[0] in overall.metrics:
+        lines.append(forest_row("All", overall.metrics[names[0]], str(overall.examples), mark="Diamond"))
+    yield forest_plot(names[0], lines, f"{kind}s", f"The metric of each {kind}, with its 95 % interval.")
+
+
+def _label(row: ValidationRow) -> str:
+    return row.label if row.column is None else f"{row.column}: {row.label}"
+
+
+def forest_row(label: str, estimate: Estimate | None, counts: str = "", mark: str = "Square") -> ForestRow:
+    numbers = estimate.model_dump(exclude={"error"}) if estimate else {}
+    text = cell(estimate) if estimate else "withheld"
+    return ForestRow.model_validate({"label": label, "counts": counts, "text": text, "mark": mark, **numbers})
+
+
+def forest_plot(metric: str, rows: list[ForestRow], part: str, caption: str) -> ForestPlot:
+    """Return the plot of a metric. Its line marks perfect calibration, or else the estimate for all."""
+    estimated = [row for row in rows if row.value is not None]
+    of_all = next((row for row in estimated if row.mark == "Diamond"), estimated[0])
+    return ForestPlot(
+        part=part,
+        caption=caption,
+        effect=_AXES.get(metric, metric.capitalize()),
+        is_ratio=False,
+        neutral=1 if metric in (SLOPE, OBSERVED_EXPECTED) else of_all.value,
+        counts_title="Examples",
+        rows=rows,
+    )

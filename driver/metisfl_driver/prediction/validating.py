@@ -1,0 +1,86 @@
+"""Collects a model's answers to labelled examples, and validates them for `evaluate`. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+from typing import NamedTuple
+
+import numpy as np
+
+from metisfl.api.documents import ValidationDocument
+from metisfl.metrics.paired import pseudo_values
+from metisfl.metrics.validation import Floats, Outcomes, validation_sums
+from metisfl.spec.derived import MAX_SUBGROUPS
+from metisfl_driver.prediction import PredictionError
+from metisfl_driver.prediction.models import PERSON, Batch, Description, subgroup_key
+from metisfl_reports.validation.building import validation_of
+
+_MOST_CLASSES_FOR_AUC = 32
+"""The AUC needs all probabilities in memory."""
+
+_SMALLEST_PROBABILITY = float(np.finfo(np.float32).eps)
+"""Keeps the log loss finite, as scikit-learn does."""
+
+
+class Answered(NamedTuple):
+    outcomes: Outcomes
+    losses: Floats
+    """One number for each example, whose mean is the log loss or the RMSE."""
+
+    subgroups: Mapping[str, Sequence[str]]
+    """Each example's value, by column."""
+
+
+def answered(batches: Iterable[Batch], classes: int, by: Sequence[str] = ()) -> Answered:
+    """Collect at least one labelled batch. `classes` is 0 for a regression."""
+    targets, predicted, risks, of_true_class = [], [], [], []
+    texts: dict[str, list[str]] = {key: [] for key in (PERSON, *map(subgroup_key, by))}
+    for batch in batches:
+        assert batch.targets is not None
+        targets.append(batch.targets)
+        predicted.append(batch.predicted if classes else batch.outputs.astype(np.float64))
+        if classes:
+            of_true_class.append(batch.outputs[np.arange(len(batch.targets)), batch.targets])
+        if 0 < classes <= _MOST_CLASSES_FOR_AUC:
+            risks.append(batch.outputs)
+        for key, column in texts.items():
+            column.extend(batch.identifiers.get(key, ()))
+
+    outcomes = Outcomes(np.concatenate(targets), np.concatenate(predicted), classes)
+    if risks:
+        of_columns = np.concatenate(risks, dtype=np.float64)[:, outcomes.columns].clip(0, 1)
+        with np.errstate(divide="ignore"):
+            outcomes = replace(outcomes, logits=np.log(of_columns) - np.log1p(-of_columns))
+    if texts[PERSON]:
+        # A row without a name is a person of its own.
+        names = [name.strip().casefold() or f"\n{row}" for row, name in enumerate(texts[PERSON])]
+        outcomes = replace(outcomes, persons=np.unique(names, return_inverse=True)[1])
+    if classes:
+        losses = -np.log(np.concatenate(of_true_class, dtype=np.float64).clip(_SMALLEST_PROBABILITY, 1))
+    else:
+        losses = pseudo_values(outcomes)["rmse"]
+    return Answered(outcomes, losses, {column: texts[subgroup_key(column)] for column in by})
+
+
+def validation_of_file(answers: Answered, model: Description) -> ValidationDocument:
+    """Raises PredictionError for too many subgroups."""
+    values: list[tuple[str, str]] = []
+    members = []
+    for column, texts in answers.subgroups.items():
+        labels, codes = np.unique(texts, return_inverse=True)
+        values += [(column, label or "missing") for label in labels.tolist()]
+        if len(values) > MAX_SUBGROUPS:
+            raise PredictionError(f"subgroups can have {MAX_SUBGROUPS} values in all, and '{column}' has {len(labels)}")
+        members.append(codes[:, None] == np.arange(len(labels)))
+    document = ValidationDocument(
+        source="File",
+        examples=len(answers.losses),
+        site_count=1,
+        has_persons=answers.outcomes.persons is not None,
+        min_count=model.min_count,
+        classes=list(model.classes),
+    )
+    sums = validation_sums(replace(answers.outcomes, subgroups=np.hstack(members) if members else None))
+    groups = [[index] for index in range(len(values))]
+    return validation_of(document, sums, model.min_count, values, groups, is_own_data=True) if sums else document

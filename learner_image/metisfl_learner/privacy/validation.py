@@ -1,0 +1,55 @@
+"""What leaves a site for the validation of a version: its sums, and the site's own intervals."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+
+from metisfl.disclosure.counts import rounded_count
+from metisfl.metrics.intervals import OBSERVED_EXPECTED, OF_CELLS, SLOPE, Estimator
+from metisfl.metrics.pooled import AUC, CALIBRATION, CONFUSION_MATRIX
+from metisfl.metrics.validation import Outcomes, packed, shapes_of, validation_sums
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.sites.floors import SiteLimits
+
+_PERMITTED_AS = {SLOPE: CALIBRATION, OBSERVED_EXPECTED: CALIBRATION, "log_loss": "loss", "specificity": "recall"}
+"""The names by which a policy's `metrics` allows the metrics that only a validation has."""
+
+
+def validation_message(
+    outcomes: Outcomes,
+    limits: SiteLimits,
+    min_count: int,
+    *,
+    allows_sums: Callable[[str], bool],
+    allows_own: Callable[[str], bool],
+) -> pb.Validation:
+    """Return all that the site's limits let leave, with masks or without.
+
+    The functions say whether the policy allows the sums behind a metric, and the site's own value of it.
+    """
+    message = pb.Validation(min_count=min_count, has_persons=outcomes.persons is not None)
+    sums = validation_sums(outcomes if limits.subgroups else replace(outcomes, subgroups=None))
+    if not sums:
+        return message
+    if all(map(allows_sums, _revealed_metrics(outcomes))):
+        message.shapes = json.dumps(shapes_of(sums))
+        message.sums = packed(sums)
+
+    estimator = Estimator(sums)
+    shows_cells = limits.metric_details and estimator.fewest("cells") >= min_count
+    for name, interval in estimator.intervals(min_count).items():
+        metric = name.partition("/")[0]
+        if allows_own(_PERMITTED_AS.get(metric, metric)) and (shows_cells or metric not in OF_CELLS):
+            message.own.add(name=name, **interval._asdict())
+    if message.own and estimator.events and allows_own(CALIBRATION):
+        # With exact numbers, the total would show the events of a site that withholds them.
+        message.events = rounded_count(estimator.events)
+    return message
+
+
+def _revealed_metrics(outcomes: Outcomes) -> Iterator[str]:
+    yield from ("accuracy", "recall", "precision", CONFUSION_MATRIX) if outcomes.classes else ("rmse", "r2")
+    if outcomes.logits is not None:
+        yield from (AUC, CALIBRATION)
