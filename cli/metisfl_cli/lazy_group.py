@@ -27,7 +27,7 @@ class LazyGroup(click.Group):
         if registered is not None or name not in self._table:
             return registered
         try:
-            command: click.Command = resolve_name(f"metisfl_cli.commands.{self._table[name]}:{name}")
+            command: click.Command = resolve_name(f"metisfl_cli.commands.{self._table[name]}:{name.replace('-', '_')}")
         except ImportError as error:
             if error.name in UNIX_MODULES and on_windows():
                 raise click.ClickException(f"`{self._command_path} {name}` {NEEDS_UNIX}") from error

@@ -22,6 +22,7 @@ _SECTIONS = {
         "run": "run",
         "simulate": "simulate",
         "sweep": "sweep",
+        "leave-out": "leave_out",
         "data": "data",
         "submit": "submit",
         "compare": "compare",

@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 import shutil
+from collections.abc import Mapping
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
 from metisfl_cli.extras import require
+
+if TYPE_CHECKING:
+    from metisfl_driver.local.results.record import RunRecord
 
 _FILE = click.Path(path_type=Path, dir_okay=False)
 
@@ -18,9 +23,22 @@ _FILE = click.Path(path_type=Path, dir_okay=False)
 @click.option("tables", "--table", type=_FILE, multiple=True, help="Write a .csv, .md or .tex table. Can be repeated.")
 @click.option("--figure", type=_FILE, help="Draw the curves to a .svg, .pdf or .png file.")
 @click.option("--metric", metavar="NAME", help="The metric of the figure.  [default: the first]")
+@click.option(
+    "--left-out",
+    metavar="DIR",
+    type=click.Path(path_type=Path, file_okay=False),
+    help="Each RUN has made another site an evaluator: pool the metrics at these sites, as `metisfl leave-out` does, "
+    "and write them to this folder.",
+)
 @click.option("as_json", "--json", is_flag=True, help="Print the comparison as JSON instead of a table.")
 def compare(
-    runs: tuple[Path, ...], output: Path, tables: list[Path], figure: Path | None, metric: str | None, as_json: bool
+    runs: tuple[Path, ...],
+    output: Path,
+    tables: list[Path],
+    figure: Path | None,
+    metric: str | None,
+    left_out: Path | None,
+    as_json: bool,
 ) -> None:
     """Print the fields of spec in which runs differ, and their results. Also write a web page with their curves over
     rounds, time and traffic.
@@ -59,6 +77,11 @@ def compare(
     except (SummaryError, RunFolderError) as error:
         raise click.UsageError(str(error)) from error
     names = comparison.run_names(folders)
+    if left_out is not None:
+        if as_json or tables or figure:
+            raise click.UsageError("--left-out writes its own table and figures; remove --json, --table and --figure")
+        click.echo("\n".join(_left_out_lines(dict(zip(names, records, strict=True)), left_out)))
+        return
     compared = comparison.compare(names, records)
     table = rows.table_of(swept or rows.labelled(compared, dict(zip(names, records, strict=True))))
     if figure is not None and not any(metric in (None, name) for name in table.curve_names):
@@ -81,6 +104,17 @@ def compare(
     except OSError as error:
         raise click.ClickException(f"{written} cannot be written: {error.strerror or error}") from error
     click.echo(f"\ncurves: {output}", err=as_json)
+
+
+def _left_out_lines(records: Mapping[str, RunRecord], folder: Path) -> list[str]:
+    from metisfl_driver.local.results.left_out import left_out_sites, write_left_out
+
+    try:
+        return write_left_out(left_out_sites(records), folder)
+    except ValueError as error:
+        raise click.UsageError(str(error)) from error
+    except OSError as error:
+        raise click.ClickException(f"{folder} cannot be written: {error.strerror or error}") from error
 
 
 def _folder_of(run: Path) -> Path:

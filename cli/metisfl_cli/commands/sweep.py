@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -43,15 +45,25 @@ def sweep(file: Path, vary: tuple[str, ...], overrides: tuple[str, ...], no_prog
       metisfl sweep federation.yaml --methods methods.yaml --baseline central --baseline alone
     """
     require("local", *LOCAL)
-    from metisfl import RunError
     from metisfl import sweep as run_sweep
-    from metisfl.host.disks import DiskError
 
     # Commas in brackets belong to a value.
-    grid = {path: re.split(r",(?![^\[{]*[\]}])", text) for path, text in _by_path("--vary", vary).items()}
+    grid = {path: re.split(r",(?![^\[{]*[\]}])", text) for path, text in by_path("--vary", vary).items()}
     grid = {path: [value.strip() for value in values if value.strip()] for path, values in grid.items()}
+    with sweep_errors():
+        result = run_sweep(file, vary=grid, overrides=by_path("--set", overrides), progress=not no_progress, **options)
+    click.echo(result.summary)
+    raise SystemExit(1 if result.failed else 0)
+
+
+@contextmanager
+def sweep_errors() -> Iterator[None]:
+    """End the command with the status for what a sweep raises."""
+    from metisfl import RunError
+    from metisfl.host.disks import DiskError
+
     try:
-        result = run_sweep(file, vary=grid, overrides=_by_path("--set", overrides), progress=not no_progress, **options)
+        yield
     except RunError as error:
         if isinstance(error.__cause__, DiskError):
             raise DiskFailed(str(error)) from error
@@ -61,11 +73,9 @@ def sweep(file: Path, vary: tuple[str, ...], overrides: tuple[str, ...], no_prog
     except KeyboardInterrupt as interrupt:
         click.echo(str(interrupt), err=True)
         raise SystemExit(130) from None
-    click.echo(result.summary)
-    raise SystemExit(1 if result.failed else 0)
 
 
-def _by_path(option: str, changes: tuple[str, ...]) -> dict[str, str]:
+def by_path(option: str, changes: tuple[str, ...]) -> dict[str, str]:
     texts = dict(change.split("=", 1) for change in changes if "=" in change)
     if len(texts) < len(changes):
         raise click.UsageError(f"{option} needs PATH=VALUE, and each path only once")
