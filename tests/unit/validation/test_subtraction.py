@@ -1,0 +1,123 @@
+"""No small count is a sum or difference of the counts that a validation publishes.
+
+The reader knows which combinations of site, subgroups, risk and class are empty, and gets every published share as the
+exact count behind it. A count is revealed if it is a linear combination of the known ones.
+"""
+
+from itertools import product
+
+import numpy as np
+import pytest
+from scipy.linalg import orth
+from scipy.special import expit
+
+from metisfl.api.documents import ValidationDocument
+from metisfl.metrics.intervals import Interval
+from metisfl.metrics.validation import THRESHOLDS, Outcomes, added, validation_sums
+from metisfl.sites.floors import SiteLimits
+from metisfl_learner.privacy.validation import validation_message
+from metisfl_reports.publication.validation import published_validation
+from metisfl_reports.validation.building import site_rows, validation_of
+from metisfl_reports.validation.subgroups import merged_by_sites
+
+MIN_COUNT = 11
+VALUES = [("sex", "f"), ("sex", "m"), ("stage", "1"), ("stage", "2"), ("stage", "3")]
+
+
+class Study:
+    def __init__(self, seed):
+        random = np.random.default_rng(seed)
+        size = random.integers(150, 900)
+        self.site = random.choice(4, size, p=[0.5, 0.3, 0.15, 0.05])
+        sex = random.random(size) < random.uniform(0.1, 0.5)
+        stage = random.choice(3, size, p=random.dirichlet([4, 2, 1]))
+        if seed % 2:  # The first stage is then nearly the same group as one sex.
+            stage = np.where(sex & (random.random(size) < 0.95), 0, np.maximum(stage, 1))
+        self.members = dict(zip(VALUES, [sex, ~sex, stage == 0, stage == 1, stage == 2], strict=True))
+        self.logits = random.normal(random.uniform(-2, 0), random.uniform(0.7, 3), size)
+        self.events = random.random(size) < expit(self.logits)
+        self.predicted = self.logits > 0
+        self.everyone = np.ones(size, bool)
+
+    def published(self):
+        members = np.transpose(list(self.members.values()))
+        outcomes = Outcomes(self.events * 1, self.predicted * 1, 2, self.logits[:, None], subgroups=members)
+        parts = [outcomes.rows(self.site == site) for site in range(4)]
+        sites = {}
+        for site, part in enumerate(parts):
+            sent = validation_message(part, SiteLimits(), MIN_COUNT, allows_sums=bool, allows_own=bool)
+            own = {each.name: Interval(each.value, each.lower, each.upper, each.error) for each in sent.own}
+            sites[str(site)] = len(part.targets), sent.events, own
+        fields = {"source": "Learners", "examples": len(self.site), "site_count": 4, "has_persons": False}
+        document = ValidationDocument(**fields, min_count=MIN_COUNT, sites=site_rows(sites, 4))
+        groups = [[index] for index in range(len(VALUES))]
+        total = added(list(map(validation_sums, parts)))
+        return published_validation(validation_of(document, total, MIN_COUNT, VALUES, groups))
+
+    def known(self, document):
+        """Yield the rows behind each count that the document gives, exactly or as a share."""
+        yield self.everyone
+        groups = [(document.overall, self.everyone)] if document.overall else []
+        for row in document.subgroups:
+            groups.append((row, np.any([self.members[row.column, value] for value in row.label.split(" or ")], axis=0)))
+        for row, rows in groups:
+            assert (row.examples, row.events) == (rows.sum(), self.events[rows].sum())
+            yield from (rows, rows & self.events)
+            if "accuracy" in row.metrics:
+                yield rows & (self.events == self.predicted)
+            if row.metrics.keys() & {"recall", "specificity", "precision", "f1"}:
+                yield from (rows & self.predicted, rows & self.predicted & self.events)
+        for point in document.net_benefits:
+            above = expit(self.logits) >= point.threshold
+            yield from (above, above & self.events)
+        for row in document.sites:
+            assert row.examples % 5 == (row.events or 0) % 5 == 0
+            assert not row.metrics.keys() & {"accuracy", "recall", "specificity", "precision", "f1"}
+            if row.events:  # As if rounding hid nothing.
+                yield (self.site == int(row.label)) & self.events
+
+    def small_counts(self):
+        members = list(self.members.values())
+        risks = expit(self.logits)
+        groups = [
+            self.everyone,
+            *members,
+            *(one & other for one, other in product(members[:2], members[2:])),
+            *(self.site == site for site in range(4)),
+            *((low <= risks) & (risks < high) for low, high in product((0, *THRESHOLDS), (*THRESHOLDS, 1))),
+        ]
+        classes = [self.events, ~self.events]
+        cells = [label & answer for label in classes for answer in (self.predicted, ~self.predicted)]
+        kinds = [self.everyone, *classes, *cells, self.events != self.predicted]
+        return [rows for group in groups for kind in kinds if 0 < (rows := group & kind).sum() < MIN_COUNT]
+
+
+def revealed(known, counts):
+    basis, counts = orth(np.array(list(known), float).T), np.array(counts, float).T
+    return counts[:, np.abs(counts - basis @ (basis.T @ counts)).max(axis=0) < 1e-6].sum(axis=0).tolist()
+
+
+@pytest.mark.extended
+def test_subtracting_subgroups_sites_thresholds_and_totals_reveals_no_small_count():
+    shown = merged = withheld = 0
+    for seed in range(100):
+        study = Study(seed)
+        document = study.published()
+        assert revealed(study.known(document), study.small_counts()) == [], seed
+        shown += len(document.subgroups)
+        merged += any(" or " in row.label for row in document.subgroups)
+        withheld += any(not row.metrics for row in document.sites)
+    assert shown > 200
+    assert min(merged, withheld) > 10
+
+
+def test_the_reader_finds_a_count_that_is_only_left_out():
+    study = Study(0)
+    others = [study.events & (study.site == site) for site in range(3)]
+    hidden = study.events & (study.site == 3)
+    assert revealed([study.events, *others], [hidden]) == [hidden.sum()]
+
+
+def test_values_of_too_few_sites_are_merged_within_their_column():
+    assert merged_by_sites(VALUES, [4, 3, 4, 2, 3], least=3) == [[0], [1], [2], [3, 4]]
+    assert merged_by_sites(VALUES, [4, 1, 4, 0, 3], least=3) == [[0, 1], [2], [3], [4]]
