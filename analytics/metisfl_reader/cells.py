@@ -44,6 +44,9 @@ class ReaderArguments:
     texts: Collection[str] = ()
     """The headings of the columns that are known to hold free text."""
 
+    progress: Callable[[int], None] = lambda rows: None
+    """A function that gets the number of rows so far, while a CSV file is read."""
+
     def text_positions(self, headings: Sequence[str]) -> list[int]:
         texts = set(map(comparable, self.texts))
         return [position for position, heading in enumerate(headings) if comparable(heading) in texts]
@@ -61,6 +64,10 @@ class Cells:
 
     labels: Mapping[Any, str] = field(default_factory=dict)
     """What stored numbers or texts stand for: booleans, and the value labels of Stata and SPSS."""
+
+    _converted: dict[tuple[str, ...], NDArray[np.float64]] = field(
+        default_factory=dict, init=False, repr=False, compare=False
+    )
 
     @classmethod
     def of(cls, values: Sequence[Any]) -> Self:
@@ -82,6 +89,12 @@ class Cells:
         encoded = pc.dictionary_encode(self.texts)
         encoded = encoded.combine_chunks() if isinstance(encoded, pa.ChunkedArray) else encoded
         return encoded.dictionary, np.asarray(encoded.indices, np.int32)
+
+    def plain_numbers(self, missing: tuple[str, ...]) -> NDArray[np.float64]:
+        """Return `plain_numbers` of the texts. It is kept, because a new project drafts its table and then reads it."""
+        if missing not in self._converted:
+            self._converted[missing] = plain_numbers(self.texts, missing)
+        return self._converted[missing]
 
     def take(self, indices: NDArray[np.intp]) -> Cells:
         return Cells(self.texts.take(indices), None if self.numbers is None else self.numbers[indices], self.labels)

@@ -61,9 +61,9 @@ class _Layout:
     """The number of lines that these rows take. A cell can have line breaks."""
 
 
-def read_delimited(content: bytes, request: ReaderArguments) -> Sheet:
-    """Read the content of a CSV or similar file. Raises TableError."""
-    return _joined(list(_sheets(io.BytesIO(content), request, _PIECE_BYTES)))
+def read_delimited(file: BinaryIO, request: ReaderArguments) -> Sheet:
+    """Read a CSV or similar file, and close it. Raises TableError, and the errors of reading the file."""
+    return _joined(list(_sheets(file, request, _PIECE_BYTES)))
 
 
 def read_delimited_pieces(file: BinaryIO, request: ReaderArguments, piece_bytes: int) -> Iterator[tuple[Sheet, bool]]:
@@ -103,6 +103,7 @@ def _sheets(file: BinaryIO, request: ReaderArguments, piece_bytes: int) -> Itera
                 lines_before += lines
             rows = np.arange(len(columns[0].texts)) + rows_before + 1
             rows_before += len(rows)
+            request.progress(rows_before - layout.rows_before)
             yield Sheet(layout.headings, columns, rows, usual_decimal, separator=separator, encoding=encoding)
 
 

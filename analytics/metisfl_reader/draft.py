@@ -18,6 +18,7 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from metisfl.spec.table import MAX_LISTED, MAX_TEXT, MAX_VALUES, ColumnSpec, ColumnType, comparable
+from metisfl.tables.threads import in_threads
 from metisfl.text import listed
 from metisfl_reader.categories import finder, without_midnight
 from metisfl_reader.cells import Cells, ReaderArguments, Sheet, as_text
@@ -25,8 +26,9 @@ from metisfl_reader.codes import has_leading_zeros, may_be_codes, names_codes
 from metisfl_reader.date_drafts import DateColumn, are_dates, are_unusable_dates
 from metisfl_reader.dates import AS_ISO, are_milliseconds
 from metisfl_reader.errors import CellError, TableError, shown
+from metisfl_reader.files import open_sheet
 from metisfl_reader.headings import positions_of, spelled_as_in
-from metisfl_reader.labels import by_labels, contradict_codes, labels_of
+from metisfl_reader.labels import by_labels, contradict_codes, distinct_codes, labels_of
 from metisfl_reader.numbers import (
     MISSING,
     Notation,
@@ -71,8 +73,8 @@ _DESCRIPTION_WORDS = 1.5
 
 _SAMPLED_TEXTS = 1000
 
-_SLOW_COLUMNS = 3000
-"""More columns than this take several seconds to draft."""
+_FIRST_ROWS = 100_000
+"""So many rows show how long the texts of a column are, and whether its fractions have leading zeros."""
 
 _NAMES_DATE = re.compile(r"(\b(date|day|time)|datetime|timestamp)$|^date\b")
 _LEAST_DATE = 20_000
@@ -120,6 +122,9 @@ class Draft(NamedTuple):
     """The `comparable` names of all columns, also of those that are left out."""
 
     rows: int
+    sheet: Sheet | None
+    """The cells of a CSV file, for `read_rows`. Those of other formats can depend on what is declared."""
+
     has_repeated_identifier: bool = False
     """Whether a column that is known to be an identifier has a value in several rows."""
 
@@ -149,19 +154,21 @@ def draft(
     unless the argument `person` names that column. `types` are those that are already decided, by the `comparable`
     names of their columns. With `with_codes`, numbers that are codes become categories, and a category can have more
     values than a declaration allows, of which the caller keeps the common ones. With `with_limits`, a numeric input
-    with results such as <3 gets `detectionLimits`. `progress` is told if the draft will take long. Raises TableError.
+    with results such as <3 gets `detectionLimits`. `progress` gets a text about each step. Raises TableError.
     """
     types = types or {}
 
     def log(text: str) -> None:
         note(Note(text))
 
+    def show_rows(rows: int) -> None:
+        progress(f"reading {file}: {rows:,} rows")
+
     with naming(str(file)):
         texts = [name for name, decided in types.items() if decided is ColumnType.TEXT]
-        request = ReaderArguments([], options, check=_check_width, log=log, warn=logged(log), texts=texts)
-        sheet = examples_of(file, request, values=[])
-        if len(sheet.columns) > _SLOW_COLUMNS:
-            progress(f"examining the {len(sheet.columns):,} columns of {file}, which can take a minute")
+        request = ReaderArguments([], options, _check_width, log, logged(log), texts, show_rows)
+        with_notes = open_sheet(file, request)
+        sheet = examples_of(with_notes, request, values=[])
         column_options = _column_options(sheet.headings, options)
         positions = positions_of(column_options, sheet.headings)
         names = [column.name for column in column_options]
@@ -173,10 +180,19 @@ def draft(
 
         cells = [sheet.columns[index] for index in positions]
         notations = notations_of(sheet, column_options, cells, options)
-        columns = [
-            _Column(column_cells, notation, sheet.rows, notation.own.name == target, with_codes, note, texts)
-            for column_cells, notation in zip(cells, notations, strict=True)
-        ]
+
+        def examined(index: int) -> _Column:
+            is_target = names[index] == target
+            return _Column(cells[index], notations[index], sheet.rows, is_target, with_codes, note, texts)
+
+        columns = []
+        for column in in_threads(examined, range(len(cells)), len(sheet.rows)):
+            columns.append(column)
+            progress(f"examining {file}: {len(columns):,} of {len(cells):,} columns")
+            if column.is_by_labels:
+                note(
+                    Note("is drafted from its value labels, which look like other numbers than its codes", column.name)
+                )
 
         _refuse_other_rows(sheet, dict(zip(positions, columns, strict=True)), options)
         # The first column is exempt, because R and pandas write the names of rows without a heading.
@@ -213,7 +229,7 @@ def draft(
         for column, entry in zip(columns, declarations, strict=True)
         if entry and entry["type"] == ColumnType.DATE
     }
-    persons = next((column.cells.all_texts() for column in columns if column.name == person), None)
+    persons = next((_stripped_codes(column.cells)[1] for column in columns if column.name == person), None)
     counts: dict[str, Mapping[str, int]] = {
         comparable(column.name): column.counts_of(entry["values"], persons)
         for column, entry in zip(columns, declarations, strict=True)
@@ -225,6 +241,7 @@ def draft(
         counts,
         set(map(comparable, names)),
         len(sheet.rows),
+        with_notes if sheet.separator else None,
         any(column.is_repeated_identifier for column in columns),
         [
             column.name
@@ -252,7 +269,8 @@ def _refuse_other_rows(sheet: Sheet, columns: Mapping[int, _Column], options: Fi
         for position, column in columns.items()
         if column.is_text or (position not in numeric and column.has_free_text)
     }
-    searched = {position: () for position in range(len(sheet.columns)) if position not in texts}
+    without_labels = texts | {position for position, column in columns.items() if column.has_only_numbers}
+    searched = {position: () for position in range(len(sheet.columns)) if position not in without_labels}
     refuse_summaries(sheet, searched, measured, options)
 
 
@@ -321,30 +339,47 @@ class _Column:
         """Choose between the value labels and the codes, and convert the cells to numbers as far as possible."""
         self.name = self.notation.own.name
         self.is_text = comparable(self.name) in self.texts
+        self.is_by_labels = False
         if self.notation.own.labels == "ignore":
             self.cells = replace(self.cells, labels={})
         elif contradict_codes(labels_of(self.cells, self.notation.own)):
             self.cells = by_labels(self.cells, replace(self.notation.own, labels="use"), self.notation.missing)
-            self._note("is drafted from its value labels, which look like other numbers than its codes")
+            self.is_by_labels = True
         self.error: CellError | None = None
         try:
             self.numbers = to_numbers(self.cells, ColumnSpec(name="any"), self.notation)
         except CellError as error:
             self.error = error
             self.numbers = legible_numbers(self.cells, self.notation.decimal)
-        self.filled = self.numbers[~np.isnan(self.numbers)]
-        self.are_whole = bool((self.filled == np.floor(self.filled)).all())
+        filled = self.filled
+        self.filled_count = len(filled)
+        self.has_only_numbers = len(filled) == len(self.numbers)
+        self.distinct = np.unique(filled)
+        self.are_whole = bool((self.distinct == np.floor(self.distinct)).all())
+
+    @property
+    def filled(self) -> NDArray[np.float64]:
+        """The numbers without the missing ones. To keep them would double the memory for a large table."""
+        is_missing = np.isnan(self.numbers)
+        return self.numbers[~is_missing] if is_missing.any() else self.numbers
 
     @cached_property
-    def distinct(self) -> NDArray[np.float64]:
-        return np.unique(self.filled)
+    def has_leading_zeros(self) -> bool:
+        return has_leading_zeros(self.cells)
+
+    @cached_property
+    def _has_unique_cells(self) -> bool:
+        """Whether no two cells are alike. This is much faster than `counts`, if that has millions of identifiers."""
+        if self.has_only_numbers:
+            return len(self.distinct) == len(self.rows)
+        return bool(pc.count_distinct(self.cells.texts).as_py() == len(self.rows))
 
     @cached_property
     def is_numeric(self) -> bool:
         """Whether at least half of its values are numbers."""
         if self.notation.own.values or self.is_text:
             return False
-        return self.error is None or (len(self.filled) > 0 and 2 * len(self.filled) >= self.counts.total())
+        return self.error is None or (self.filled_count > 0 and 2 * self.filled_count >= self.counts.total())
 
     @property
     def has_amounts(self) -> bool:
@@ -358,15 +393,17 @@ class _Column:
             return False
         if names_identifier(self.name):
             # A column 'patient' can also say whether somebody is one.
-            return len(self.counts) > 2 or comparable(self.name).endswith("id")
+            return comparable(self.name).endswith("id") or len(self.counts) > 2
         if self.error or not self._differs_in_each_row:
             return False
         is_counter = self.filled[0] in (0, 1) and bool((np.diff(self.filled) == 1).all())
-        return is_counter or has_leading_zeros(self.cells) or bool(_NAMES_ROW_NUMBER.fullmatch(comparable(self.name)))
+        return is_counter or self.has_leading_zeros or bool(_NAMES_ROW_NUMBER.fullmatch(comparable(self.name)))
 
     @property
     def is_repeated_identifier(self) -> bool:
-        return self.is_identifier and not self.has_subject_lines and 1 < len(self.counts) < self.counts.total()
+        if not self.is_identifier or self._has_unique_cells:
+            return False
+        return not self.has_subject_lines and 1 < len(self.counts) < self.counts.total()
 
     @property
     def has_subject_lines(self) -> bool:
@@ -390,7 +427,8 @@ class _Column:
     @cached_property
     def mean_words(self) -> float:
         """About how many words its different values have on average, also in languages without spaces."""
-        sample = list(islice(self.counts, _SAMPLED_TEXTS))
+        of_first_rows = self._count(self.cells.slice(0, _FIRST_ROWS)) if len(self.rows) > _FIRST_ROWS else {}
+        sample = list(islice(of_first_rows or self.counts, _SAMPLED_TEXTS))
         return sum(map(count_words, sample)) / max(1, len(sample))
 
     @property
@@ -409,12 +447,15 @@ class _Column:
     @cached_property
     def counts(self) -> Counter[str]:
         """The number of rows with each value, in the order in which the values first occur."""
-        counted = pc.value_counts(self.cells.texts)
-        written = (self.cells.labels.get(text) or text for text in counted.field("values").to_pylist())
+        return self._count(self.cells)
+
+    def _count(self, cells: Cells) -> Counter[str]:
+        counted = pc.value_counts(cells.texts)
+        written = (cells.labels.get(text) or text for text in counted.field("values").to_pylist())
         text_counts = list(zip(written, counted.field("counts").to_pylist(), strict=True))
-        if (stored := self.cells.numbers) is not None:
+        if (stored := cells.numbers) is not None:
             numbers, repeats = np.unique(stored[~np.isnan(stored)], return_counts=True)
-            texts = (self.cells.labels.get(float(number)) or as_text(number) for number in numbers)
+            texts = (cells.labels.get(float(number)) or as_text(number) for number in numbers)
             text_counts += zip(texts, repeats.tolist(), strict=True)
 
         # Apply the site's options: a marker becomes empty, and a mapped spelling becomes its value.
@@ -429,7 +470,7 @@ class _Column:
                 counts[value] += count
         return counts
 
-    def counts_of(self, values: Sequence[str], persons: Sequence[str] | None) -> Counter[str]:
+    def counts_of(self, values: Sequence[str], persons: NDArray[np.int32] | None) -> Counter[str]:
         """Return the number of rows with each of `values`. Given each row's person, a person counts once."""
         find = finder(values)
 
@@ -442,8 +483,11 @@ class _Column:
 
         if persons is None or self.cells.labels:
             return by_value(self.counts)
-        once_per_person = set(zip(self.cells.all_texts(), persons, strict=True))
-        return by_value(self.counts) & by_value(Counter(text for text, _ in once_per_person))
+        texts, codes = _stripped_codes(self.cells)
+        person_count = np.int64(persons.max() + 1)
+        once_per_person = np.unique(codes * person_count + persons) // person_count
+        counts = np.bincount(once_per_person, minlength=len(texts)).tolist()
+        return by_value(self.counts) & by_value(dict(zip(texts, counts, strict=True)))
 
     def declaration(self, decided: ColumnType | None, *, with_limits: bool = False) -> dict[str, Any] | None:
         """Return the column's entry in `spec.table`; None if the column is left out."""
@@ -512,7 +556,7 @@ class _Column:
         if names_codes(self.name):
             return "its heading names a code"
         # Dates such as 01022020 have leading zeros, too.
-        if self.are_whole and has_leading_zeros(self.cells) and not _NAMES_DATE.search(comparable(self.name)):
+        if self.are_whole and self.has_leading_zeros and not _NAMES_DATE.search(comparable(self.name)):
             return "its numbers have leading zeros"
         return None
 
@@ -526,7 +570,7 @@ class _Column:
             values = ["0", "1"] if is_binary else list(map(as_text, self.distinct))
             _, repeats = np.unique(self.filled, return_counts=True)
             return self._category(values, int(repeats.min()))
-        if not len(self.filled):
+        if not self.filled_count:
             self._note("has no values in this file: check its type")
         elif not self.is_target and self._may_be_milliseconds:
             self._note("may have dates as milliseconds since 1970, and is read as a number", f"if so, {AS_ISO}")
@@ -550,16 +594,16 @@ class _Column:
 
     @property
     def _may_be_codes(self) -> bool:
-        return has_leading_zeros(self.cells) or (
-            self.are_whole and may_be_codes(self.name, self.distinct, len(self.filled))
-        )
+        if not self.are_whole:
+            return has_leading_zeros(self.cells.slice(0, _FIRST_ROWS))
+        return self.has_leading_zeros or may_be_codes(self.name, self.distinct, self.filled_count)
 
     def _as_category(self) -> dict[str, Any] | None:
         """Declare the column as a category, even if it has only numbers. It can be empty if other sites have its
         values."""
         if not self.counts:
             return {"name": self.name, "type": "Category", "values": []}
-        is_spelled = self.error or self.cells.labels or not self.are_whole or has_leading_zeros(self.cells)
+        is_spelled = self.error or self.cells.labels or not self.are_whole or self.has_leading_zeros
         if is_spelled or len(self.distinct) > MAX_VALUES:
             return self._category_of_texts()
         return self._category(list(map(as_text, self.distinct)), min(self.counts.values()))
@@ -646,6 +690,13 @@ class _Column:
 
     def _note(self, text: str, detail: str = "") -> None:
         self.note(Note(text, self.name, detail))
+
+
+def _stripped_codes(cells: Cells) -> tuple[list[str], NDArray[np.int32]]:
+    """Return the distinct cells as `Cells.text` gives them, and the position of each cell among them."""
+    texts, positions = distinct_codes(cells)
+    stripped, of_texts = Cells.of([text.strip() for text in texts]).encoded
+    return stripped.to_pylist(), of_texts[positions]
 
 
 def _is_code(key: str) -> bool:

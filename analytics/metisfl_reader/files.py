@@ -25,6 +25,7 @@ _OLD_EXCEL = b"\xd0\xcf\x11\xe0"
 _MAX_PACKINGS = 2
 _STEP_BYTES = 32 << 20
 _HEAD_BYTES = 4096
+_LARGE_HEAD_BYTES = 2 << 20
 _WORKBOOK_FACTOR = 4
 """A byte of a workbook's XML counts this many times towards the limit, because its cells become Python objects."""
 
@@ -41,6 +42,11 @@ def open_sheet(source: Any, request: ReaderArguments) -> Sheet:
         if path.is_dir():
             return frames.read_parts(path, request).without_empty_rows()
         request.options.check_size(path.stat().st_size)
+        if path.is_file() and path.stat().st_size > _LARGE_HEAD_BYTES:
+            with path.open("rb") as file:
+                if is_text(file.read(_LARGE_HEAD_BYTES)):  # Its bytes need not be in memory beside its cells.
+                    file.seek(0)
+                    return read_delimited(file, request).without_empty_rows()
         content = path.read_bytes()
     except OSError as error:
         raise TableError(f"it cannot be opened: {error.strerror}") from None
@@ -68,7 +74,7 @@ def _read_content(content: bytes, request: ReaderArguments, packings: int) -> Sh
         return frames.read_parquet(content, request)
     if (package := stata_spss_sas.package_of(content)) is not None:
         return stata_spss_sas.read_package(content, package, request)
-    return read_json(content, request) if is_json(content) else read_delimited(content, request)
+    return read_json(content, request) if is_json(content) else read_delimited(io.BytesIO(content), request)
 
 
 def _gunzipped(content: bytes, options: FileOptions) -> bytes:

@@ -93,7 +93,7 @@ def to_numbers(cells: Cells, column: ColumnSpec, notation: Notation) -> NDArray[
     if cells.numbers is not None and not np.isnan(cells.numbers).any():
         numbers = cells.numbers.astype(np.float64)
     else:
-        numbers = _with_stored(_parsed(cells.texts, notation), cells)
+        numbers = _with_stored(_parsed(cells, notation), cells)
 
     def stored(number: str) -> float:
         """Round a number to the column's stored type for a comparison. A float32 of 0.1 is above the float64 of 0.1."""
@@ -192,12 +192,13 @@ def _with_stored(parsed: NDArray[np.float64], cells: Cells) -> NDArray[np.float6
     return parsed if cells.numbers is None else np.where(np.isnan(cells.numbers), parsed, cells.numbers)
 
 
-def _parsed(texts: Any, notation: Notation) -> NDArray[np.float64]:
+def _parsed(cells: Cells, notation: Notation) -> NDArray[np.float64]:
     """Parse texts as numbers, with NaN for missing values, in the fastest way that fits. Raises CellError."""
+    texts = cells.texts
     if notation.decimal == "." or pc.max(pc.binary_length(texts)).as_py() == 0:
         # A cast that fails takes as long as one that succeeds, so the most common markers are removed first.
         with suppress(pa.ArrowInvalid):
-            return plain_numbers(texts, ("", "NA", *notation.missing))
+            return cells.plain_numbers(("", "NA", *notation.missing))
 
     texts = pc.utf8_trim_whitespace(texts)
     markers = pa.array([*MISSING_NUMBERS, *(marker.lower() for marker in notation.missing)])

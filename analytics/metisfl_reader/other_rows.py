@@ -12,7 +12,7 @@ import pyarrow.compute as pc
 
 from metisfl.spec.table import comparable
 from metisfl_reader import summaries
-from metisfl_reader.cells import Cells, ReaderArguments, Sheet
+from metisfl_reader.cells import Cells, ReaderArguments, Sheet, plain_numbers
 from metisfl_reader.errors import TableError, shown
 from metisfl_reader.headings import HEAD_ROWS, is_number, width
 from metisfl_reader.numbers import LIMIT_SIGN, MISSING_NUMBERS
@@ -136,7 +136,8 @@ def refuse_summaries(
 
 def _labels(cells: Cells, values: Sequence[str], *, is_first: bool) -> dict[int, str]:
     """Return the cells of a column that look like labels of summaries, such as Total, by their row."""
-    if not is_first and pc.max(cells.texts).as_py() < "A":  # No cell begins with a letter, and the search is slow.
+    # The search is slow. It is needless if no cell begins with a letter, but a first cell can also be '(total)'.
+    if pc.max(cells.texts).as_py() < "A" and (not is_first or _are_numbers(cells)):
         return {}
     distinct = pc.unique(cells.texts)
     distinct = distinct.filter(pc.less_equal(pc.utf8_length(distinct), _MAX_LABEL))
@@ -149,6 +150,14 @@ def _labels(cells: Cells, values: Sequence[str], *, is_first: bool) -> dict[int,
         return {}
     rows = np.flatnonzero(np.asarray(pc.is_in(cells.texts, pa.array(labels, distinct.type))))
     return dict(zip(rows.tolist(), map(str.strip, cells.texts.take(rows).to_pylist()), strict=True))
+
+
+def _are_numbers(cells: Cells) -> bool:
+    try:
+        plain_numbers(cells.texts, [""])
+    except pa.ArrowInvalid:
+        return False
+    return True
 
 
 def _first_plainly_labelled_row(sheet: Sheet, position: int, labels: Mapping[int, str]) -> int | None:

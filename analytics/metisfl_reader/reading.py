@@ -108,16 +108,18 @@ def read_rows(
     others: Sequence[str | None] = (),
     lenient: Collection[str] = (),
     keep_unused: bool = False,
+    sheet: Sheet | None = None,
 ) -> TableRows:
     """Read and convert the declared columns of `source`, which is a path or a pandas DataFrame. Raises TableError.
 
     `identify`: gets all cells, also of other columns, and a function that finds a column by its declared name.
     `others`: declared columns that are not converted, and for which there may be options.
     `lenient`: categories in which a value that is not declared becomes UNKNOWN.
+    `sheet`: the cells of `source`, if a draft has already read them.
     """
     reader = _RowReader(name_of(source), columns, options, log, others, lenient, keep_unused)
     with naming(reader.name):
-        rows = reader.rows_of(examples_of(source, reader.request, reader.declared_values), identify)
+        rows = reader.rows_of(examples_of(sheet or source, reader.request, reader.declared_values), identify)
     # The cells take more memory than the file, and Arrow would keep it.
     pa.default_memory_pool().release_unused()
     return rows

@@ -5,12 +5,13 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, redirect_stdout
+from contextlib import contextmanager, nullcontext, redirect_stdout
 from pathlib import Path
 from typing import Any, TypeVar
 
 import click
 
+from metisfl.display.status_line import status_line
 from metisfl_cli.extras import require
 from metisfl_cli.options import model_option
 from metisfl_cli.parameters import parameters_option
@@ -78,11 +79,14 @@ def predict(run: Path, data: Path, output: Path | None, threshold: float | None,
       metisfl predict flowers.tar photos
     """
     destination = output or sys.stdout
-    with _prediction_errors():
+    # Predictions on a terminal show their own progress.
+    status = nullcontext(lambda text: None) if output is None and sys.stdout.isatty() else status_line()
+    with _prediction_errors(), status as show:
         from metisfl_driver.prediction.models import opened_request
         from metisfl_driver.prediction.python_api import predict_once
 
-        result = predict_once(opened_request(run, **options), data, destination, threshold, owns_process=True)
+        request = opened_request(run, **options)
+        result = predict_once(request, data, destination, threshold, owns_process=True, progress=show)
     if output is not None:
         click.echo(f"wrote {result.examples} rows to {output}")
 
@@ -110,12 +114,12 @@ def evaluate(
       metisfl evaluate trained test.csv --by sex --importance
       metisfl evaluate trained photos/test --json | jq .metrics
     """
-    with _prediction_errors():
+    with _prediction_errors(), status_line() as show:
         from metisfl_driver.prediction.models import opened_request
         from metisfl_driver.prediction.python_api import evaluate_once
 
         scores = evaluate_once(
-            opened_request(run, **options), data, threshold, by, importance=importance, owns_process=True
+            opened_request(run, **options), data, threshold, by, importance=importance, owns_process=True, progress=show
         )
     click.echo(json.dumps(scores.as_json()) if as_json else str(scores))
 

@@ -12,7 +12,7 @@ from metisfl.spec.table import DatePart, TableSpec, comparable
 from metisfl.tables.date_parts import dates_of
 from metisfl.text import plural
 from metisfl_cli.projects.notes import Notes
-from metisfl_cli.projects.persons import PersonColumn, find_person
+from metisfl_cli.projects.persons import MOST_ROWS, PersonColumn, find_person
 from metisfl_learner.tables.split import TableSplit
 from metisfl_learner.tables.splitting import Share
 from metisfl_reader.codes import names_codes
@@ -42,7 +42,7 @@ def _with_unused(rows: TableRows) -> dict[str, Any]:
     """Return the declared columns, and the others as codes. An identifier can be a text with too many values."""
     columns = {name: values for name, values in rows.columns.items() if not values.dtype.hasobject}
     for heading, cells in rows.unused:
-        digests = cell_digests(cells)
+        digests = cell_digests(cells.slice(0, MOST_ROWS))
         # Gaps rule a column out, unless its heading names an identifier. Each of them is then a group of its own.
         gaps = len(digests) + np.arange(len(digests)) if names_identifier(heading) else -1
         columns.setdefault(heading, np.where(digests == 0, gaps, np.unique(digests, return_inverse=True)[1]))

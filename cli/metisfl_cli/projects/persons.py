@@ -37,7 +37,8 @@ _LEAST_CHANGES = 10
 """It must also differ between so many neighbouring groups, which a few rare values cannot do by chance."""
 
 _MOST_COLUMNS = 100
-_MOST_ROWS = 200_000
+MOST_ROWS = 200_000
+"""Only the first rows of the files are examined, so many in all."""
 
 _PERIOD = re.compile(r"(\b|(?<=[a-z]{3}))(year|yr|quarter|month|week|day|hour|date|time|period)s?\b")
 """A period also groups rows, which share its weather or its weekday."""
@@ -55,7 +56,7 @@ def find_person(files: Sequence[Columns], candidates: Sequence[str], others: Seq
     `others` are the columns that may be constant for a person. Of several candidates, the one with the most groups is
     chosen, because a person's year of birth forms groups too.
     """
-    rows_per_file = _MOST_ROWS // len(files)
+    rows_per_file = MOST_ROWS // len(files)
     columns = {
         name: [file[name][:rows_per_file] for file in files]
         for name in (*candidates[:_MOST_COLUMNS], *others[:_MOST_COLUMNS])

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple, TypeAlias
 
 import click
 import numpy as np
+from numpy.typing import NDArray
 
 from metisfl.faults import Fault
 from metisfl.spec.table import ColumnType, TableSpec, comparable
@@ -46,6 +47,7 @@ _RESULT = re.compile(rf"({LIMIT_SIGN})?-?[0-9]+([.,][0-9]+)?")
 _LEADING_ZERO = re.compile(r"0[0-9]")
 _ONE_VALUE = "has only one value"
 _FEW_VALUES = 8
+_FIRST_ROWS = 1000
 _MOST_MAPPINGS = 48
 """A learner group can have 64 parameters."""
 
@@ -121,7 +123,7 @@ def draft_for_sites(
         table = with_common_values(table, list(drafts.values()), notes.add)
         check_draft(with_listed_numbers(table), listed(map(str, files)))
         all_parameters = {file: {**parameters, **found_parameters[file]} for file in files}
-        rows = _read_files(table, all_parameters, choices)
+        rows = _read_files(table, drafts, all_parameters, choices)
         spread = spread_dates(table, rows)
         if choices.time and "time" not in table:
             table = with_spread_time(table, spread, choices.time)
@@ -288,7 +290,9 @@ def _with_rare_class_last(table: Json, files: Sequence[TableRows]) -> Json:
     return {**table, "columns": columns}
 
 
-def _read_files(drafted: Json, parameters: Mapping[Path, Mapping[str, str]], choices: Choices) -> list[TableRows]:
+def _read_files(
+    drafted: Json, drafts: Mapping[Path, Draft], parameters: Mapping[Path, Mapping[str, str]], choices: Choices
+) -> list[TableRows]:
     """Read each file with its parameters as the learners will, so that no project has a table that they refuse."""
     table = TableSpec.model_validate(with_listed_numbers(drafted))
     identify = partial(row_digests, person=table.person) if table.person or choices.time else None
@@ -302,6 +306,7 @@ def _read_files(drafted: Json, parameters: Mapping[Path, Mapping[str, str]], cho
                 identify=identify,
                 others=[table.person],
                 keep_unused=True,
+                sheet=drafts[file].sheet,
             )
             for file, own in parameters.items()
         ]
@@ -325,7 +330,7 @@ def _without_constant_inputs(table: Json, files: Sequence[TableRows], notes: Not
     constant = []
     for column in table["columns"]:
         name = column["name"]
-        if name in needed or any(len(np.unique(rows.columns[name])) > 1 for rows in files):
+        if name in needed or any(_varies(rows.columns[name]) for rows in files):
             columns.append(column)
         else:
             constant.append(column)
@@ -339,6 +344,11 @@ def _without_constant_inputs(table: Json, files: Sequence[TableRows], notes: Not
         reason = "is left out, because it has no value, or the same in all rows of a site"
         notes.add(Note(f"{reason}. Declare it if the model should learn how sites differ", name))
     return {**table, "columns": columns}
+
+
+def _varies(values: NDArray[Any]) -> bool:
+    """Return whether a column has different values. Its first rows usually show that."""
+    return len(np.unique(values[:_FIRST_ROWS])) > 1 or len(np.unique(values)) > 1
 
 
 def _draft_each_file(

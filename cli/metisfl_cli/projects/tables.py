@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
+from metisfl.display.status_line import status_line
 from metisfl.host.extras import TABLES
 from metisfl_cli.extras import require
 
@@ -84,19 +84,19 @@ def unchecked_draft(
 
     try:
         options = FileOptions().overridden_by(parameters)
-        show = partial(click.echo, err=True)
-        return draft(
-            file,
-            target,
-            options,
-            note,
-            with_person=with_person,
-            person=person,
-            with_codes=True,
-            with_limits=with_limits,
-            types=types,
-            progress=show,
-        )
+        with status_line() as show:
+            return draft(
+                file,
+                target,
+                options,
+                note,
+                with_person=with_person,
+                person=person,
+                with_codes=True,
+                with_limits=with_limits,
+                types=types,
+                progress=show,
+            )
     except TableError as error:
         raise click.ClickException(str(error)) from error
 

@@ -9,7 +9,10 @@ import re
 import string
 import unicodedata
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from numpy.typing import NDArray
 
 BYTE_ORDER_MARK = "\ufeff"
 """Without it, Excel does not read UTF-8. Files that have only ASCII do not get it."""
@@ -34,6 +37,22 @@ def csv_lines(rows: Iterable[Iterable[Any]]) -> str:
     writer = csv.writer(text, quoting=csv.QUOTE_NONNUMERIC, lineterminator="\n")
     writer.writerows(map(_csv_value, row) for row in rows)
     return text.getvalue()
+
+
+def csv_lines_of_columns(columns: Iterable[Sequence[str] | Sequence[int] | NDArray[Any]]) -> str:
+    """Return the same as `csv_lines` for the rows of these columns, several times faster.
+
+    A column has only texts or only numbers, and is not empty.
+    """
+    return "\n".join(map(",".join, zip(*map(_cells, columns), strict=True))) + "\n"
+
+
+def _cells(column: Any) -> Iterable[str]:
+    """Return the cells of a column as they stand in the file."""
+    if not isinstance(column[0], str):
+        return map(str, column)
+    quoted = {text: '"' + _csv_value(text).replace('"', '""') + '"' for text in set(column)}
+    return map(quoted.__getitem__, column)
 
 
 def _csv_value(value: Any) -> Any:

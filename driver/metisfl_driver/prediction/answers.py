@@ -58,6 +58,8 @@ class Answers:
     model: Description
     batches: Batches
     notify: Notify
+    progress: Notify = lambda text: None
+    """Gets a text with the number of examples so far."""
 
     def predict(
         self, data: GivenData, output: Path | TextIO | None, threshold: float | None, *, original: Any = None
@@ -123,11 +125,12 @@ class Answers:
         if threshold is not None and len(classes) != 2:
             predicts = f"has {len(classes)}" if classes else "predicts numbers"
             raise PredictionError(f"a threshold needs a model with two classes, and this one {predicts}")
-        is_empty = True
+        count = 0
         for batch in self.batches(data, labelled=labelled, scoring=scoring):
-            is_empty = False
+            count += len(batch.outputs)
+            self.progress(f"predicted {count:,} {self.model.noun}s")
             yield replace(batch, threshold=threshold)
-        if is_empty:
+        if not count:
             name = data if isinstance(data, GivenPath) else "the data"
             raise PredictionError(
                 f"{name} has no {self.model.noun}{' with a true answer to score' if labelled else ''}"

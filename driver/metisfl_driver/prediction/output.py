@@ -17,7 +17,7 @@ from numpy.typing import NDArray
 
 from metisfl.display.formatting import printable
 from metisfl.host.files import replacing
-from metisfl.tables.csv_writing import BYTE_ORDER_MARK, csv_lines
+from metisfl.tables.csv_writing import BYTE_ORDER_MARK, csv_lines, csv_lines_of_columns
 from metisfl_driver.prediction import PredictionError
 from metisfl_driver.prediction.models import Batch, Description, prediction_headings
 
@@ -57,7 +57,7 @@ def write_csv(batches: Iterable[Batch], classes: Sequence[str], file: Path) -> i
                 columns = _columns(batch, classes)
                 text = "" if headings else csv_lines([columns])
                 headings = headings or list(columns)
-                text += csv_lines(zip(*_in_order(columns, headings), strict=True))
+                text += csv_lines_of_columns(_in_order(columns, headings))
                 # The name of a file can contain surrogates.
                 lines.write(text.encode(errors="replace"))
                 is_ascii = is_ascii and text.isascii()
@@ -117,7 +117,7 @@ def with_labels(columns: dict[str, NDArray[Any]], model: Description, data: Any)
 def _columns(batch: Batch, classes: Sequence[str]) -> dict[str, Any]:
     predictions: list[Any] = [batch.outputs]
     if classes:
-        predictions = [[classes[index] for index in batch.predicted], *batch.outputs.T]
+        predictions = [[classes[index] for index in batch.predicted.tolist()], *batch.outputs.T]
     return {**batch.identifiers, **dict(zip(prediction_headings(classes), predictions, strict=True))}
 
 

@@ -7,6 +7,7 @@ import sys
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any, TextIO
@@ -145,6 +146,7 @@ def predict_once(
     threshold: float | None,
     *,
     owns_process: bool,
+    progress: Notify = lambda text: None,
 ) -> Predictions:
     """Do the work of `predict`. If the project `owns_process`, as a command does, the model needs no child process."""
     if isinstance(output, str | os.PathLike):
@@ -152,7 +154,7 @@ def predict_once(
         output = Path(output).absolute()
     given = given_data(data)
     with request as opened, _answers(opened, given, labelled=False, owns_process=owns_process) as answers:
-        return answers.predict(given, output, threshold, original=data)
+        return replace(answers, progress=progress).predict(given, output, threshold, original=data)
 
 
 def evaluate_once(
@@ -163,11 +165,12 @@ def evaluate_once(
     *,
     importance: bool = False,
     owns_process: bool,
+    progress: Notify = lambda text: None,
 ) -> Scores:
     """Do the work of `evaluate`. See `predict_once`."""
     given = given_data(data)
     with request as opened, _answers(opened, given, labelled=True, owns_process=owns_process) as answers:
-        return answers.evaluate(given, threshold, by, importance=importance)
+        return replace(answers, progress=progress).evaluate(given, threshold, by, importance=importance)
 
 
 @contextmanager

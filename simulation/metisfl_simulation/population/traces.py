@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import math
 import re
 from collections.abc import Sequence
@@ -60,7 +61,7 @@ def read_trace(file: Path) -> dict[str, NDArray[np.float64]]:
     try:
         if file.stat().st_size > MAX_BYTES:
             raise ValueError(f"the file is larger than {MAX_BYTES >> 30} GiB")
-        return _columns_of(read_delimited(file.read_bytes(), request).without_empty_rows())
+        return _columns_of(read_delimited(io.BytesIO(file.read_bytes()), request).without_empty_rows())
     except ValueError as error:
         remark = " (a trace has no such parameters, so correct the file)" if PREFIX in str(error) else ""
         raise InputError(f"{file}: {error}{remark}") from error

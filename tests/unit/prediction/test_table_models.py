@@ -6,6 +6,7 @@ import json
 import runpy
 import shutil
 import sys
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 
@@ -41,6 +42,15 @@ def classifier(classes, **spec):
     model = network(len(classes))
     train(model, table=table(classes), **spec)
     return lambda frame: model(inputs(frame)).softmax(dim=1).detach().numpy()
+
+
+@pytest.mark.parametrize("name", ["predict", "evaluate"])
+def test_a_command_says_how_far_it_is(regression, patients, monkeypatch, name):
+    shown = []
+    monkeypatch.setattr("metisfl_cli.commands.predict.status_line", lambda: nullcontext(shown.append))
+    patients.assign(**{table()["target"]: 1.0}).to_csv("new.csv", index=False)
+    command(name, "run", "new.csv")
+    assert shown == ["predicted 200 rows"]
 
 
 def test_a_run_alone_predicts_with_its_code_for_missing_values(regression, patients):

@@ -1,7 +1,9 @@
 """Tables with other units, codes, many values, many columns, or a column that one site lacks."""
 
 import json
+from contextlib import nullcontext
 from pathlib import Path
+from unittest.mock import Mock
 
 import numpy as np
 import pandas as pd
@@ -18,6 +20,7 @@ from metisfl.tables.preparation import Preparation
 from metisfl.tables.units import Spread, has_other_unit
 from metisfl_cli.commands.new import new
 from metisfl_learner.privacy.rules import PolicyError, PolicyRules
+from metisfl_reader import files
 from metisfl_reader.errors import TableError
 from tests.unit.learner.tables.sites import category, context_for, drafted, read, text_file
 
@@ -232,9 +235,22 @@ def test_the_listed_numbers_of_a_wide_table_keep_their_limits(tmp_path):
     assert [entry["names"] for entry in columns.values() if "detectionLimits" in entry] == [["g7"]]
 
 
-def test_new_announces_a_long_draft(tmp_path, monkeypatch):
-    monkeypatch.setattr("metisfl_reader.draft._SLOW_COLUMNS", 1)
-    assert created(tmp_path, a=site(0))[1] == ["examining the 2 columns of a.csv, which can take a minute"]
+def test_new_parses_each_file_once_and_says_how_far_it_is(tmp_path, monkeypatch):
+    shown = []
+    monkeypatch.setattr("metisfl_cli.projects.tables.status_line", lambda: nullcontext(shown.append))
+    monkeypatch.setattr(files, "read_delimited", Mock(wraps=files.read_delimited))
+    created(tmp_path, a=site(0), b=site(1))
+    assert files.read_delimited.call_count == 2
+    assert f"reading {tmp_path / 'a.csv'}: 200 rows" in shown
+    assert shown[-1] == f"examining {tmp_path / 'b.csv'}: 2 of 2 columns"
+
+
+def test_a_large_file_gives_the_same_project_as_a_small_one(tmp_path_factory, monkeypatch):
+    rows = site(0, id=range(200), ward=["é", "b"] * 100, dose=[1.5, np.nan] * 100)
+    expected = created(tmp_path_factory.mktemp("small"), a=rows)
+    monkeypatch.setattr(files, "_LARGE_HEAD_BYTES", 100)
+    monkeypatch.setattr("metisfl.tables.threads.LEAST_ROWS", 10)
+    assert created(tmp_path_factory.mktemp("large"), a=rows) == expected
 
 
 def test_a_row_that_equals_a_sum_in_two_of_many_columns_is_no_total(tmp_path):

@@ -1,0 +1,40 @@
+"""Shows in a terminal what a command is working on."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+
+from metisfl.display.formatting import printable
+
+_QUIET_SECONDS = 1.0
+"""Work that ends sooner shows no line, which would only flicker."""
+
+
+@contextmanager
+def status_line() -> Iterator[Callable[[str], None]]:
+    """Yield a function that sets the text of a line on standard error, if that is a terminal.
+
+    What the block prints there appears above the line, which is removed at the end.
+    """
+    if not sys.stderr.isatty():
+        yield lambda text: None
+        return
+    from rich.console import Console
+    from rich.progress import Progress, SpinnerColumn, TextColumn, TimeElapsedColumn
+
+    columns = (SpinnerColumn(), TextColumn("{task.description}", markup=False), TimeElapsedColumn())
+    console = Console(stderr=True, soft_wrap=True)
+    line = Progress(*columns, console=console, transient=True, redirect_stdout=sys.stdout.isatty())
+    task = line.add_task("", total=None)
+    began = time.monotonic()
+
+    def show(text: str) -> None:
+        line.update(task, description=printable(text))
+        if not line.live.is_started and time.monotonic() - began >= _QUIET_SECONDS:
+            shown.enter_context(line)
+
+    with ExitStack() as shown:
+        yield show
