@@ -294,7 +294,8 @@ def _adapter_imports(name: str) -> Iterator[str]:
         path = Path(spec.origin).parent.joinpath(*name.split(".")[1:])
         for file in filter(Path.is_file, (path.with_suffix(".py"), path / "__init__.py")):
             for imported in _imported(file.read_bytes(), at_once=True):
-                yield imported
+                if not imported.startswith("metisfl"):  # A site's learner has the packages of its own release.
+                    yield imported
                 if imported.startswith(f"{name}.") and file.name == "__init__.py":
                     yield from _adapter_imports(imported)
 
