@@ -2,14 +2,11 @@
 
 from unittest.mock import Mock
 
-import pytest
-
 from metisfl.federation.terms import table_of
 from metisfl.spec import parse_federation
 from metisfl.spec.studies import analyses_json
 from metisfl.wire.sums import Summands
 from metisfl_learner.tables.access import TableAccess
-from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_reader.options import FileOptions
 
 
@@ -23,9 +20,7 @@ def federation(columns=("age", "weight"), table=None, **fields):
 
 def site_of(spec, source, parameters=None, *, masked=False):
     tables = TableAccess(table_of(spec), analyses=analyses_json(spec.analyses), masked=masked)
-    with pytest.raises(StatisticsNeeded) as needed:
-        tables.read_for_analyses(str(source), FileOptions().overridden_by(parameters or {}), Mock(), Mock())
-    return needed.value.contribution
+    return tables.analysed_rows(str(source), FileOptions().overridden_by(parameters or {}), Mock(), Mock())
 
 
 def total(sites, question):

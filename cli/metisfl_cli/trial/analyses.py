@@ -14,9 +14,10 @@ from metisfl.spec import Federation
 from metisfl.text import plural
 from metisfl_analyses.runner import AnalysisRunner
 from metisfl_analyses.sums import Census, Step
-from metisfl_cli.trial import learner as trial
-from metisfl_learner.tables.contribution import Contribution, StatisticsNeeded
+from metisfl_learner.adapters.statistics import analysed_rows
+from metisfl_learner.tasks.local import local_context
 from metisfl_learner.terms import Terms
+from metisfl_learner.user_code.loading import explained
 
 _WORD_BYTES = 4
 
@@ -32,7 +33,9 @@ def results(federation: Federation, terms: Terms, parameters: Mapping[str, str])
     # Behind an aggregator, learners have masks although the federation's controller has none.
     masked = spec.has_secure_aggregation
     masks = pb.SecureAggregation() if masked else None
-    site = _load_contribution(federation, replace(terms, secure_aggregation=masks), parameters)
+    context = local_context(replace(terms, secure_aggregation=masks), parameters)
+    with explained(spec.learner.entrypoint, "reading the table", context):
+        site = analysed_rows(context)
     yield f"  {'table':<12} {plural(site.count_rows(), 'row')}"
     with suppress(ValueError):  # The analysis whose code fails is named below.
         site.answer(Census().to_json())  # Answer the census first, or the site would conclude that it has restarted.
@@ -61,12 +64,3 @@ def results(federation: Federation, terms: Terms, parameters: Mapping[str, str])
                 yield f"  {'':<12} on this table alone: {problem.message}"
     if failed:
         raise AnalysesFailedError(f"there is no result for {', '.join(failed)}")
-
-
-def _load_contribution(federation: Federation, terms: Terms, parameters: Mapping[str, str]) -> Contribution:
-    """Create the learner, and return the object with which it answers queries about its table."""
-    try:
-        trial.prepare(federation, terms, parameters)
-    except StatisticsNeeded as needed:
-        return needed.contribution
-    raise AnalysesFailedError(f"{federation.spec.learner.entrypoint} does not answer analyses")

@@ -157,6 +157,7 @@ def _policy_conflicts(
     own_parameters = dict.fromkeys(dataset.own_parameters, "")
     yield from conflicts(dataset.policy, terms, own_parameters, rule_values, gradient_steps=gradient_steps)
     yield from beyond_floors(_site_limits(terms, dataset), terms, own_parameters, gradient_steps=gradient_steps)
+    yield from limits.conflicts(dataset.policy, terms, dataset.spent)
     if terms.scheme.facts.encrypted and not dataset.has_model_key:
         yield "modelKey: models are encrypted, and the site has no model key"
 
@@ -172,21 +173,12 @@ def _compare_limits(terms: StudyTerms, dataset: DatasetDescription, found: Verdi
     What remains of a limit depends on earlier studies, about which a description says little.
     """
     policy = dataset.policy
-    max_epsilon = policy.differential_privacy and policy.differential_privacy.max_epsilon
-    for name, limit, is_needed in (
-        ("maxTrainings", policy.max_trainings, terms.trains),
-        ("maxEvaluations", policy.max_evaluations, terms.kind.facts.has_model),
-        ("maxStatistics", policy.max_statistics, terms.has_statistics),
-        ("maxSums", policy.max_sums, bool(terms.analyses)),
-        (limits.EPSILON, max_epsilon, terms.trains),
-    ):
-        if not is_needed:
-            continue
+    for name, limit in limits.needed(policy, terms).items():
         if name in dataset.spent:
-            found.refusals.append(f"policy {name}: nothing is left of this limit")
-        elif name == "maxTrainings" and isinstance(limit, int) and limit < terms.rounds:
+            continue
+        if name == "maxTrainings" and int(limit) < terms.rounds:
             found.refusals.append(f"policy {name}: it allows {limit}, and the study has up to {terms.rounds} rounds")
-        elif limit is not None:
+        else:
             found.doubts.append(f"policy {name}: it allows {limit} over all studies, which may not last for this one")
 
     if policy.plain_updates is None and floors.needs_consent(SiteLimits(policy), learner_terms(terms)):
@@ -222,12 +214,10 @@ def _compare_table(terms: StudyTerms, dataset: DatasetDescription, table: Table,
         return
 
     # A study's own code, its options for reading, and clipping can all make a table fit.
-    privacy = terms.differential_privacy
-    clips = terms.table.is_private or bool(privacy and privacy.private_evaluations)
     has_reading_options = any(name.startswith(PREFIX) for name in parameters)
-    is_certain = not clips and not has_reading_options
+    is_certain = not terms.clips and not has_reading_options
     _compare_columns(terms.table, table, options, found, is_certain=is_certain)
-    found.doubts += _doubts_about_values(terms.table, clips=clips)
+    found.doubts += _doubts_about_values(terms.table, clips=terms.clips)
 
 
 def _compare_columns(spec: TableSpec, table: Table, options: FileOptions, found: Verdict, *, is_certain: bool) -> None:

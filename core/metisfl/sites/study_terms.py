@@ -157,6 +157,12 @@ class StudyTerms(SpecModel):
         return self.table is not None and self.table.has_statistics and not (self.evaluator or self.analyses)
 
     @property
+    def clips(self) -> bool:
+        """Whether a learner clips values beyond the declaration, because a refusal would be an answer without noise."""
+        privacy = self.differential_privacy
+        return bool((self.table and self.table.is_private) or (privacy and privacy.private_evaluations))
+
+    @property
     def kind(self) -> Kind:
         """The kind of the federation as this site sees it. An evaluator is not told whether other sites train."""
         statistics = self.table.statistics if self.table else None

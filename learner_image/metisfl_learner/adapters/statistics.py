@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
-from typing import NoReturn
+from typing import TYPE_CHECKING, NoReturn
 
 from metisfl_learner.learner import Learner, LearnerContext, ParameterError, TrainingTask, Weights
 from metisfl_learner.tables.access import stopping_at_faults
+from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_reader.options import FileOptions
+
+if TYPE_CHECKING:
+    from metisfl_learner.tables.analysed_rows import AnalysedRows
 
 
 class StatisticsLearner(Learner):
@@ -19,13 +23,11 @@ class StatisticsLearner(Learner):
 
     def __init__(self, context: LearnerContext) -> None:
         super().__init__(context)
-        if "data" not in context.parameters:
-            raise ParameterError("parameter data is not set; it must be the path of this site's table")
         if context.tables.analyses:
-            options = FileOptions().overridden_by(context.parameters)
-            warn = stopping_at_faults(context.warn, context.stop_unless_accepted)
-            context.tables.read_for_analyses(context.parameters["data"], options, context.logger, warn)
-        table = context.table(context.parameters["data"], held_out=0)
+            # The session answers the analyses with these rows. No learner is needed for that.
+            rows = analysed_rows(context)
+            raise StatisticsNeeded(rows, rows.used_rows)
+        table = context.table(_file(context), held_out=0)
         self.train_examples = len(table.train.x)
         self.test_examples = 0
 
@@ -37,3 +39,16 @@ class StatisticsLearner(Learner):
 
     def evaluate(self, weights: Weights) -> NoReturn:
         self.initial_weights()
+
+
+def analysed_rows(context: LearnerContext) -> AnalysedRows:
+    """Return the rows of the file that the parameter `data` names. Raises as `TableAccess.analysed_rows` does."""
+    options = FileOptions().overridden_by(context.parameters)
+    warn = stopping_at_faults(context.warn, context.stop_unless_accepted)
+    return context.tables.analysed_rows(_file(context), options, context.logger, warn)
+
+
+def _file(context: LearnerContext) -> str:
+    if "data" not in context.parameters:
+        raise ParameterError("parameter data is not set; it must be the path of this site's table")
+    return context.parameters["data"]

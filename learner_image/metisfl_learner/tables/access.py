@@ -28,9 +28,9 @@ if TYPE_CHECKING:
 
     from metisfl.api.statistics import StatisticsDocument
     from metisfl.sites.row_sets import UsedRows
-    from metisfl.spec.derived import Recipe
     from metisfl.spec.table import TableSpec
     from metisfl.tables.preparation import Preparation
+    from metisfl_learner.tables.analysed_rows import AnalysedRows
     from metisfl_learner.tables.site_rows import SiteRows
     from metisfl_learner.tables.split import TableSplit
     from metisfl_learner.tables.table import Table
@@ -165,13 +165,8 @@ class TableAccess:
             raise ValueError("with unit Person, table.statistics Private requires table.person")
         if spec.time is not None and spec.person is None and share.is_fold:
             raise ValueError("fold cannot divide the rows, because table.time holds out those from a date on")
-        cache_key = (
-            (self.declaration, self.clips, fspath(source), options) if isinstance(source, str | PathLike) else None
-        )
         recipe = recipe_of(spec)
-        rows = self.kept.pop(cache_key, None) or self._read_rows(source, spec, recipe, options, log)
-        for reason, message, private in rows.warnings:
-            warn(reason, message, private=private)
+        rows = self._file_rows(source, spec, options, log, warn)
         rows = self._pool_rare_values(rows, recipe.table, log, warn)
 
         if self.evaluator:
@@ -189,7 +184,8 @@ class TableAccess:
 
         can_prepare_now = self.statistics or self.preparation or self.alone
         if spec.has_statistics and not can_prepare_now:
-            self._wait_for_statistics(site, rows, share, cache_key)
+            self._keep(rows, source, options)
+            self._wait_for_statistics(site, share)
         # An expression could make the warning depend on one row, and it has no noise.
         unreported = {*(recipe.formulas if self.clips else ()), *self._withheld_columns(site)}
         report_missing(split, spec, log.info, warn, unreported)
@@ -208,6 +204,19 @@ class TableAccess:
         self.taken = self.taken.plus(own_count, usable, dropped if may_report else 0)
         return self._prepare(spec, site, warn)
 
+    def analysed_rows(self, file: str, options: FileOptions, log: ContextLogger, warn: Warn) -> AnalysedRows:
+        """Return all rows of a site's file, ready to answer the analyses. A learner, `metisfl check` and the preview
+        for a steward call this. Raises ValueError, ImportError and CodeError."""
+        if problem := lacking("tables", *TABLES):
+            raise ImportError(f"spec.analyses {problem}")
+        from metisfl.spec.derived import read_table
+        from metisfl_learner.tables.analysed_rows import AnalysedRows
+
+        spec = read_table(self.declaration)
+        rows = self._file_rows(file, spec, options, log, warn)
+        self._keep(rows, file, options)
+        return AnalysedRows(self, spec, rows, log, warn)
+
     def _withheld_columns(self, site: SiteRows) -> list[str]:
         """Return the columns that the statistics lack from this site, of which the controller has already warned."""
         from metisfl.api.statistics import StatisticsDocument
@@ -224,17 +233,38 @@ class TableAccess:
         if problem := lacking("tables", *TABLES):
             raise ImportError(f"context.table() {problem}")
 
-    def _read_rows(
-        self, source: Any, spec: TableSpec, recipe: Recipe, options: FileOptions, log: ContextLogger
+    def _file_rows(
+        self, source: Any, spec: TableSpec, options: FileOptions, log: ContextLogger, warn: Warn
     ) -> TableRows:
-        """Read the declared columns and the digests of the rows. With `clips`, invalid values are not refused."""
+        """Read the declared columns and the digests of the rows, unless an earlier instance has kept them.
+
+        With `clips`, invalid values are not refused.
+        """
+        from metisfl.spec.derived import recipe_of
         from metisfl_reader.clipping import read_clipped
         from metisfl_reader.digests import row_and_person_digests, row_digests
         from metisfl_reader.reading import read_rows
 
-        identify = partial(row_digests if recipe.is_plain else row_and_person_digests, person=spec.person)
-        read: Callable[..., TableRows] = partial(read_clipped, outcomes=spec.outcomes) if self.clips else read_rows
-        return read(source, recipe.table.columns, options, log.info, identify=identify, others=[spec.person])
+        rows = self.kept.pop(self._key(source, options), None)
+        if rows is None:
+            recipe = recipe_of(spec)
+            digests = row_digests if recipe.is_plain and not self.analyses else row_and_person_digests
+            identify = partial(digests, person=spec.person)
+            read: Callable[..., TableRows] = partial(read_clipped, outcomes=spec.outcomes) if self.clips else read_rows
+            rows = read(source, recipe.table.columns, options, log.info, identify=identify, others=[spec.person])
+        for reason, message, private in rows.warnings:
+            warn(reason, message, private=private)
+        return rows
+
+    def _keep(self, rows: TableRows, source: Any, options: FileOptions) -> None:
+        """Keep the rows of a file for the next instance."""
+        if key := self._key(source, options):
+            self.kept[key] = rows
+
+    def _key(self, source: Any, options: FileOptions) -> Hashable | None:
+        if not isinstance(source, str | PathLike):
+            return None
+        return self.declaration, bool(self.analyses), self.clips, fspath(source), options
 
     def _pool_rare_values(self, rows: TableRows, table: TableSpec, log: ContextLogger, warn: Warn) -> TableRows:
         """Return a file's rows as the site lets a study see them, and warn of categories that only have `other`."""
@@ -257,8 +287,8 @@ class TableAccess:
                 warn("ValuesMissing", message)
         return rows
 
-    def _wait_for_statistics(self, site: SiteRows, rows: TableRows, share: Share, key: Hashable | None) -> NoReturn:
-        """End the learner's constructor with StatisticsNeeded. The rows of a file are kept for the next instance."""
+    def _wait_for_statistics(self, site: SiteRows, share: Share) -> NoReturn:
+        """End the learner's constructor with StatisticsNeeded."""
         from metisfl_learner.tables.other_unit import record_magnitudes
 
         if not site.rows and not self.evaluator:
@@ -267,11 +297,8 @@ class TableAccess:
             raise ValueError("the first table that a learner reads must have training rows, for the statistics")
         if self._magnitudes_file is not None:
             record_magnitudes(self._magnitudes_file, self.splitting.uids[0], site.magnitudes())
-        if key:
-            self.kept[key] = rows
-        if self.used_rows:
-            raise StatisticsNeeded(site, lambda: self.used_rows[-1], varies=site.varies)
-        raise StatisticsNeeded(site, varies=site.varies)
+        used_rows = (lambda: self.used_rows[-1]) if self.used_rows else None
+        raise StatisticsNeeded(site, used_rows, varies=site.varies)
 
     def _prepare(self, spec: TableSpec, site: SiteRows, warn: Warn) -> Table:
         """Build the model's inputs with the given preparation or the statistics, and record their names."""
@@ -351,56 +378,6 @@ class TableAccess:
 
     def _part_in_group(self, rows: TableRows) -> TableRows:
         return rows if self.group is None else self.group.part_of(rows)
-
-    def read_for_analyses(self, file: str, options: FileOptions, log: ContextLogger, warn: Warn) -> NoReturn:
-        """Read all rows of the file for analyses, and pass them on by raising StatisticsNeeded.
-
-        Raises ValueError, ImportError or CodeError if they cannot be read.
-        """
-        if problem := lacking("tables", *TABLES):
-            raise ImportError(f"spec.analyses {problem}")
-        from metisfl.spec.derived import read_table, recipe_of
-        from metisfl_learner.tables.analysed_rows import AnalysedRows, WholeFile, digest_file
-        from metisfl_learner.tables.split import TableSplit
-        from metisfl_reader.digests import row_and_person_digests
-        from metisfl_reader.reading import read_rows
-
-        spec = read_table(self.declaration)
-        cache_key = (self.declaration, file, options)
-        identify = partial(row_and_person_digests, person=spec.person)
-        if cache_key not in self.kept:
-            columns = recipe_of(spec).table.columns
-            self.kept[cache_key] = read_rows(file, columns, options, log.info, identify=identify, others=[spec.person])
-        rows = self.kept[cache_key]
-        for reason, message, private in rows.warnings:
-            warn(reason, message, private=private)
-
-        # The first digests are those of the cells, and the last those of the persons, if the table has any.
-        assert rows.digests is not None
-        row_digests = rows.digests[0]
-        rows = replace(rows, digests=rows.digests[-1])
-        # Each analysis names its own outcome.
-        without_outcome = spec.model_copy(update={"target": None, "event": None})
-        split = whole_split = TableSplit.of(rows, without_outcome, Share.of(None, None), self.split_key)
-        if self.group is not None:
-            if (own_rows := self.group.part_of(rows)) is not rows:
-                split = TableSplit.of(own_rows, without_outcome, Share.of(None, None), self.split_key)
-            self.group.add(split)
-
-        record_file = digest_file(self.splitting, self.declaration + self.analyses)
-        analysed = AnalysedRows(
-            self.analyses,
-            spec,
-            split,
-            WholeFile(whole_split, row_digests),
-            masked=self.masked,
-            warn=warn,
-            log=log,
-            names_columns=self.reports_units,
-            digest_file=record_file,
-            leaves_out_subgroups=self.leaves_out_subgroups,
-        )
-        raise StatisticsNeeded(analysed, analysed.used_rows)
 
     def _count_held_out(self, split: TableSplit, min_count: int, hidden_below: int) -> None:
         """Add a table's held-out persons to those so far, and update `persons_not_counted`.

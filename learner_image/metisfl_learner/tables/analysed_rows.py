@@ -5,8 +5,9 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -32,9 +33,12 @@ from metisfl_analyses.sums import Census, CensusOf, Sizes, Step, read_asked
 from metisfl_learner.exits import FaultError
 from metisfl_learner.tables.other_unit import report_other_unit, warn_of_suspects
 from metisfl_learner.tables.split import TableSplit
-from metisfl_learner.tables.splitting import Splitting
+from metisfl_learner.tables.splitting import Share
 from metisfl_reader.derivation import Derivation
-from metisfl_reader.digests import Digests
+from metisfl_reader.reading import TableRows
+
+if TYPE_CHECKING:
+    from metisfl_learner.tables.access import TableAccess
 
 _LATE = "late"
 """Marks a record of rows that was made after earlier answers. The site may stop again before its warning arrives."""
@@ -42,14 +46,6 @@ _LATE = "late"
 
 class AnalysisCodeError(ConfidentialError, ValueError):
     """The code of an analysis has raised an exception, whose text may quote the site's rows."""
-
-
-class WholeFile(NamedTuple):
-    """All of a site's rows. A learner behind an aggregator has only a part, but the sums of all leave the site."""
-
-    split: TableSplit
-    contents: Digests
-    """The digest of each row's cells."""
 
 
 class _Selection:
@@ -154,44 +150,39 @@ class _Selection:
 class AnalysedRows:
     """Answers the questions of the federation's analyses from a site's rows. It implements `Contribution`.
 
-    `analyses` is `spec.analyses` as JSON. `digest_file` records from which rows this study was answered. With
-    `names_columns`, the controller hears which columns may have another unit; `log` always gets them. The constructor
-    imports the code of analyses of type Custom, and raises ValueError and CodeError.
+    `rows` are those of the whole file, with `row_and_person_digests`. A learner behind an aggregator answers from its
+    part of them, but the sums of all leave the site. The constructor imports the code of analyses of type Custom, and
+    raises ValueError and CodeError.
     """
 
-    def __init__(
-        self,
-        analyses: str,
-        table: TableSpec,
-        split: TableSplit,
-        file: WholeFile,
-        *,
-        masked: bool,
-        warn: Warn,
-        log: ContextLogger | None = None,
-        names_columns: bool = False,
-        digest_file: Path | None = None,
-        leaves_out_subgroups: bool = True,
-    ) -> None:
-        entries = read_analyses(analyses)
+    def __init__(self, access: TableAccess, table: TableSpec, rows: TableRows, log: ContextLogger, warn: Warn) -> None:
+        # The first digests are those of the cells, and the last those of the persons, if the table has any.
+        assert rows.digests is not None
+        self._row_digests = rows.digests[0]
+        self._person_digests = None if table.person is None else rows.digests[-1]
+        rows = replace(rows, digests=rows.digests[-1])
+
+        # Each analysis names its own outcome.
+        without_outcome = table.model_copy(update={"target": None, "event": None})
+        split = whole_split = TableSplit.of(rows, without_outcome, Share.of(None, None), access.split_key)
+        if access.group is not None:
+            if (own_rows := access.group.part_of(rows)) is not rows:
+                split = TableSplit.of(own_rows, without_outcome, Share.of(None, None), access.split_key)
+            access.group.add(split)
+
+        entries = read_analyses(access.analyses)
         self._analyses = {
-            entry.name: build_analysis(entry, table, masked=masked, component="learner", study=entries)
+            entry.name: build_analysis(entry, table, masked=access.masked, component="learner", study=entries)
             for entry in entries
         }
+        self._access = access
         self._census = CensusOf(entries, table)
-        self._masked = masked
-        self._leaves_out_subgroups = leaves_out_subgroups
         self._min_count = table.min_count
         self._own = _Selection(split, entries, table)
-        self._whole = self._own if file.split is split else _Selection(file.split, entries, table)
-        self._row_digests = file.contents
-        self._person_digests = None if table.person is None else file.split.rows.digests
-        self._columns = self._own.columns
+        self._whole = self._own if whole_split is split else _Selection(whole_split, entries, table)
         self.rows = len(self._own.held_out)
-        self._digest_file = digest_file
         self._warn = warn
         self._log = log
-        self._names_columns = names_columns
         self._compared: set[str] = set()
         """The analyses whose columns were compared with those of the other sites."""
         self._has_answered_census = False
@@ -202,9 +193,12 @@ class AnalysedRows:
         """The analysis that was asked for last. Only its cache is kept."""
 
     def used_rows(self) -> UsedRows:
-        """Return the used rows of the whole file. The first answer has computed them, in the thread for the code of
-        analyses."""
-        assert self._used_rows is not None
+        """Return the sets of the whole file's rows that each analysis uses, for the site's gate to check.
+
+        The first call runs the code of the analyses. In a learner, the first answer makes it, in that code's thread.
+        """
+        if self._used_rows is None:
+            self._used_rows = self._find_used_rows()
         return self._used_rows
 
     def count_rows(self) -> int:
@@ -213,8 +207,7 @@ class AnalysedRows:
     def answer(self, question: str) -> Summands:
         asked = read_asked(question)
         with _confidential():
-            if self._used_rows is None:
-                self._used_rows = self._find_used_rows()
+            self.used_rows()
             if isinstance(asked, Step) and asked.analysis in self._errors_by_analysis:
                 raise self._errors_by_analysis[asked.analysis]
             return self._answer_census(asked) if isinstance(asked, Census) else self._answer_step(asked)
@@ -223,7 +216,6 @@ class AnalysedRows:
         """Do nothing: the results stay with the controller."""
 
     def _find_used_rows(self) -> UsedRows:
-        """Return the sets of the whole file's rows that each analysis uses, for the site's gate to check."""
         analyses = self._analyses
         whole = self._whole
         sets = {name: self._used_row_sets(name) for name in analyses}
@@ -244,7 +236,11 @@ class AnalysedRows:
             self._has_answered_census = True
         has_rows = [bool(analysis.used(self._rows(name)).any()) for name, analysis in self._analyses.items()]
         answer = self._census.answer(
-            self._columns, has_rows, masked=self._masked, selected=self._own.selected, excluded=self._own.excluded
+            self._own.columns,
+            has_rows,
+            masked=self._access.masked,
+            selected=self._own.selected,
+            excluded=self._own.excluded,
         )
         return self._census.only_presence(answer) if census.objecting else answer
 
@@ -282,29 +278,28 @@ class AnalysedRows:
 
     def _report_units(self, inputs: dict[str, Comparison], outcomes: list[Comparison]) -> None:
         """Report a term that has another unit here, or else warn of the columns that may have one."""
-        if report_other_unit(inputs, outcomes, self._warn, names_column=self._names_columns):
+        if report_other_unit(inputs, outcomes, self._warn, names_column=self._access.reports_units):
             return
         suspects = {repr(name): column for name, column in inputs.items() if column.is_suspect}
         for outcome in outcomes:
             if outcome.is_suspect:
                 suspects["the outcome"] = outcome
-        if self._log is not None:
-            for name, column in suspects.items():
-                self._log.warning(
-                    "%s is %s here, and %s at the other sites; unless this site is larger or has other cases, check "
-                    "its unit",
-                    name,
-                    column.own,
-                    column.others,
-                )
-        if self._names_columns:
+        for name, column in suspects.items():
+            self._log.warning(
+                "%s is %s here, and %s at the other sites; unless this site is larger or has other cases, check "
+                "its unit",
+                name,
+                column.own,
+                column.others,
+            )
+        if self._access.reports_units:
             warn_of_suspects(list(suspects), self._warn)
 
     def _used_row_sets(self, analysis: str) -> list[RowSet]:
         """Return the sets of rows that an analysis uses, or none if its code fails. That analysis is then never
         answered, and the others are not affected."""
         try:
-            return self._whole.used(self._analyses[analysis], leaves_out_subgroups=self._leaves_out_subgroups)
+            return self._whole.used(self._analyses[analysis], leaves_out_subgroups=self._access.leaves_out_subgroups)
         except Exception as error:  # noqa: BLE001 - users' code may raise anything
             self._errors_by_analysis[analysis] = error
             return []
@@ -316,7 +311,7 @@ class AnalysedRows:
         """Raise AnalysisError if the rows differ from those of the first answer. After a restart with other rows, the
         steps would not fit together, and two totals would differ by the sums of the rows that have changed."""
         is_late = not is_beginning
-        if (file := self._digest_file) is not None:
+        if (file := _digest_file(self._access)) is not None:
             digests = self._own.digests()
             if not file.exists():
                 write_text(file, " ".join([*digests, _LATE] if is_late else digests))
@@ -334,10 +329,10 @@ class AnalysedRows:
             )
 
 
-def digest_file(splitting: Splitting, declaration: str) -> Path | None:
-    """Return the file that records the rows of one federation with its table and analyses; None if the learner has no
-    state directory."""
-    study = hashlib.sha256(f"{splitting.uids[:1]}{declaration}".encode()).hexdigest()
+def _digest_file(access: TableAccess) -> Path | None:
+    """Return the file that records from which rows this study was answered; None without a state directory."""
+    splitting = access.splitting
+    study = hashlib.sha256(f"{splitting.uids[:1]}{access.declaration}{access.analyses}".encode()).hexdigest()
     return splitting.state_dir and splitting.state_dir / f"analysed-{study[:16]}.sha256"
 
 

@@ -46,7 +46,7 @@ def load_class(entrypoint: str, where: str = "") -> type[Learner]:
 def construct(entrypoint: str, learner_class: Callable[[LearnerContext], Learner], context: LearnerContext) -> Learner:
     """Create an instance with its data. Raises EntrypointError if its code raises, and StatisticsNeeded."""
     seed_construction(context)
-    with _explained(entrypoint, "the constructor", context):
+    with explained(entrypoint, "the constructor", context):
         learner = learner_class(context)
         check_members(learner)
     load_client(entrypoint, learner, context)
@@ -56,12 +56,12 @@ def construct(entrypoint: str, learner_class: Callable[[LearnerContext], Learner
 def load_client(entrypoint: str, learner: Learner, context: LearnerContext) -> None:
     """Let a `Reusable` learner load the client of its context. Raises as `construct` does."""
     if isinstance(learner, Reusable):
-        with _explained(entrypoint, "load_client()", context):
+        with explained(entrypoint, "load_client()", context):
             learner.load_client()
 
 
 @contextmanager
-def _explained(entrypoint: str, source: str, context: LearnerContext) -> Iterator[None]:
+def explained(entrypoint: str, source: str, context: LearnerContext) -> Iterator[None]:
     """Raise the errors of the learner's code in the block as EntrypointError. `source` names that code.
 
     StatisticsNeeded is not an error. It passes through, and takes the context's warnings and fingerprints along.

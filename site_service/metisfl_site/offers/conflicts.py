@@ -11,7 +11,7 @@ from metisfl.federation.terms import differential_privacy_of, training_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.floors import SiteLimits
 from metisfl.sites.policy import PolicySpec, TablePolicy
-from metisfl.sites.record import LIMITS, NOUNS, Link, Record, limits_of
+from metisfl.sites.record import Record, limits_of
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec.studies import analyses_json
 from metisfl.wire.transport import Transport
@@ -20,7 +20,7 @@ from metisfl_learner.privacy import floors
 from metisfl_learner.privacy.analyses import check_analyses
 from metisfl_learner.privacy.rules import PolicyError, PolicyRules, check_never_private
 from metisfl_learner.terms import Terms
-from metisfl_site.record_text import left_of
+from metisfl_site.offers import limits
 
 
 def conflicts(
@@ -48,16 +48,16 @@ def conflicts(
 
 
 def beyond_floors(
-    limits: SiteLimits, study: StudyTerms, own_parameters: Mapping[str, str], *, gradient_steps: bool
+    allowed: SiteLimits, study: StudyTerms, own_parameters: Mapping[str, str], *, gradient_steps: bool
 ) -> list[str]:
     """Return the reasons for which a site would refuse the study because of its floors, or for lack of consent."""
     terms = replace(learner_terms(study), parameters=study.parameters)
-    checks = list(floors.checks(limits, terms, own_parameters))
+    checks = list(floors.checks(allowed, terms, own_parameters))
     if study.trains and not gradient_steps:
-        checks.append(partial(floors.check_fine_tuning, limits, terms))
+        checks.append(partial(floors.check_fine_tuning, allowed, terms))
     examples = floors.examples_in_steps(training_of(study.training, 0).message(), is_gradient_step=gradient_steps)
     if study.trains and examples is not None:
-        checks.append(partial(floors.check_examples, limits, terms, examples))
+        checks.append(partial(floors.check_examples, allowed, terms, examples))
     return _reasons(checks)
 
 
@@ -100,21 +100,8 @@ def beyond_record(policy: PolicySpec, study: StudyTerms, record: Record) -> Iter
             check_never_private(record)
         except PolicyError as error:
             yield _reason(error)
-    if not (limits := limits_of(policy)):
-        return
-    usage = left_of(Link("", str(record.folder), policy.dataset, limits))
-    # How often a site is selected or evaluates depends on the controller, so only what is certain is a conflict.
-    is_needed = {
-        "trainings": study.trains,
-        "evaluations": study.kind.facts.has_model,
-        "statistics": study.has_statistics,
-        "sums": bool(study.analyses),
-    }
-    for kind, name in LIMITS.items():
-        if is_needed[kind] and usage[kind]["left"] == 0:
-            yield f"{name}: all {usage[kind]['limit']} {NOUNS[kind]} have been used"
-    if study.trains and "epsilon" in usage and usage["epsilon"]["shareLeft"] <= 0:
-        yield "differentialPrivacy.maxEpsilon: the site's privacy budget is spent"
+    if limits_of(policy):
+        yield from limits.conflicts(policy, study, limits.spent(limits.of_record(policy, record)))
 
 
 def learner_terms(study: StudyTerms) -> Terms:

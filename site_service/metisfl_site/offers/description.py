@@ -141,7 +141,7 @@ def describe(folder: SiteFolder, site: Site, note: Callable[[str], None]) -> Des
             table=table,
             policy=dataset.policy,
             own_parameters=sorted(parameters),
-            spent=[limit.name for limit in limits.of_dataset(folder, site, name) if limit.share_left <= 0],
+            spent=limits.spent(limits.of_dataset(folder, site, name)),
             has_model_key=dataset.model_key is not None,
         )
 

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterable, Iterator
 from datetime import datetime
 from typing import NamedTuple
 
 from metisfl.sites.budget_file import RecordError
-from metisfl.sites.record import LIMITS, Link, limits_of
+from metisfl.sites.policy import PolicySpec
+from metisfl.sites.record import LIMITS, NOUNS, Link, Record, limits_of
 from metisfl.sites.study_terms import StudyTerms
 from metisfl_site.offers import OfferError
 from metisfl_site.offers.folder import SiteFolder
@@ -53,6 +54,37 @@ class Demand(NamedTuple):
         return f"{comparison}, so this site may have to stop before its end" if self.is_too_large else comparison
 
 
+def needed(policy: PolicySpec, terms: StudyTerms) -> dict[str, int | str]:
+    """Return the limits of the policy that the study is certain to use, by their names.
+
+    How often a site is selected or evaluates depends on the controller.
+    """
+    max_epsilon = policy.differential_privacy.max_epsilon if policy.differential_privacy else None
+    candidates = (
+        ("maxTrainings", policy.max_trainings, terms.trains),
+        ("maxEvaluations", policy.max_evaluations, terms.kind.facts.has_model),
+        ("maxStatistics", policy.max_statistics, terms.has_statistics),
+        ("maxSums", policy.max_sums, bool(terms.analyses)),
+        (EPSILON, max_epsilon, terms.trains),
+    )
+    return {name: most for name, most, is_needed in candidates if is_needed and most is not None}
+
+
+def spent(dataset_limits: Iterable[Limit]) -> list[str]:
+    """Return the names of the limits of which nothing is left."""
+    return [limit.name for limit in dataset_limits if limit.share_left <= 0]
+
+
+def conflicts(policy: PolicySpec, terms: StudyTerms, spent_names: Collection[str]) -> Iterator[str]:
+    """Yield a conflict for each limit that the study needs, and that is spent."""
+    nouns = {name: NOUNS[kind] for kind, name in LIMITS.items()}
+    for name, most in needed(policy, terms).items():
+        if name == EPSILON and name in spent_names:
+            yield "differentialPrivacy.maxEpsilon: the site's privacy budget is spent"
+        elif name in spent_names:
+            yield f"{name}: all {most} {nouns[name]} have been used"
+
+
 def demands(terms: StudyTerms, dataset_limits: list[Limit]) -> Iterator[Demand]:
     """Compare a study with what is left of `maxTrainings` and `maxEvaluations`, as far as the policy sets them."""
     planned = {LIMITS["trainings"]: terms.planned_trainings, LIMITS["evaluations"]: terms.planned_evaluations}
@@ -64,12 +96,15 @@ def demands(terms: StudyTerms, dataset_limits: list[Limit]) -> Iterator[Demand]:
 
 def of_dataset(folder: SiteFolder, site: Site, dataset: str) -> list[Limit]:
     """Return how much of each limit a data set has used. Raises OfferError."""
-    policy = site.spec.policy(dataset)
     try:
-        record = record_of(folder, site, dataset)
-        usage = left_of(Link("", str(record.folder), policy.dataset, limits_of(policy)))
+        return of_record(site.spec.policy(dataset), record_of(folder, site, dataset))
     except RecordError as error:
         raise OfferError(str(error)) from error
+
+
+def of_record(policy: PolicySpec, record: Record) -> list[Limit]:
+    """Return how much of each limit a record has used. Raises RecordError."""
+    usage = left_of(Link("", str(record.folder), policy.dataset, limits_of(policy)))
     dataset_limits = []
     for kind, name in LIMITS.items():
         used = usage[kind]["used"]

@@ -172,10 +172,8 @@ def data_findings(folder: SiteFolder, site: Site, offer: Offer) -> list[Lack]:
     # Check the table's content in a child process, if the packages that read tables are installed.
     if terms.table is None or not all(map(find_spec, TABLES)):
         return []
-    privacy = terms.differential_privacy
-    clips = terms.table.is_private or bool(privacy and privacy.private_evaluations)
     analyses = analyses_json(terms.analyses)
-    question = {"table": terms.declaration, "analyses": analyses, "parameters": parameters, "clips": clips}
+    question = {"table": terms.declaration, "analyses": analyses, "parameters": parameters, "clips": terms.clips}
     try:
         return [Lack(*texts) for texts in read_in_child("site_table", question, "the table was not checked")]
     except OfferError as error:

@@ -113,7 +113,7 @@ def test_an_author_reads_which_site_would_refuse_and_why(staged, monkeypatch):
     (stage.project / "requirements.txt").write_text("numpy<1\n")
     stage.names = [SITE, "site-b"]
     printed = check(1)
-    for expected in ("maxTrainings: nothing is left", "lacks module absent", "lacks numpy<1 (", "site-b: not known"):
+    for expected in ("maxTrainings: all 0 trainings have been used", "lacks module absent", "lacks numpy<1 (", "site-b: not known"):
         assert expected in printed
     assert "optional" not in printed
 
@@ -140,6 +140,7 @@ BOUNDED = STUDY | {"table": {"columns": [{"name": "age", "max": "90"}, STAGE, {"
     ("policy", "spec", "status", "expected"),
     [
         ({"maxTrainings": 2}, {}, 1, "it allows 2, and the study has up to 3 rounds"),
+        ({"maxEvaluations": 0}, {}, 1, "policy maxEvaluations: all 0 evaluations have been used"),
         ({"maxTrainings": 3}, {}, 0, "not certain: policy maxTrainings"),
         ({"sendInitialModel": False}, {}, 1, "no site sends one"),
         ({"analyses": ["Glm"], "rowSets": "Distinct"}, STUDY, 0, "not certain: policy rowSets"),

@@ -9,8 +9,6 @@ import json
 import os
 import sys
 from collections.abc import Mapping
-from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 
 from metisfl.faults import Warn
@@ -19,13 +17,12 @@ from metisfl.sites.policy import PolicyFile, PolicySpec
 from metisfl.sites.record import Record
 from metisfl.sites.row_sets import UsedRows
 from metisfl.variables import LearnerVariable
-from metisfl_analyses.sums import Census
 from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.privacy.similar_rows import SimilarRows
 from metisfl_learner.tables.access import TableAccess
-from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_learner.tables.splitting import Share
 from metisfl_learner.terms import Terms
+from metisfl_reader.errors import TableError
 from metisfl_reader.options import FileOptions
 from metisfl_reader.reading import logged
 from metisfl_site.offers.conflicts import learner_terms
@@ -52,30 +49,24 @@ def _used_rows(terms: Terms, policy: PolicySpec, parameters: Mapping[str, str], 
     """Read the table as the study's learner would, and return the sets of rows that `rowSets` would compare."""
     tables = TableAccess(
         terms.table,
+        alone=True,
         analyses=terms.analyses,
         masked=terms.secure_aggregation is not None,
         leaves_out_subgroups=policy.allows_regression_details(masked=False),
-        clips=terms.private_statistics,
+        clips=terms.private_statistics or terms.private_metrics,
         split_key=os.environ.get(LearnerVariable.SPLIT_KEY, ""),
     )
     data = parameters["data"]
     options = FileOptions().overridden_by(parameters)
-    if not terms.analyses:
-        with suppress(StatisticsNeeded):
-            tables.read(data, Share.of(0, None), options, None, _log, warn)
-        used = tables.used_rows[0] if tables.used_rows and not terms.private_metrics else None
-        # Further warnings come once the statistics are known, for which the site's own can stand in.
-        with suppress(ValueError):
-            replace(tables, alone=True).read(data, Share.of(0, None), options, None, _log, warn)
-        return used
+    if terms.analyses:
+        return tables.analysed_rows(data, options, _log, warn).used_rows()
     try:
-        tables.read_for_analyses(data, options, _log, warn)
-    except StatisticsNeeded as needed:
-        contribution = needed.contribution
-        used_rows = needed.used_rows
-    contribution.answer(Census().model_dump_json())
-    assert used_rows is not None
-    return used_rows()
+        tables.read(data, Share.of(0, None), options, None, _log, warn)
+    except TableError:
+        raise
+    except ValueError:
+        pass  # The site's own statistics do not suffice to prepare the rows, but those of the federation may.
+    return tables.used_rows[0] if tables.used_rows and not terms.private_metrics else None
 
 
 if __name__ == "__main__":

@@ -28,7 +28,6 @@ from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.privacy.record import SiteRecord
 from metisfl_learner.privacy.rules import PolicyError, PolicyRules
 from metisfl_learner.tables.access import TableAccess
-from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_learner.tables.group_rows import GroupRows
 from metisfl_learner.terms import Terms
 from metisfl_reader.options import FileOptions
@@ -97,12 +96,10 @@ class Site:
         record = SiteRecord(self.record, self.record.attach(self.state, {}))
         gate = Gate(PolicyRules.of_member(spec) if group else PolicyRules(spec), Ledger(self.state), record=record)
         gate.accept(terms, self.log)
-        with pytest.raises(StatisticsNeeded) as needed:
-            TableAccess(terms.table, analyses=terms.analyses, group=group).read_for_analyses(
-                str(self.folder / "data.csv"), FileOptions().overridden_by(options or {}), self.log, Mock()
-            )
-        rows = needed.value.contribution
-        sums = gate.begin_sums(terms, rows.rows, self.log, Mock(), needed.value.used_rows)
+        rows = TableAccess(terms.table, analyses=terms.analyses, group=group).analysed_rows(
+            str(self.folder / "data.csv"), FileOptions().overridden_by(options or {}), self.log, Mock()
+        )
+        sums = gate.begin_sums(terms, rows.rows, self.log, Mock(), rows.used_rows)
 
         def answer(index=None):
             entry = None if index is None else read_analyses(terms.analyses)[index]
