@@ -58,7 +58,7 @@ def text_rows(
         return list(map(RawText, features, texts))
     hashing = Hashing(spec.buckets, kept)
     weights = bucket_weights(preparation.rarities, spec.all_buckets)
-    return [HashedText(row, *hashing.weighted(text, weights)) for row, text in zip(features, texts, strict=True)]
+    return [HashedText(row, *own) for row, own in zip(features, hashing.weighted(texts, weights), strict=True)]
 
 
 def kept_terms(

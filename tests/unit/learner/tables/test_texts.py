@@ -62,7 +62,8 @@ def test_texts_are_divided_into_words_in_any_script(text, words):
 
 def test_the_buckets_of_a_text_never_change():
     """Every stored model depends on them."""
-    buckets, weights = Hashing(1000).weighted("No pain", np.ones(3000))
+    # Its neighbours, with which it is hashed, must not matter.
+    _, _, (buckets, weights), _ = Hashing(1000).weighted(["pain", "", "No pain", "no"], np.ones(3000))
     assert buckets.tolist() == [700, 802, 1265, 2222, 2443, 2700, 2990]
     expected = np.array([1, 1, 0.7, 0.5, 0.5, 0.5, 0.5])
     np.testing.assert_allclose(weights, expected / np.linalg.norm(expected), rtol=1e-6)
