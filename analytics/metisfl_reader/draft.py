@@ -347,6 +347,9 @@ class _Column:
             self.is_by_labels = True
         self.error: CellError | None = None
         try:
+            first = self.cells.slice(0, _SAMPLED_TEXTS)
+            if len(self.rows) > _FIRST_ROWS and np.isnan(legible_numbers(first, self.notation.decimal)).all():
+                to_numbers(first, ColumnSpec(name="any"), self.notation)  # It takes long to refuse millions of words.
             self.numbers = to_numbers(self.cells, ColumnSpec(name="any"), self.notation)
         except CellError as error:
             self.error = error

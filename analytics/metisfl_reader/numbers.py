@@ -171,10 +171,11 @@ def legible_numbers(cells: Cells, decimal: str | None) -> NDArray[np.float64]:
     with suppress(pa.ArrowInvalid):
         if mark == ".":
             return _with_stored(plain_numbers(cells.texts, [""]), cells)
-    texts = pc.utf8_trim_whitespace(cells.texts)
+    distinct, positions = cells.encoded
+    texts = pc.utf8_trim_whitespace(distinct)
     with_mark = _numbers_with_mark(texts, mark)
     with_other_mark = _numbers_with_mark(texts, _other_mark(mark))
-    return _with_stored(np.where(np.isnan(with_mark), with_other_mark, with_mark), cells)
+    return _with_stored(np.where(np.isnan(with_mark), with_other_mark, with_mark)[positions], cells)
 
 
 def _numbers_with_mark(texts: Any, mark: str) -> NDArray[np.float64]:

@@ -7,8 +7,6 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 
-from metisfl.display.formatting import printable
-
 _QUIET_SECONDS = 1.0
 """Work that ends sooner shows no line, which would only flicker."""
 
@@ -24,6 +22,8 @@ def status_line() -> Iterator[Callable[[str], None]]:
         return
     from rich.console import Console
     from rich.progress import Progress, SpinnerColumn, TextColumn, TimeElapsedColumn
+
+    from metisfl.display.formatting import printable
 
     columns = (SpinnerColumn(), TextColumn("{task.description}", markup=False), TimeElapsedColumn())
     console = Console(stderr=True, soft_wrap=True)

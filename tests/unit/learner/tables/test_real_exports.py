@@ -250,6 +250,7 @@ def test_a_large_file_gives_the_same_project_as_a_small_one(tmp_path_factory, mo
     expected = created(tmp_path_factory.mktemp("small"), a=rows)
     monkeypatch.setattr(files, "_LARGE_HEAD_BYTES", 100)
     monkeypatch.setattr("metisfl.tables.threads.LEAST_ROWS", 10)
+    monkeypatch.setattr("metisfl_reader.draft._FIRST_ROWS", 10)
     assert created(tmp_path_factory.mktemp("large"), a=rows) == expected
 
 
