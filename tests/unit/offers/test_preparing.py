@@ -113,7 +113,12 @@ def test_an_author_reads_which_site_would_refuse_and_why(staged, monkeypatch):
     (stage.project / "requirements.txt").write_text("numpy<1\n")
     stage.names = [SITE, "site-b"]
     printed = check(1)
-    for expected in ("maxTrainings: all 0 trainings have been used", "lacks module absent", "lacks numpy<1 (", "site-b: not known"):
+    for expected in (
+        "maxTrainings: all 0 trainings have been used",
+        "lacks module absent",
+        "lacks numpy<1 (",
+        "site-b: not known",
+    ):
         assert expected in printed
     assert "optional" not in printed
 
