@@ -7,7 +7,6 @@ from collections.abc import Sequence
 
 from pydantic import BaseModel
 
-from metisfl.display.formatting import number
 from metisfl.display.intervals import supported_digits
 
 
@@ -27,9 +26,10 @@ class Spread(BaseModel):
 
 
 def spread_with_interval(spread: Spread, limits: tuple[float, float]) -> str:
-    """Return a text such as "0.80 ± 0.004 (0.72 to 0.87)", with the deviation of the seeds if there are several."""
+    """Return a text such as "0.80 ± 0.01 (0.72 to 0.87)", with the deviation of the seeds if there are several."""
     mean, lower, upper = supported_digits(spread.mean, *limits)
-    deviation = "" if spread.deviation is None else f" ± {number(spread.deviation, 2)}"
+    decimals = len(mean.partition(".")[2])
+    deviation = "" if spread.deviation is None else f" ± {spread.deviation:.{decimals}f}"
     return f"{mean}{deviation} ({lower} to {upper})"
 
 

@@ -17,6 +17,7 @@ from metisfl.display.intervals import interval_text
 from metisfl.metrics.intervals import Estimator, student_quantile
 from metisfl.metrics.paired import differences, pseudo_values, verdict
 from metisfl.metrics.validation import Outcomes, added, validation_sums
+from metisfl_reports.page.comparison import Spread, spread_with_interval
 from metisfl_reports.validation.building import validation_of
 from metisfl_reports.validation.left_out import pooled
 
@@ -203,3 +204,4 @@ def test_no_more_digits_are_printed_than_the_interval_supports():
     assert interval_text(0.7991, 0.7213, 0.8688) == "0.80 (0.72 to 0.87)"
     assert interval_text(0.7991, 0.7913, 0.8068) == "0.799 (0.791 to 0.807)"
     assert interval_text(137_412, 121_003, 155_870) == "137000 (121000 to 156000)"
+    assert spread_with_interval(Spread.of([0.79, 0.81]), (0.7213, 0.8688)) == "0.80 ± 0.01 (0.72 to 0.87)"
