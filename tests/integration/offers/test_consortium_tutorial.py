@@ -175,4 +175,4 @@ def test_the_tutorial_ends_with_a_model_that_each_hospital_uses(tmp_path):
         predictions = pd.read_csv(tmp_path / name / "predictions.csv")
         auc = roc_auc_score(predictions["relapse"], predictions["probability of 1"])
         assert auc > 0.55
-        assert re.search(rf"auc +{auc:.4g}", printed)
+        assert re.search(rf"auc +{auc:.2f} \(0\.\d+ to 0\.\d+\)", printed)
