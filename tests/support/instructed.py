@@ -12,9 +12,9 @@ SEED_OFFSET = int.from_bytes(hashlib.sha256(b"0").digest()) % 2**30
 """What the default `training.seed` adds to the number of a round to give the seed of its tasks."""
 
 
-def batches(rows, round_number):
+def batches(rows, round_number, seed_offset=SEED_OFFSET):
     """Two epochs in batches of 32, in the order that a task documents."""
-    random = np.random.default_rng(SEED_OFFSET + round_number)
+    random = np.random.default_rng(seed_offset + round_number)
     for _ in range(2):
         order = random.permutation(rows)
         yield from (order[start : start + 32] for start in range(0, rows, 32))
@@ -36,7 +36,7 @@ def output_error(scores, labels):
     return error / len(labels)
 
 
-def federated_averaging(sites, rounds):
+def federated_averaging(sites, rounds, seed_offset=SEED_OFFSET):
     """Return the model of these sites, with the bias as its last row."""
     data = [relabelled(site)[0] for site in sites]
     model = np.zeros((65, 10))
@@ -44,7 +44,7 @@ def federated_averaging(sites, rounds):
         total = np.zeros_like(model)
         for x, y in data:
             own, x = model.copy(), np.c_[x, np.ones(len(x))]
-            for rows in batches(len(x), round_number):
+            for rows in batches(len(x), round_number, seed_offset):
                 own -= 0.5 * x[rows].T @ output_error(x[rows] @ own, y[rows])
             total += len(x) * own
         model = total / sum(len(x) for x, _ in data)

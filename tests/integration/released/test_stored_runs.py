@@ -193,7 +193,8 @@ def test_a_run_continues_with_its_named_models(version, options, tmp_path):
     )
     for name, sites in {"cluster-0": (0, 2), "cluster-1": (1, 3)}.items():
         model = load_file(folder / options[1] / "named-models" / name / "model.safetensors")
-        np.testing.assert_allclose(as_matrix(model), federated_averaging(sites, ROUNDS), atol=1e-10)
+        # These runs were started without a seed, and continue without one.
+        np.testing.assert_allclose(as_matrix(model), federated_averaging(sites, ROUNDS, seed_offset=0), atol=1e-10)
 
 
 def test_the_sites_compare_later_versions_with_the_winner_of_the_stored_votes(tmp_path):
