@@ -23,6 +23,7 @@ from metisfl.text import listed
 from metisfl.user_code.script_command import Command
 from metisfl_driver.local.definition import Definition, DefinitionError
 from metisfl_driver.local.folder.run_folder import RunFolder
+from metisfl_driver.local.frozen_code import unlisted_files
 from metisfl_learner.checks.notes import log_once
 from metisfl_learner.exits import FaultError, ReportedError
 from metisfl_learner.tables.contribution import StatisticsNeeded
@@ -59,14 +60,21 @@ def chosen_learner(federation: Federation, name: str | None) -> Terms:
     raise click.UsageError(f"--learner {name}: no learner of this name trains; there are {names}")
 
 
-def read_federation(context: click.Context, file: Path, overrides: Iterable[str] = ()) -> Federation:
+def read_federation(
+    context: click.Context, file: Path, overrides: Iterable[str] = (), *, names_files: bool = False
+) -> Federation:
     """Read the Federation in a file, and let this process import the learners' code as their own processes would.
 
-    Raises click.UsageError.
+    With `names_files`, the user is told which files a run would not keep. Raises click.UsageError.
     """
     try:
         definition = Definition.read(file, overrides)
-    except DefinitionError as error:
+        if names_files:
+            study = definition.freeze()
+            os.environ.update(unlisted_files(study))
+            for note in study.file_notes():
+                click.echo(note)
+    except (DefinitionError, OSError) as error:
         raise click.UsageError(str(error)) from error
     folders = [definition.beside]
     if definition.source:

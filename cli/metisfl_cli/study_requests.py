@@ -105,6 +105,7 @@ class Submission:
                 digest=digest,
                 overrides=overrides,
                 include=list(self.include),
+                lists_files=True,
                 key_file=key_file,
                 days=days,
                 sites=[site.name for site in sites],

@@ -13,11 +13,13 @@ from metisfl.api.warnings import WarningReason
 from metisfl.federation.terms import transport_of
 from metisfl.host.files import remove_left_overs
 from metisfl.logs import ContextLogger
+from metisfl.project.study import kept_from
 from metisfl.spec import Federation
 from metisfl.spec.controller import TRANSFER_PROCESS_BYTES
 from metisfl.spec.fields import quantity_bytes
 from metisfl.spec.gradient_steps import steps_of
 from metisfl.spec.initial_model import InitialModelSource
+from metisfl.user_code.kept_code import CodeFiles
 from metisfl_controller.aggregation.compiler_process import CompilerProcess
 from metisfl_controller.aggregation.engine import Engine
 from metisfl_controller.aggregation.memory import ModelMemory, default_budget, largest_budget, streams_that_fit
@@ -64,6 +66,12 @@ async def create_conductor(
     """
     federation = configuration.federation
     aggregation = federation.spec.aggregation
+    if settings.frozen_code is not None:
+        code = CodeFiles.model_validate_json(settings.frozen_code.read_bytes())
+    else:
+        code, notes = kept_from(federation.spec, settings.code_folders)
+        for note in notes:
+            log.info("%s", note)
     # The store is opened first, because that may fail, and the later steps start threads.
     store = Store(
         directory=settings.state_dir,
@@ -78,7 +86,7 @@ async def create_conductor(
         keep_initial=federation.spec.parent is not None,
         continue_before=settings.continue_before,
         source_sha256=settings.source_sha256,
-        code_folders=settings.code_folders,
+        code=code,
     )
     if store.lost:
         log.warning("the files of model versions %s are missing", ", ".join(map(str, store.lost)))
@@ -110,8 +118,6 @@ async def create_conductor(
     committed = CommittedState(store, memory, transport, Weighing.of(spec))
     try:
         await committed.keep_spec(spec)
-        for note in store.code_copies.notes:
-            log.info("%s", note)
         resumed = await load(committed, spec.protocol)
     except BaseException:
         await committed.close()

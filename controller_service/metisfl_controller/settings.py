@@ -54,6 +54,7 @@ class Settings:
     source_sha256: str = ""
     code_sha256: str = ""
     code_folders: tuple[Path, ...] = ()
+    frozen_code: Path | None = None
     partition_plan: Path | None = None
     federation_uid: str | None = None
     endpoint_file: Path | None = None
@@ -85,6 +86,7 @@ class Settings:
             continue_before=reader.parsed(Variable.CONTINUE_BEFORE, None, float, "seconds since the epoch"),
             source_sha256=reader.text(Variable.SOURCE_SHA256),
             code_sha256=reader.text(Variable.CODE_SHA256),
+            frozen_code=reader.path(Variable.FROZEN_CODE),
             code_folders=tuple(Path(path) for path in reader.text(Variable.CODE_FOLDERS).split(os.pathsep) if path),
             partition_plan=reader.path(Variable.PARTITION_PLAN),
             federation_uid=reader.text(Variable.FEDERATION_UID) or None,

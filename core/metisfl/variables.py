@@ -128,9 +128,14 @@ class ControllerVariable(Variable):
         "is compared; `metisfl run` sets this",
         "that of the first learner that joins",
     )
+    FROZEN_CODE = (
+        "METISFL_FROZEN_CODE",
+        "file with the copy of the code that the controller keeps; `metisfl run` sets this",
+        "the code in `METISFL_CODE_FOLDERS`",
+    )
     CODE_FOLDERS = (
         "METISFL_CODE_FOLDERS",
-        "folders with the coordinator's code, separated by colons. The controller keeps a copy of it. Learners that "
+        "folders with the coordinator's code, separated by colons. Learners that "
         "join with the present content cause no warning, even if it was edited during the run; `metisfl run` and the "
         "operator set this",
     )
@@ -195,6 +200,11 @@ class LearnerVariable(Variable):
         "for [aggregators](../training/topologies.md): the file with the addresses of their own controller",
     )
     API_TOKEN_FILE = "METISFL_API_TOKEN_FILE", "for aggregators: the file with the token of that controller's REST API"
+    UNLISTED_FILES = (
+        "METISFL_UNLISTED_FILES",
+        "JSON object with the names and paths of files that cause the warning `FileNotListed` if the code reads them; "
+        "`metisfl run` sets this",
+    )
     CODE_SHA256 = "METISFL_CODE_SHA256", "for aggregators: the digest of the code of their learners"
     OUTPUT_DIR = (
         "METISFL_OUTPUT_DIR",

@@ -7,8 +7,8 @@ import os
 import signal
 import subprocess
 import time
-from collections.abc import Mapping, Sequence
-from contextlib import closing, suppress
+from collections.abc import Mapping
+from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
 from multiprocessing.connection import Connection
 from pathlib import Path
@@ -17,13 +17,14 @@ from typing import cast
 from metisfl.host.disks import DiskError, disk_errors
 from metisfl.host.files import write_text
 from metisfl.host.platforms import usable_processors
-from metisfl.project.copying import copy_code
+from metisfl.project.study import Study
 from metisfl.spec import Federation
 from metisfl.variables import LearnerVariable
 from metisfl_driver.local.definition import Definition
 from metisfl_driver.local.folder.marker import RunIdentity
 from metisfl_driver.local.folder.preparation import prepare_run
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
+from metisfl_driver.local.frozen_code import FrozenCode, frozen_code
 from metisfl_driver.local.inputs.seed import with_seed
 from metisfl_driver.local.plan import HostSettings, learners_environment
 from metisfl_driver.local.processes.interrupts import Interrupted, Interrupts
@@ -87,6 +88,7 @@ def _digest_file(folder: RunFolder) -> Path:
 
 def launch(
     definition: Definition,
+    study: Study,
     scenario: Scenario,
     folder: RunFolder,
     progress: SimulationProgress,
@@ -95,7 +97,6 @@ def launch(
     workers: int | None = None,
     ray: str | None = None,
     ray_users: int = 1,
-    import_paths: Sequence[Path] = (),
 ) -> Ended:
     """Run a simulation to its end, and return its outcome.
 
@@ -103,26 +104,22 @@ def launch(
     DiskError and OSError.
     """
     uid = _prepare(definition, scenario, folder, resume)
-
-    code_folders = [folder.source, definition.beside] if definition.source else [definition.beside]
-    paths = (*code_folders, *import_paths)
-    environment = environment_of(scenario.federation, paths)
-    request = SimulationRequest(
-        scenario=scenario,
-        folder=folder,
-        uid=uid,
-        import_paths=paths,
-        one_worker_per_gpu=workers is None and ray is None,
-        ray=ray,
-        ray_users=ray_users,
-    )
-
     began = time.monotonic()
     log = folder.logs / "controller.log"
-    with Interrupts(), closing(progress):
+    with Interrupts(), closing(progress), ExitStack() as stack:
         progress.open(scenario, str(folder.root))
-        for note in copy_code(scenario.federation.spec, paths).notes:
-            progress.note(note)
+        code = stack.enter_context(frozen_code(study, progress.note))
+        environment = environment_of(scenario.federation, code)
+        request = SimulationRequest(
+            scenario=scenario,
+            folder=folder,
+            uid=uid,
+            import_paths=tuple(code.import_paths),
+            frozen_code=code.kept,
+            one_worker_per_gpu=workers is None and ray is None,
+            ray=ray,
+            ray_users=ray_users,
+        )
         process, coordination = start("metisfl_simulation.coordination", environment, log, new_session=True)
         try:
             coordination.send(_local_workers(request, workers, environment))
@@ -138,10 +135,10 @@ def launch(
     return replace(ended, outcome=replace(ended.outcome, seconds=time.monotonic() - began))
 
 
-def environment_of(federation: Federation, import_paths: Sequence[Path]) -> dict[str, str]:
+def environment_of(federation: Federation, code: FrozenCode) -> dict[str, str]:
     """Return the environment variables of a simulation's processes."""
     # One thread for each worker, however many there are, because results can depend on the number of threads.
-    host = HostSettings(environment=dict(os.environ), processors=1, import_paths=import_paths)
+    host = HostSettings(environment=dict(os.environ), processors=1, import_paths=code.import_paths, code=code)
     # This makes metisfl.run and metisfl.simulate refuse to run when a worker imports the module that calls them.
     return learners_environment(federation, host) | {LearnerVariable.CONTROLLER: "simulation"}
 

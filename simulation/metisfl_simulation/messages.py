@@ -23,6 +23,8 @@ class SimulationRequest:
     folder: RunFolder
     uid: str
     import_paths: tuple[Path, ...]
+    frozen_code: Path
+    """The file with the copy of the code that the run keeps."""
     one_worker_per_gpu: bool
     """Whether there are only as many workers as GPUs if the learner uses one."""
     ray: str | None

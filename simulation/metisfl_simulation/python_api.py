@@ -12,6 +12,7 @@ from rich.console import Console
 
 from metisfl.host.disks import DiskError
 from metisfl.host.extras import LOCAL, lacking
+from metisfl.project.study import Study
 from metisfl.variables import LearnerVariable
 from metisfl_driver.local.definition import Definition, DefinitionError
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
@@ -127,10 +128,9 @@ def simulate(
         federation_file = source if isinstance(source, Path) else None
         folder = RunFolder(Path(output or definition.new_output()).absolute(), federation_file)
         display = SimulationProgress(Console(), quiet=not progress)
-        earlier = _earlier_end(definition, scenario, folder) if resume else None
-        ended = earlier or launch(
-            definition, scenario, folder, display, resume=resume, workers=workers, ray=ray, import_paths=program_paths()
-        )
+        study = definition.freeze(program_paths())
+        earlier = _earlier_end(definition, study, scenario, folder) if resume else None
+        ended = earlier or launch(definition, study, scenario, folder, display, resume=resume, workers=workers, ray=ray)
     except (DefinitionError, InputError, LearnerCodeError, RunFolderError, DiskError) as error:
         raise RunError(str(error)) from error
     except OSError as error:
@@ -147,8 +147,8 @@ def simulate(
     return SimulationResult(**vars(result_of(ended.outcome, folder, text)), simulation=ended.summary)
 
 
-def _earlier_end(definition: Definition, scenario: Scenario, folder: RunFolder) -> Ended | None:
+def _earlier_end(definition: Definition, study: Study, scenario: Scenario, folder: RunFolder) -> Ended | None:
     """Return the end of the simulation in a folder, if it is complete and the same as this one. Raises OSError."""
-    if has_same_clients(scenario, folder) and (outcome := earlier_outcome(definition, folder)):
+    if has_same_clients(scenario, folder) and (outcome := earlier_outcome(definition, study, folder)):
         return Ended(outcome, Summary.model_validate_json((folder.root / SUMMARY_FILE).read_bytes()))
     return None

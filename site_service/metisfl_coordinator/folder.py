@@ -50,6 +50,9 @@ class Request(SpecModel):
 
     overrides: list[str] = []
     include: list[str] = []
+    lists_files: bool = False
+    """False up to release 0.10.0, which has copied and offered settings files without `learner.files`."""
+
     key_file: str | None = None
     days: int
     sites: list[str]

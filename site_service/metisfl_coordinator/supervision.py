@@ -12,6 +12,8 @@ from datetime import UTC, datetime, timedelta
 
 from metisfl.api import FederationDocument, FederationState
 from metisfl.host.callers import Callers
+from metisfl.project.file_rules import Reason, has_records
+from metisfl.project.listing import Listing
 from metisfl.tls.pem import PemError
 from metisfl_coordinator.command import Command
 from metisfl_coordinator.folder import (
@@ -288,8 +290,16 @@ class SupervisedStudy:
             earlier = self.progress.offered
             if not self.progress.is_announced or earlier is None or earlier.bundles != run.bundles:
                 offered = Offered(revision=run.revision, bundles=run.bundles, expires=now + timedelta(request.days))
-                options = [f"--days={request.days}", *(f"--include={path}" for path in request.include)]
+                options = [f"--days={request.days}", *(f"--include={path}" for path in self._included(request))]
                 self._announce(request, options, offered)
+
+    def _included(self, request: Request) -> list[str]:
+        """Return the files to offer beside the study's own. An offer that sites have approved must lose none."""
+        if request.lists_files:
+            return request.include
+        root = self.files.revision(request.revision).resolve()
+        unlisted = (path for path, reason in Listing.of(root, None).reasons.items() if reason is Reason.NOT_LISTED)
+        return [*request.include, *(str(path.relative_to(root)) for path in unlisted if not has_records(path))]
 
     def _announce(self, request: Request, options: list[str], offered: Offered | None) -> None:
         folder = self._folder

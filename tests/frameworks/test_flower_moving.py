@@ -240,6 +240,9 @@ def test_the_rules_have_flowers_defaults(name):
 
 
 def test_the_project_spells_out_the_settings_and_can_be_submitted(move, tmp_path):
+    (tmp_path / "app").mkdir()
+    (tmp_path / "app" / "net.yaml").write_text("width: 8")
+    (tmp_path / "app" / "patient.json").write_text('{"age": 61}')
     moved = move("FedAvg(fraction_train=0.5)")
     assert "FedAvg for 3 rounds, each with 3 of 7 sites" in moved.output
     assert "may train differently" not in moved.output
@@ -252,6 +255,7 @@ def test_the_project_spells_out_the_settings_and_can_be_submitted(move, tmp_path
     assert (tmp_path / "moved" / "requirements.txt").read_text() == "metisfl-operator[flower]\nflwr-datasets\n"
     sent = Project.read(tmp_path / "moved").selection.sent
     assert {"flower_learner.py", "pyproject.toml", "walk/client.py", "requirements.txt"} <= sent.keys()
+    assert spec["learner"]["files"] == ["pyproject.toml", "net.yaml"]
 
 
 SAVES = """

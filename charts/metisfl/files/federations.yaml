@@ -107,6 +107,16 @@ spec:
                     description: Libraries that are imported once for all learners on one machine, such as torch. The learners
                       are forked from that process, so these libraries do not see environment variables that your code sets.
                       Pods, external sites, machines with a GPU and groups with their own env do not use it.
+                  files:
+                    items:
+                      maxLength: 200
+                      pattern: ^[^/.\\][^/\\]*(/[^/.\\][^/\\]*)*/?$
+                      type: string
+                    maxItems: 64
+                    type: array
+                    description: Files of the project that the code needs beside its Python files, such as net.yaml, a folder
+                      or conf/*.yaml. A run keeps them with its model, and `metisfl submit` and `metisfl offer` send them.
+                      Data and secrets are left out.
                   sourceRef:
                     properties:
                       name:

@@ -81,7 +81,10 @@ def check(
     if target.endswith(".py"):
         raise click.UsageError(f"{target} is a Python file; name its class too, as in {Path(target).stem}:MyLearner")
     is_class = ":" in target and not Path(target).exists()
-    federation = federation_of(target, overrides) if is_class else read_federation(context, Path(target), overrides)
+    if is_class:
+        federation = federation_of(target, overrides)
+    else:
+        federation = read_federation(context, Path(target), overrides, names_files=True)
     try:
         federation = for_new_study(federation)
     except SpecError as error:

@@ -184,7 +184,7 @@ def start(
     except SubmissionError as error:
         raise OfferError(str(error)) from error
     if submission.left_out:
-        print_escaped([f"not copied or offered, unless named with --include: {', '.join(submission.left_out)}"])
+        print_escaped([f"not offered, unless in learner.files or --include: {', '.join(submission.left_out)}"])
     _print_answer(folder, study, request)
 
 

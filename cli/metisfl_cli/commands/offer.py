@@ -295,7 +295,7 @@ def _list_code(source: OfferedFederation, code: OfferedCode) -> None:
     files = files_of(code.archive)
     click.echo(f"code: {', '.join(files) or 'no files'}")
     if code.left_out:
-        click.echo(escaped(f"not offered, unless named with --include: {', '.join(code.left_out)}"))
+        click.echo(escaped(f"not offered, unless in learner.files or --include: {', '.join(code.left_out)}"))
     left_out_tables = [name for name, reason in code.left_out.items() if reason == Reason.RECORDS]
     if left_out_tables:
         click.echo(escaped(f"left out, because they look like rows of a table: {', '.join(left_out_tables)}"))

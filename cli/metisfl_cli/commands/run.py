@@ -155,6 +155,7 @@ def run(
             _announce_mock(definition.federation, environment)
 
         outcome = definition.run(
+            definition.freeze(),
             folder,
             display_for(console, quiet=no_progress),
             resume=resume,

@@ -37,6 +37,12 @@ class AppFiles:
         """The size of all files in bytes."""
         return sum((self.root / name).stat().st_size for name in self.names if (self.root / name).is_file())
 
+    @property
+    def settings(self) -> list[str]:
+        """The names of the app's settings files. Types that often have data or results do not count."""
+        unlisted = (name for name, reason in self.left_out.items() if reason is Reason.NOT_LISTED)
+        return ["pyproject.toml", *(name for name in unlisted if not name.endswith((".json", ".txt", ".sql")))]
+
     def for_project(self) -> AppFiles:
         """Return these files without hidden ones, notes and the output of runs. The folders of logs stay."""
         unwanted = (Reason.NOT_NEEDED, Reason.RUN, Reason.SITE)

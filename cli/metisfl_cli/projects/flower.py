@@ -37,6 +37,7 @@ if TYPE_CHECKING:
 _DEFAULT_SITES = 3
 _MOST_PARAMETERS = 48
 """This leaves room for the user's own parameters. Further settings stay where the app has them."""
+_MOST_FILES = 48
 _MODEL_FILE = "initial.safetensors"
 _LARGE_APP_BYTES = 10**9
 
@@ -77,7 +78,7 @@ def write_project(
     is_in_place = folder.resolve() == app_folder
     parameters = _parameters(app, config)
     code = _code_files(app, components, config, None if is_in_place else app_folder)
-    files = {"federation.yaml": _federation_yaml(name, app, parameters, accept).encode(), **code}
+    files = {"federation.yaml": _federation_yaml(name, app, all_files.settings, parameters, accept).encode(), **code}
     if app.weights:
         files[_MODEL_FILE] = b"".join(map(bytes, content(app.weights, {})))
     if not (app_folder / "requirements.txt").exists():
@@ -156,11 +157,14 @@ def _parameters(app: MovedApp, config: dict[str, Any]) -> dict[str, str]:
     return dict(list(parameters.items())[:_MOST_PARAMETERS])
 
 
-def _federation_yaml(name: str, app: MovedApp, parameters: dict[str, str], accept: Sequence[str]) -> str:
+def _federation_yaml(
+    name: str, app: MovedApp, files: list[str], parameters: dict[str, str], accept: Sequence[str]
+) -> str:
     groups: list[dict[str, Any]] = [{"name": "site", "replicas": app.server.nodes}]
     if app.server.app:
         groups.append({"name": "server", "role": "Evaluator"})
-    learner = {"entrypoint": "flower_learner:MyLearner", "sourceRef": {"name": name}, "parameters": parameters}
+    code = {"entrypoint": "flower_learner:MyLearner", "files": files[:_MOST_FILES], "sourceRef": {"name": name}}
+    learner = {**code, "parameters": parameters}
     initial_model = {"from": "File", "file": _MODEL_FILE} if app.weights else {"from": "FirstLearner"}
     spec = {"learner": learner, "initialModel": initial_model, **app.spec}
     spec |= {"ttlSecondsAfterFinished": 3600, "learnerGroups": groups}

@@ -40,11 +40,11 @@ def resume_run(run: FolderRun, overrides: Sequence[str] = ()) -> int:
         with chdir(origin.directory):
             definition = Definition.stored_in(run.folder, origin.project, overrides)
             outcome = definition.run(
+                definition.freeze(origin.import_paths),
                 run.folder,
                 display_for(Console()),
                 resume=True,
                 startup_timeout=origin.startup_timeout,
-                import_paths=origin.import_paths,
                 key_file=origin.key_file,
             )
     except (DefinitionError, RunFolderError) as error:

@@ -24,6 +24,7 @@ from metisfl.host.disks import disk_errors
 from metisfl.proto.v1 import model_pb2
 from metisfl.spec import Federation
 from metisfl.spec.termination import MetricSource
+from metisfl.user_code.kept_code import CodeFiles
 from metisfl.wire.input_names import NO_NAMES, InputNames
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
 from metisfl.wire.limits import GLOBAL_MODEL
@@ -87,7 +88,7 @@ class Store:
     may be sent without masks.
 
     A run that has ended before the time `continue_before` continues, with a new initial model if it has finished no
-    round. `source_sha256`: the learners' code, if known. `code_folders`: where `code_copies` finds that code.
+    round. `source_sha256`: the learners' code, if known. `code`: its files, which `code_copies` keeps.
     """
 
     def __init__(
@@ -104,7 +105,7 @@ class Store:
         keep_initial: bool = False,
         continue_before: float | None = None,
         source_sha256: str = "",
-        code_folders: Sequence[Path] = (),
+        code: CodeFiles | None = None,
     ) -> None:
         start = Start(
             uid=uid,
@@ -154,7 +155,7 @@ class Store:
         self.privacy = opened.privacy
         self.spenders = SpenderTable(self._database, uid)
         self.partitions = PartitionTables(self._database, directory)
-        self.code_copies = CodeCopies(self._database, code_folders)
+        self.code_copies = CodeCopies(self._database, code or CodeFiles())
         self.splits = SplitTable(self._database)
         self.statistics = StatisticsTables(self._database, uid)
         self.analyses = AnalysisTables(self._database)

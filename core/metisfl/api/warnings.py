@@ -248,6 +248,9 @@ class WarningReason(StrEnum):
     images are on both sides of the split."""
     PARAMETER_NOT_READ = "ParameterNotRead"
     """A parameter was not read by any learner or evaluator that received it, so its name may be misspelt."""
+    FILE_NOT_LISTED = "FileNotListed"
+    """The learner's code reads a file of the project that learner.files does not list. The run keeps no copy of it, and
+    pods and sites do not get it."""
     SETTING_IGNORED = "SettingIgnored"
     """A setting is not read or not applied, such as a field of spec.training in a script's own loop, or a Keras
     callback's monitor. The value that is used instead may be the same."""

@@ -1,6 +1,7 @@
 """Tells a project's code and settings from its data and secrets, for what is sent to pods and sites or kept by a run.
 
-Only code and small settings files are passed on by default. A file of an unknown type counts as data.
+Only Python files are passed on by default, and `listing` adds those of `learner.files`. A file of an unknown type
+counts as data, unless it is listed by its own path.
 
 A settings file also counts as data if it is below the path of a mounted volume, at the path that the learner parameter
 `data` gives, or in a folder named `data`, `dataset` or `datasets`. The exception is a YAML file without a table in a
@@ -9,31 +10,36 @@ folder such as Hydra's `configs/data`.
 
 from __future__ import annotations
 
-import posixpath
+import os
 import re
 from collections.abc import Sequence
 from enum import StrEnum
-from pathlib import Path, PurePosixPath
+from pathlib import Path
 from typing import TYPE_CHECKING
 
-from metisfl import workspace
 from metisfl.encryption.keys import contains_key
 from metisfl.project import RUN_MARKER, RUNS_FOLDER
 from metisfl.project.records import looks_like_records
 from metisfl.sites import SITE_KEY, ledger
-from metisfl.spec import FederationSpec
-from metisfl.user_code.credentials import has_credentials, is_name_of_key
+from metisfl.user_code.credentials import has_credentials, is_name_of_key, may_have_secret
 
 if TYPE_CHECKING:
     from pathspec import GitIgnoreSpec
+
+MAX_BYTES = 4 << 20
+"""The size limit for the files that a run keeps. Larger code probably contains data."""
 
 MAX_SETTINGS_BYTES = 100_000
 """Larger files of the same types usually contain data."""
 
 SETTINGS_SUFFIXES = (".json", ".yaml", ".yml", ".toml", ".ini", ".cfg", ".conf", ".txt", ".j2", ".jinja", ".sql")
+TABLE_SUFFIXES = {".parquet", ".feather", ".arrow", ".xlsx", ".xls", ".ods", ".dta", ".sav", ".sas7bdat", ".xpt", ".gz"}
+"""Types of tables whose rows `has_records` cannot see."""
+
 _NOT_NEEDED = {".md", ".rst", ".ipynb", ".pyc", ".lock", ".log"}
+_FILES_OF_TOOLS = {"Dockerfile", "Makefile", "LICENSE"}
 _DATA_FOLDERS = {"data", "dataset", "datasets"}
-SETTINGS_FOLDERS = {"conf", "config", "configs"}
+_SETTINGS_FOLDERS = {"conf", "config", "configs"}
 _GENERATED_FOLDERS = re.compile(r"__pycache__|node_modules|.*\.egg-info")
 _KEY_FOLDERS = {"secret", "secrets", "credentials", "keys"}
 _FILES_OF_RUNS = (
@@ -60,6 +66,11 @@ class Reason(StrEnum):
     IGNORED = "in .gitignore"
     LINK = "link to a folder, or to a file that is not sent"
     NOT_NEEDED = "not needed by learners"
+    NOT_LISTED = "not in learner.files"
+    NOT_FOUND = "in learner.files, but not found"
+    UNREADABLE = "not readable"
+    TOO_MANY = "too many files"
+    TOO_LARGE = f"beyond the limit of {MAX_BYTES >> 20} MiB"
 
 
 Ignores = Sequence[tuple[Path, "GitIgnoreSpec"]]
@@ -74,6 +85,8 @@ def reason_against(path: Path, root: Path, ignores: Ignores) -> Reason | None:
         return Reason.IGNORED
     if not path.is_dir():
         return _reason_against_file(path, root)
+    if not os.access(path, os.R_OK | os.X_OK):
+        return Reason.UNREADABLE
     if path.name == RUNS_FOLDER or any(all((path / name).exists() for name in names) for names in _FILES_OF_RUNS):
         return Reason.RUN
     return Reason.SITE if (path / ledger.FILE).is_file() or (path / SITE_KEY).is_file() else None
@@ -97,24 +110,40 @@ def is_tool_path(path: Path) -> bool:
 def _reason_against_file(path: Path, root: Path) -> Reason | None:
     """Return why a file is left out by default, or None if it is sent."""
     suffix = path.suffix.lower()
-    if not path.is_file() or suffix in _NOT_NEEDED or path.name in ("Dockerfile", "Makefile", "LICENSE"):
+    if is_not_needed(path):
         return Reason.NOT_NEEDED
     if has_name_of_key(path, root):
         return Reason.KEY
-    if suffix != ".py" and _is_data(path, root):
+    if suffix == ".py":
+        return Reason.KEY if has_key(path) else None
+    if suffix not in SETTINGS_SUFFIXES or path.stat().st_size > MAX_SETTINGS_BYTES or is_in_data_folder(path, root):
         return Reason.DATA
-    return Reason.KEY if has_key(path) else None
+    if has_key(path):
+        return Reason.KEY
+    return None if describes_packages(path) else Reason.NOT_LISTED
 
 
-def _is_data(path: Path, root: Path) -> bool:
-    """Whether a file counts as data, because of its type, its size, or the name of a folder that it is in."""
+def is_not_needed(path: Path) -> bool:
+    return not path.is_file() or path.suffix.lower() in _NOT_NEEDED or path.name in _FILES_OF_TOOLS
+
+
+def describes_packages(path: Path) -> bool:
+    """Whether pip or Flower read the file, so that it is sent without being listed."""
+    return re.fullmatch(r"pyproject\.toml|(requirements|constraints).*\.txt", path.name) is not None
+
+
+def is_of_metisfl(file: Path) -> bool:
+    """Whether the file has a Federation, or another of MetisFL's objects. Raises OSError."""
+    return file.suffix in (".yaml", ".yml") and b"metisfl.dev/" in first_bytes(file)
+
+
+def is_in_data_folder(path: Path, root: Path) -> bool:
+    """Whether a file counts as data, because of the name of a folder that it is in. Raises OSError."""
     suffix = path.suffix.lower()
-    if suffix not in SETTINGS_SUFFIXES or path.stat().st_size > MAX_SETTINGS_BYTES:
-        return True
     for folder in reversed(path.relative_to(root).parents):
         if folder.name.lower() in _DATA_FOLDERS:
             # Hydra names a folder after what its files configure, as in configs/data/mnist.yaml.
-            is_config_group = folder.parent.name.lower() in SETTINGS_FOLDERS and suffix in (".yaml", ".yml")
+            is_config_group = folder.parent.name.lower() in _SETTINGS_FOLDERS and suffix in (".yaml", ".yml")
             return not is_config_group or has_records(path)
     return False
 
@@ -129,6 +158,11 @@ def has_key(path: Path) -> bool:
     """Return whether the beginning of a file contains a private key, a password or a model key."""
     content = first_bytes(path)
     return has_credentials(content, is_code=path.suffix.lower() == ".py") or contains_key(content)
+
+
+def has_secret(name: str, content: bytes) -> bool:
+    """Return whether a file is better not stored. This finds more than `has_key`, and is wrong more often."""
+    return may_have_secret(content, is_code=name.endswith(".py")) or contains_key(content)
 
 
 def first_bytes(path: Path, size: int = _SEARCHED_BYTES) -> bytes:
@@ -169,32 +203,3 @@ def _is_ignored(path: Path, ignores: Ignores) -> bool:
         if ignored is not None:
             return bool(ignored)
     return False
-
-
-def data_paths(spec: FederationSpec) -> list[str]:
-    """Return the paths that hold data, relative to the project's folder.
-
-    These are the paths at which pods mount a volume, and those that the parameter `data` names.
-    """
-    candidates: list[str] = []
-    for group in spec.learner_groups:
-        candidates += [str(mount.get("mountPath")) for mount in group.volume_mounts]
-    for group in spec.learner_groups:
-        parameters = {**spec.learner.parameters, **group.parameters}
-        data = parameters.get("data", "")
-        if looks_like_path(data):
-            candidates.append(data)
-
-    # Only a path below the pods' copy of the project can name one of the project's files.
-    project_in_pods = PurePosixPath(workspace.DIRECTORY)
-    paths_in_pods = [path_in_pods(candidate) for candidate in candidates]
-    return [str(path.relative_to(project_in_pods)) for path in paths_in_pods if project_in_pods in path.parents]
-
-
-def looks_like_path(value: str) -> bool:
-    return "/" in value or "." in value
-
-
-def path_in_pods(path: str) -> PurePosixPath:
-    """Return the absolute path that `path` has in a pod, whose working directory holds the project."""
-    return PurePosixPath(posixpath.normpath(posixpath.join(workspace.DIRECTORY, path)))

@@ -6,7 +6,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from metisfl.host.files import regular_file, write_private
-from metisfl.project.copying import MAX_BYTES, copy_code
+from metisfl.project.file_rules import MAX_BYTES
+from metisfl.project.study import kept_from
 from metisfl.sites.outcome import CODE_FILE
 from metisfl.spec import FederationSpec, LearnerGroup
 from metisfl.spec.learner import LearnerSpec
@@ -32,7 +33,7 @@ def keep_code(
         entrypoint=entrypoint, command=list(command) or None, parameters=dict(parameters)
     )
     spec = FederationSpec.model_construct(learner=learner, learner_groups=[LearnerGroup(name=_SITE)])
-    files = code if isinstance(code, CodeFiles) else copy_code(spec, code).code
+    files = code if isinstance(code, CodeFiles) else kept_from(spec, code)[0]
     joined = [(_SITE, 1, trained_sha256)] if trained_sha256 else []
     history = CodeHistory(copies={1: CodeCopy.of(spec, files)}, joined=joined)
     write_private(output / CODE_FILE, history.model_dump_json(by_alias=True, exclude_none=True).encode())

@@ -93,6 +93,7 @@ ROWS: tuple[Row, ...] = (
     Row("learner.entrypoint", VALUE, NOT_AT_SITES, SIMULATED),
     Row("learner.command", NOTHING, NOT_AT_SITES, "a script keeps the state of one learner, so use `metisfl run`"),
     Row("learner.preload", NOTHING, NOT_AT_SITES, SIMULATED),
+    Row("learner.files", NOTHING, NOT_AT_SITES, SIMULATED),
     Row("learner.sourceRef", NOTHING, NOT_AT_SITES, SIMULATED),
     Row("learner.dataset", NOTHING, OWN, IGNORED),
     Row("learner.environment", NOTHING, OWN, "clients run in this Python, so remove it"),

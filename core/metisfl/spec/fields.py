@@ -43,6 +43,7 @@ MEMORY_PATTERN = r"^[1-9][0-9]{0,5}(\.[0-9]{1,3})?(M|G|T|Mi|Gi|Ti)$"
 _MODULE = r"[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*"
 MODULE_PATTERN = rf"^{_MODULE}$"
 ENTRYPOINT_PATTERN = rf"^{_MODULE}:[A-Za-z_][A-Za-z0-9_]*$"
+PROJECT_PATH_PATTERN = r"^[^/.\\][^/\\]*(/[^/.\\][^/\\]*)*/?$"
 METRIC_PATTERN = r"^[A-Za-z_][A-Za-z0-9_]*$"
 PARAMETER_KEY_PATTERN = r"^[A-Za-z_][A-Za-z0-9_.-]*$"
 

@@ -8,10 +8,12 @@ from pydantic import Field, StringConstraints
 
 from metisfl.spec.conditions import above, equals, has
 from metisfl.spec.constraint import Constraint, Setting, require
-from metisfl.spec.fields import Entrypoint, ModuleName, ObjectName, Parameters, SpecModel
+from metisfl.spec.fields import PROJECT_PATH_PATTERN, Entrypoint, ModuleName, ObjectName, Parameters, SpecModel
 from metisfl.spec.privacy import NOISE_AT_LEARNERS
 from metisfl.spec.training import LOCAL_BASELINE
 from metisfl.user_code.script_command import ENTRYPOINT as SCRIPT
+
+_ProjectPath = Annotated[str, StringConstraints(pattern=PROJECT_PATH_PATTERN, max_length=200)]
 
 
 class SourceRef(SpecModel):
@@ -38,6 +40,10 @@ class LearnerSpec(SpecModel):
     """Libraries that are imported once for all learners on one machine, such as torch. The learners are forked from
     that process, so these libraries do not see environment variables that your code sets. Pods, external sites,
     machines with a GPU and groups with their own env do not use it."""
+
+    files: Annotated[list[_ProjectPath], Field(max_length=64)] | None = None
+    """Files of the project that the code needs beside its Python files, such as net.yaml, a folder or conf/*.yaml. A
+    run keeps them with its model, and `metisfl submit` and `metisfl offer` send them. Data and secrets are left out."""
 
     source_ref: SourceRef | None = None
     """A ConfigMap with Python code that learners can import in addition to the code in the image. If you edit the

@@ -35,6 +35,7 @@ _PATTERNS: dict[str, str] = {
     fields.QUANTITY_PATTERN: "a quantity of bytes, such as '512Mi' or '10Gi'",
     fields.MEMORY_PATTERN: "an amount of memory with its unit, such as '512Mi' or '4Gi'",
     fields.MODULE_PATTERN: "a module as in an import statement, such as 'torch' or 'sklearn.datasets'",
+    fields.PROJECT_PATH_PATTERN: "a path in the project without hidden names, such as 'conf/net.yaml'",
     fields.ENTRYPOINT_PATTERN: "module:Class, such as 'my_learner:MyLearner'",
     fields.METRIC_PATTERN: "letters, digits and '_', not starting with a digit, such as 'accuracy'",
     pods.ENV_NAME_PATTERN: "letters, digits, '_', '.' and '-', not starting with a digit, such as 'HTTPS_PROXY'",

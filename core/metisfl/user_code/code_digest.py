@@ -5,8 +5,9 @@ from __future__ import annotations
 import ast
 import codecs
 import hashlib
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 SHOWN_DIGITS = 10
@@ -14,6 +15,9 @@ SHOWN_DIGITS = 10
 
 OWN_PACKAGES = ("metisfl", "metisfl_learner")
 INSTALL_FOLDERS = ("site-packages", "dist-packages")
+
+Reader = Callable[[str], bytes | None]
+"""A function that returns the content of a folder's file, or None if it has no file of that name."""
 
 
 @dataclass(frozen=True)
@@ -34,13 +38,23 @@ def code_of(entrypoint: str, folders: Iterable[str | Path]) -> Code:
     """
     module = entrypoint.partition(":")[0]
     try:
-        root = next((Path(folder) for folder in folders if _module_file(Path(folder), module)), None)
-        sources = {} if root is None else _read_sources(root, module)
+        for root in map(Path, folders):
+            read = partial(_read, root)
+            if (file := _module_file(module, read)) is None:
+                continue
+            # For one of MetisFL's own examples, only its file counts. The rest of the package differs between
+            # releases, which may take part together.
+            sources = imported_sources([module], read, is_installed=root.name in INSTALL_FOLDERS)
+            sources = sources or {file: _normalised((root / file).read_bytes())}
+            return Code(digest_of(entrypoint, sources), {name: root.absolute() / name for name in sources})
     except OSError:
-        return Code("", {})
-    if root is None:
-        return Code("", {})
-    return Code(digest_of(entrypoint, sources), {name: root.absolute() / name for name in sources})
+        pass
+    return Code("", {})
+
+
+def is_built_in(entrypoint: str) -> bool:
+    """Return whether an entrypoint or a module is part of MetisFL."""
+    return entrypoint.replace(":", ".").partition(".")[0] in OWN_PACKAGES
 
 
 def digest_of(entrypoint: str, sources: Mapping[str, bytes]) -> str:
@@ -51,43 +65,43 @@ def digest_of(entrypoint: str, sources: Mapping[str, bytes]) -> str:
     return digest.hexdigest()
 
 
-def _read_sources(root: Path, first: str) -> dict[str, bytes]:
-    """Read the module `first` and all modules below `root` that it imports, and return their content by file name."""
-    package = first.partition(".")[0]
-    if package in OWN_PACKAGES:
-        # For one of MetisFL's own examples, only its file counts. The rest of the package differs between releases,
-        # which may take part together.
-        name = str(_module_file(root, first))
-        return {name: _read_normalised(root / name)}
+def imported_sources(modules: Iterable[str], read: Reader, *, is_installed: bool = False) -> dict[str, bytes]:
+    """Return the files of `modules` and of all that they import from one folder, with line feeds, by their names.
 
+    If the folder `is_installed`, its other packages are libraries.
+    """
     sources: dict[str, bytes] = {}
-    pending = [first]
+    pending = list(modules)
+    packages = {module.partition(".")[0] for module in pending}
     seen = set()
     while pending:
         module = pending.pop()
-        top_package = module.partition(".")[0]
-        is_library = top_package in OWN_PACKAGES or (root.name in INSTALL_FOLDERS and top_package != package)
+        is_library = is_built_in(module) or (is_installed and module.partition(".")[0] not in packages)
         if not module or module in seen or is_library:
             continue
         seen.add(module)
 
         # Importing a module also imports the package that contains it.
         pending.append(module.rpartition(".")[0])
-        if file := _module_file(root, module):
-            sources[file] = _read_normalised(root / file)
+        if file := _module_file(module, read):
+            sources[file] = _normalised(read(file) or b"")
             pending += _imported_names(sources[file], package=file.split("/")[:-1])
     return sources
 
 
-def _module_file(root: Path, module: str) -> str | None:
-    """Return the path of a module's file relative to `root`, or None if the module is not in that folder."""
+def _module_file(module: str, read: Reader) -> str | None:
+    """Return the name of a module's file, or None if the folder does not have it."""
     stem = module.replace(".", "/")
-    return next((name for name in (f"{stem}/__init__.py", f"{stem}.py") if (root / name).is_file()), None)
+    return next((name for name in (f"{stem}/__init__.py", f"{stem}.py") if read(name) is not None), None)
 
 
-def _read_normalised(file: Path) -> bytes:
-    """Read a file without its byte-order mark, and with Windows line endings converted to line feeds."""
-    return file.read_bytes().removeprefix(codecs.BOM_UTF8).replace(b"\r\n", b"\n")
+def _read(root: Path, name: str) -> bytes | None:
+    return (root / name).read_bytes() if (root / name).is_file() else None
+
+
+def _normalised(source: bytes) -> bytes:
+    """Return a source without its byte-order mark, and with Windows line endings converted to line feeds."""
+    return source.removeprefix(codecs.BOM_UTF8).replace(b"\r\n", b"\n")
 
 
 def _imported_names(source: bytes, package: list[str]) -> Iterator[str]:

@@ -1,7 +1,7 @@
 """The copies of the learners' code and parameters that a run keeps, so that its models can be used without the project.
 
 The controller adds a copy to the history whenever the code or the parameters change, so an archive has them too.
-`metisfl.project.copying` chooses its files.
+`metisfl.project.study` chooses its files.
 """
 
 from __future__ import annotations
@@ -150,7 +150,7 @@ class CodeHistory(_Document):
     def copy_of(self, version: int | None) -> CodeCopy | None:
         """Return the copy that has made a version, by default the newest.
 
-        What the learners have reported comes first, because on one machine the files can be edited while they run.
+        What the learners have reported comes first, because up to release 0.10.0 an edit could reach a running study.
         """
         newest_first = sorted(self.copies.items(), reverse=True)
         earlier = [copy for first_round, copy in newest_first if _applies(first_round, version)]

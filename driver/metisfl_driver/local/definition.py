@@ -14,7 +14,7 @@ from metisfl.host.disks import disk_errors
 from metisfl.host.gpus import visible_gpus
 from metisfl.host.platforms import usable_processors
 from metisfl.project import RUNS_FOLDER
-from metisfl.project.copying import copy_code
+from metisfl.project.study import Study
 from metisfl.spec import Federation, FederationFile, SpecError
 from metisfl.spec.loading import federation_file
 from metisfl.user_code.entrypoints import suggest_entrypoint
@@ -26,6 +26,7 @@ from metisfl_driver.local.folder.address import SiteAddress, earlier_page_port
 from metisfl_driver.local.folder.origin import Origin
 from metisfl_driver.local.folder.preparation import prepare_run
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError, new_folder
+from metisfl_driver.local.frozen_code import frozen_code
 from metisfl_driver.local.inputs.data_paths import with_data_paths
 from metisfl_driver.local.inputs.initial_model import with_initial_model
 from metisfl_driver.local.inputs.model_key import create_key, key_file_of
@@ -131,12 +132,18 @@ class Definition:
         except SpecError as error:
             raise DefinitionError("\n".join(error.problems)) from error
 
+    def freeze(self, import_paths: Sequence[Path] = ()) -> Study:
+        """Read the study's files as they are now, beside the file or else in `import_paths`. Raises OSError."""
+        source = {Path(name).name: _as_bytes(content) for name, content in self.source.items()}
+        return Study.freeze(self.federation.spec, [self.beside, *import_paths], source)
+
     def new_output(self) -> Path:
         """Create a new folder for a run without --output. Raises RunFolderError."""
         return new_folder(RUNS, f"{self.federation.metadata.name}-{datetime.now():%Y%m%d-%H%M%S}")
 
     def run(
         self,
+        study: Study,
         folder: RunFolder,
         display: Display,
         *,
@@ -144,16 +151,15 @@ class Definition:
         archive: Path | None = None,
         trust: bool = False,
         startup_timeout: float | None = None,
-        import_paths: Sequence[Path] = (),
         opens: bool = False,
         key_file: Path | None = None,
         address: SiteAddress | None = None,
     ) -> Outcome:
         """Run the federation to its end, and return its outcome.
 
-        Learners look for modules in the folder of the file, and then in `import_paths`. With `opens`, the run's web
-        page is opened in the user's browser. `key_file` replaces the run's own model key. `address` says where sites
-        reach the controller. With `trust`, the `archive` may contain pickles.
+        `study` is what `freeze` has returned. With `opens`, the run's web page is opened in the user's browser.
+        `key_file` replaces the run's own model key. `address` says where sites reach the controller. With `trust`, the
+        `archive` may contain pickles.
 
         Raises DefinitionError, RunFolderError, DiskError, and OSError.
         """
@@ -169,7 +175,7 @@ class Definition:
             directory=Path.cwd(),
             project=self.beside,
             file=self.file,
-            import_paths=tuple(import_paths),
+            import_paths=tuple(study.folders[1:]),
             key_file=key_file and key_file.absolute(),
             startup_timeout=startup_timeout,
         )
@@ -183,16 +189,20 @@ class Definition:
         if key_file is not None:
             create_key(key_file)
 
-        with disk_errors(folder.root), TemporaryDirectory(prefix="metisfl-fingerprints-") as fingerprints:
+        with (
+            disk_errors(folder.root),
+            TemporaryDirectory(prefix="metisfl-fingerprints-") as fingerprints,
+            frozen_code(study, display.note) as code,
+        ):
             if not self.is_stored:
                 origin.save(folder)
             self._write_inputs(folder)
 
-            code_folders = [folder.source, self.beside] if self.source else [self.beside]
             host = HostSettings(
                 environment=dict(os.environ),
                 processors=usable_processors(),
-                import_paths=[*code_folders, *import_paths],
+                import_paths=code.import_paths,
+                code=code,
                 listen=address.listen,
                 endpoint=address.endpoint,
                 page_port=page_port,
@@ -201,8 +211,6 @@ class Definition:
                 model_key=key_file,
                 gpus=visible_gpus(os.environ),
             )
-            for note in copy_code(self.federation.spec, host.import_paths).notes:
-                display.note(note)
             if startup_timeout is None and address.is_for_other_machines:
                 startup_timeout = SITES_SECONDS
             return run_federation(
@@ -224,6 +232,10 @@ class Definition:
             mock.write_tables(self.federation, folder.root)
         if self.source:
             folder.write_source(self.source)
+
+
+def _as_bytes(content: str | bytes) -> bytes:
+    return content.encode() if isinstance(content, str) else content
 
 
 def _embedded_source(file: FederationFile, federation: Federation) -> dict[str, str]:

@@ -20,6 +20,7 @@ from metisfl.user_code.script_command import Command
 from metisfl.variables import ControllerVariable, LearnerVariable, inherited
 from metisfl_driver.local.folder.address import from_this_machine
 from metisfl_driver.local.folder.run_folder import RunFolder
+from metisfl_driver.local.frozen_code import FrozenCode
 from metisfl_driver.local.processes.group import Launch
 
 CONTROLLER = "controller"
@@ -55,6 +56,9 @@ class HostSettings:
     processors: int
     import_paths: Sequence[Path]
     """Folders from which processes import the user's code, in order of precedence."""
+
+    code: FrozenCode | None = None
+    """The frozen study, to which `import_paths` lead. A site's group runs its files as they are."""
 
     listen: str | None = None
     """Where the controller listens for learners, as host:port. By default, on a free port of this machine only."""
@@ -112,7 +116,11 @@ def controller_launch(
     if sha256 := code_of(federation.spec.learner.entrypoint, host.import_paths).sha256:
         settings[ControllerVariable.CODE_SHA256] = sha256
     if sha256 or federation.spec.learner.command:
-        settings[ControllerVariable.CODE_FOLDERS] = os.pathsep.join(str(path.absolute()) for path in host.import_paths)
+        # Sites may be offered a correction while the run goes on, so their code is compared with today's too.
+        folders = host.code.study.folders if host.code else host.import_paths
+        settings[ControllerVariable.CODE_FOLDERS] = os.pathsep.join(str(path.absolute()) for path in folders)
+    if host.code:
+        settings[ControllerVariable.FROZEN_CODE] = str(host.code.kept)
     if entrypoints := federation.spec.controller_entrypoints:
         settings["PYTHONPATH"] = python_path(host.import_paths, host.environment.get("PYTHONPATH"), entrypoints[0])
     return Launch(name, _module_command("metisfl_controller"), _base_environment(host) | settings)
@@ -126,7 +134,10 @@ def learners_environment(federation: Federation, host: HostSettings) -> dict[str
     entrypoint = federation.spec.learner.entrypoint
     model_key: dict[str, str] = {} if host.model_key is None else {LearnerVariable.MODEL_KEY_FILE: str(host.model_key)}
     if (arguments := federation.spec.learner.command) and LearnerVariable.COMMAND not in host.learner_settings:
-        base |= Command(arguments, host.import_paths[0].absolute()).local_variables(base)
+        command = host.code.command() if host.code else Command(arguments, host.import_paths[0].absolute())
+        base |= command.local_variables(base)
+    if host.code:
+        base |= host.code.variables()
 
     return base | {
         **thread_limits,

@@ -16,7 +16,7 @@ from rich.console import Console
 from metisfl.api import FederationState
 from metisfl.host.disks import DiskError
 from metisfl.host.extras import LOCAL, lacking
-from metisfl.project.copying import copy_code
+from metisfl.project.study import Study
 from metisfl.spec import FederationFile, SpecError
 from metisfl.user_code.kept_code import CodeHistory
 from metisfl.variables import ControllerVariable, LearnerVariable
@@ -67,8 +67,10 @@ def run(
         definition = definition_of(source, learner, overrides or {})
         definition = definition.with_masks(RunFolder(Path(output)) if resume and output else None)
         folder = RunFolder(Path(output or definition.new_output()).absolute(), given=definition.file)
-        earlier = earlier_outcome(definition, folder) if resume and not folder.simulation.exists() else None
+        study = definition.freeze(program_paths())
+        earlier = earlier_outcome(definition, study, folder) if resume and not folder.simulation.exists() else None
         outcome = earlier or definition.run(
+            study,
             folder,
             display_for(Console(), quiet=not progress),
             resume=resume,
@@ -76,7 +78,6 @@ def run(
             trust=trust,
             key_file=None if key is None else Path(key),
             startup_timeout=startup_timeout,
-            import_paths=program_paths(),
         )
     except (DefinitionError, LearnerCodeError, RunFolderError, DiskError) as error:
         raise RunError(str(error)) from error
@@ -115,7 +116,7 @@ def _check_call(*, resume: bool, has_output: bool, has_archive: bool) -> None:
         raise RunError("resume=True continues the run in output, and archive starts another one: choose one")
 
 
-def earlier_outcome(definition: Definition, folder: RunFolder) -> Outcome | None:
+def earlier_outcome(definition: Definition, study: Study, folder: RunFolder) -> Outcome | None:
     """Return the outcome of the run in a folder, if it is complete, and had this spec and code. Raises OSError."""
     spec = with_seed(definition.federation, resumed=folder).spec
     with suppress(SummaryError):
@@ -128,8 +129,10 @@ def earlier_outcome(definition: Definition, folder: RunFolder) -> Outcome | None
         if not is_complete or not has_same_spec or definition.source or not folder.history.exists():
             return None
         with closing(sqlite3.connect(folder.history)) as history:
-            digests = [copy.code.sha256 for _, copy in sorted(CodeHistory.read(history).copies.items())]
-        if digests[-1:] == [copy_code(spec, [definition.beside, *program_paths()]).code.sha256]:
+            latest = CodeHistory.read(history).latest
+        if latest is None or latest.code.sha256 != study.kept.sha256:
+            return None
+        if study.kept.settings.items() <= latest.code.settings.items():
             files = {name: getattr(folder, name) for name in ("model", "results", "report")}
             files["best_model"] = folder.best
             if document.best:

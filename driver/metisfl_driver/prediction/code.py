@@ -5,12 +5,14 @@ from __future__ import annotations
 import importlib
 import inspect
 import sys
-from collections.abc import Collection, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import ExitStack, chdir, contextmanager
+from itertools import product
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from metisfl.host.search_path import put_standard_library_first
+from metisfl.project.overlay import link_missing, overlay
 from metisfl.text import listed
 from metisfl.user_code.code_digest import OWN_PACKAGES, SHOWN_DIGITS, code_of
 from metisfl.user_code.kept_code import CodeCopy
@@ -18,26 +20,50 @@ from metisfl.user_code.script_command import ENTRYPOINT as SCRIPT
 from metisfl_driver.prediction import Notify
 from metisfl_driver.prediction.reads import FileReads, absolute_path, is_installed
 from metisfl_driver.prediction.stored import Provenance
-from metisfl_driver.prediction.working_folder import link_missing
 
 
 @contextmanager
-def kept_code(provenance: Provenance, copy: CodeCopy, beside: Sequence[Path], reads: FileReads) -> Iterator[None]:
-    """Let the block import the run's copy of the code, and tell `reads` of its files. The other files of the folders
-    `beside` appear next to it."""
+def kept_code(provenance: Provenance, copy: CodeCopy, project: Path | None, reads: FileReads) -> Iterator[Path]:
+    """Let the block import the run's copy of the code, and yield its folder. The project's other files appear in it.
+
+    If the copy has settings files, the block gets a working folder in which relative paths lead to them.
+    """
     if copy.entrypoint != SCRIPT:  # A script's learners report the digest of the class that runs it.
         _warn_if_other(provenance, copy.code.sha256, "the run's copy of the code", reads.notify)
-    beside = [absolute_path(other) for other in beside]
-    with TemporaryDirectory(prefix="metisfl-code-") as name:
-        folder = Path(name).resolve()
-        copy.code.write(folder)
-        for other in beside:
-            link_missing(other, folder)
-        reads.expected |= {link for link in folder.iterdir() if link.resolve().parent in reads.expected}
-        reads.watched = [folder, *reads.watched]
-        _expect_copy(copy, folder, beside, reads)
-        with _importing(_search_path(copy, folder, beside), folder, copy.code.files, copy.entrypoint):
-            yield
+    projects = [project.resolve()] if project else []
+    with ExitStack() as stack:
+        base = projects[0] if projects else Path(stack.enter_context(TemporaryDirectory(prefix="metisfl-")))
+        folder = stack.enter_context(overlay(copy.code.contents, base, reads.notify))
+        if provenance.folder:
+            link_missing(provenance.folder.source.absolute(), folder)  # The class of a notebook is only there.
+        reads.expected.add(folder)
+        reads.projects = projects
+        reads.copies |= {root / name: content for root in projects for name, content in copy.code.settings.items()}
+
+        search_path = _search_path(copy, folder, projects)
+        stack.enter_context(_importing(search_path, folder, copy.code.files, copy.entrypoint))
+        if settings := dict(copy.code.settings):
+            here = Path.cwd()
+            settings |= {
+                str(file.relative_to(here)): kept for file, kept in reads.copies.items() if here in file.parents
+            }
+            working_folder = stack.enter_context(overlay(settings, here, reads.notify))
+            reads.expected.add(working_folder)
+            stack.enter_context(chdir(working_folder))
+        yield folder
+
+
+def with_kept_paths(parameters: Mapping[str, str], copy: CodeCopy, folder: Path) -> dict[str, str]:
+    """Return the parameters, of which the paths of kept files and folders now lead into the copy's `folder`."""
+    files = list(map(Path, copy.code.settings))
+    # A path can end with the names of several files. The longest one is meant, so it comes last.
+    names = sorted({name for file in files for name in (file, *file.parents[:-1])}, key=lambda name: len(name.parts))
+    redirected = dict(parameters)
+    for name, (key, value) in product(names, parameters.items()):
+        parts = Path(value).parts
+        if len(parts) > len(name.parts) and parts[-len(name.parts) :] == name.parts:
+            redirected[key] = str(folder / name)
+    return redirected
 
 
 @contextmanager
@@ -49,7 +75,7 @@ def current_code(provenance: Provenance, entrypoint: str, folders: Sequence[Path
         what = f"today's code ({listed(map(str, code.files.values()), 3)})"
         _warn_if_other(provenance, code.sha256, what, reads.notify)
     if copy is not None and (project := _project_of(copy, [*folders, *map(Path, sys.path)])):
-        reads.expected |= {project / name for name in copy.code.contents}
+        reads.expected |= {(project / name).resolve() for name in copy.code.contents}
         if changed := [name for name in _changed_files(copy, project) if name not in code.files]:
             reads.notify(
                 f"warning: these files differ from those that made this model: {listed(changed, len(changed))}"
@@ -71,7 +97,7 @@ def code_for_program(
     Yields the entrypoint of that code. `option` is how the user sets `is_current`.
     """
     copy = provenance.copy
-    reads = FileReads(notify, expected={absolute_path(provenance.folder.root)} if provenance.folder else set())
+    reads = FileReads(notify, expected={provenance.folder.root.resolve()} if provenance.folder else set())
     if is_current or copy is None or not copy.code.files:
         with current_code(provenance, entrypoint, [], reads), reads.applied():
             yield entrypoint
@@ -82,35 +108,17 @@ def code_for_program(
     if project is None or changed:
         cause = f", because these files have changed: {listed(changed, len(changed))}; {option} uses today's"
         notify(f"using the run's copy of the code{cause if changed else ''}")
-        project = project or provenance.project
-        with kept_code(provenance, copy, [project] if project else [], reads), _reading_in_program(reads):
+        with kept_code(provenance, copy, project or provenance.project, reads), reads.applied():
             yield copy.entrypoint
         return
 
     # The project's own files are used, so that the program keeps the modules that it has imported.
     if copy.entrypoint != SCRIPT:
         _warn_if_other(provenance, copy.code.sha256, "today's code", notify)
-    _expect_copy(copy, project, [], reads)
-    with _importing(_search_path(copy, project, []), project, (), entrypoint), _reading_in_program(reads):
+    reads.expected |= {(project / name).resolve() for name in copy.code.contents}
+    reads.projects = [project.resolve()]
+    with _importing(_search_path(copy, project, []), project, (), entrypoint), reads.applied():
         yield copy.entrypoint
-
-
-@contextmanager
-def _reading_in_program(reads: FileReads) -> Iterator[None]:
-    """Apply `reads` in a program whose working folder must stay. Only files that differ from the copy are replaced."""
-    present = [path for path in reads.replacements if path.is_file()]
-    differing = [path for path in present if path.read_bytes() != reads.replacements[path].read_bytes()]
-    for path in present:
-        if path not in differing:
-            del reads.replacements[path]
-            reads.expected.add(path)
-    if differing:
-        reads.notify(
-            f"warning: these files differ from the run's copy: {listed(map(str, differing), len(differing))}. Python's "
-            "open reads the copy, but a library such as NumPy reads today's file, unless the path comes from __file__"
-        )
-    with reads.applied():
-        yield
 
 
 def _project_of(copy: CodeCopy, search_path: Sequence[Path]) -> Path | None:
@@ -137,21 +145,6 @@ def _search_path(copy: CodeCopy, folder: Path, projects: Sequence[Path]) -> list
     is_in_package = (script_folder / "__init__.py").as_posix() in copy.code.files
     own = [Path(), script_folder] if is_in_package else [script_folder, Path()]
     return [folder / subfolder for subfolder in dict.fromkeys([*own, *subfolders])]
-
-
-def _expect_copy(copy: CodeCopy, folder: Path, projects: Sequence[Path], reads: FileReads) -> None:
-    """Let `reads` replace settings files with the copy's in `folder`, and name other modules of today's projects."""
-    reads.expected |= {folder / name for name in copy.code.contents}
-    reads.projects = [folder, *projects]
-    values = [Path(value) for parameters in copy.parameters.values() for value in parameters.values()]
-    # A path can end with the names of several files. The longest one is meant, so it comes last.
-    for name in map(Path, sorted(copy.code.settings, key=len)):
-        paths = [root / name for root in (Path.cwd(), *projects)]
-        # A parameter can have the path that the file, or one of its folders, had in the run.
-        for part in [name, *name.parents[:-1]]:
-            named = [value for value in values if value.parts[-len(part.parts) :] == part.parts]
-            paths += [value / name.relative_to(part) for value in named]
-        reads.replacements |= dict.fromkeys(map(absolute_path, paths), folder / name)
 
 
 def _unrecorded(what: str) -> str:

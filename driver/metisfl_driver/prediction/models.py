@@ -6,7 +6,7 @@ import os
 import re
 import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from itertools import islice, permutations
 from pathlib import Path
@@ -30,13 +30,12 @@ from metisfl.wire.model_choice import WantedModel
 from metisfl.wire.model_files import is_of_mock_run, read_model, read_preparation
 from metisfl_analyses.trees import prediction as trees
 from metisfl_driver.prediction import Notify, PredictionError
-from metisfl_driver.prediction.code import current_code, kept_code
+from metisfl_driver.prediction.code import current_code, kept_code, with_kept_paths
 from metisfl_driver.prediction.far_inputs import moments_of
 from metisfl_driver.prediction.given_data import GivenData, GivenPath, Texts
 from metisfl_driver.prediction.missing_inputs import complete_columns
-from metisfl_driver.prediction.reads import FileReads, absolute_path
+from metisfl_driver.prediction.reads import FileReads
 from metisfl_driver.prediction.stored import StoredResult, open_result, warn_of_global_model
-from metisfl_driver.prediction.working_folder import working_folder
 from metisfl_learner.learner import Learner
 from metisfl_learner.prediction import NewExample, Predictor, TrainedModel
 from metisfl_learner.user_code.loading import EntrypointError, load_class
@@ -348,7 +347,7 @@ def load_model(request: ModelRequest, reads: FileReads) -> Iterator[Model]:
         )
     trained = _trained_model(result, result.model, notify)
     is_kept = bool(result.settings.code.files) and not request.is_current
-    with _code_of(result, reads, is_kept=is_kept), working_folder(reads, trained.parameters) as of_run, reads.applied():
+    with _code_of(result, trained.parameters, reads, is_kept=is_kept) as of_run, reads.applied():
         trained = replace(trained, parameters={**of_run, **parameters})
         learner_class, predictor = _create_predictor(result, trained, is_kept=is_kept)
         if predictor.classes is not None:
@@ -414,16 +413,23 @@ def _trained_model(result: StoredResult, file: Path, notify: Notify) -> TrainedM
     return TrainedModel(weights, parameters, classes, preparation)
 
 
-def _code_of(result: StoredResult, reads: FileReads, *, is_kept: bool) -> AbstractContextManager[None]:
+@contextmanager
+def _code_of(
+    result: StoredResult, parameters: Mapping[str, str], reads: FileReads, *, is_kept: bool
+) -> Iterator[Mapping[str, str]]:
+    """Let the block import the model's code, and yield the parameters for that code."""
     # A run's folder has the files of a ConfigMap, and the class of a notebook.
     folder = result.provenance.folder
     own = [folder.source] if folder and folder.source.is_dir() else []
-    reads.expected |= {absolute_path(path) for path in (*own, result.model) if path}
-    reads.watched = [absolute_path(result.project), Path.cwd()]
+    reads.expected |= {path.resolve() for path in (*own, result.model) if path}
+    reads.watched = [result.project.resolve(), Path.cwd()]
     if not is_kept:
-        return current_code(result.provenance, result.settings.entrypoint, [*own, result.project], reads)
+        with current_code(result.provenance, result.settings.entrypoint, [*own, result.project], reads):
+            yield parameters
+        return
     is_project = any((result.project / name).is_file() for name in result.settings.code.files)
-    return kept_code(result.provenance, result.settings, [*own, result.project] if is_project else own, reads)
+    with kept_code(result.provenance, result.settings, result.project if is_project else None, reads) as copy:
+        yield with_kept_paths(parameters, result.settings, copy)
 
 
 def _create_predictor(result: StoredResult, trained: TrainedModel, *, is_kept: bool) -> tuple[type[Learner], Predictor]:
@@ -439,7 +445,7 @@ def _create_predictor(result: StoredResult, trained: TrainedModel, *, is_kept: b
             predictor = learner_class.create_predictor(trained)
     except PredictionError as error:
         if isinstance(error.__cause__, FileNotFoundError):
-            advice = "\nA run keeps only code and settings. Name a project that also has this file, with --project"
+            advice = "\nThe run has not kept this file. Name a project that has it, with --project"
         raise PredictionError(f"{error}{advice if is_kept else ''}") from error.__cause__
     if not isinstance(predictor, Predictor):
         raise PredictionError(f"create_predictor() returned {type(predictor).__name__}, and must return a Predictor")

@@ -97,10 +97,10 @@ def evaluate(
 @contextmanager
 def open_model(run: str | os.PathLike[str], *, current_code: bool = False, model: str | None = None) -> Iterator[Path]:
     """Yield the file that `find_model` returns, and let the `with` block import the code that made this model.
-    **This executes the run's code.** Import the project's modules inside of the block. There, `open` also reads the
-    run's copy of each settings file, in all threads. A library that opens such a file in its own way may read today's,
-    so each file that differs is named. The block changes `sys.path` and `sys.modules`, and another thread's
-    `open_model` waits for its end.
+    **This executes the run's code.** Import the project's modules inside of the block. If the project has changed and
+    the run has kept files of `learner.files`, the block has a temporary working folder, in which relative paths lead to
+    these copies and to all other files. Code that reads today's file by an absolute path causes a warning. The block
+    changes `sys.path` and `sys.modules`, and another thread's `open_model` waits for its end.
 
     If the run has no copy of its code, or if `current_code` is true, the block imports today's code, with a warning
     if that differs or cannot be checked. If an interrupted run has saved no model, its result so far is in a temporary

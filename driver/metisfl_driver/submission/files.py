@@ -1,7 +1,7 @@
 """Selects the files of a project that are sent to a cluster.
 
-`metisfl.project.file_rules` says what is sent by default. Private keys and hidden files are sent only if `--include`
-gives their exact paths. The key of an encrypted model is never sent.
+Python files are sent, and those of `learner.files`. `--include` can also send data. Private keys and hidden files are
+sent only if it gives their exact paths. The key of an encrypted model is never sent.
 """
 
 from __future__ import annotations
@@ -12,17 +12,15 @@ from pathlib import Path
 
 from metisfl.encryption.keys import contains_key
 from metisfl.project.file_rules import (
-    Ignores,
     Reason,
     first_bytes,
     has_key,
     has_name_of_key,
     has_records,
-    ignores_above,
-    ignores_in,
     is_tool_path,
-    reason_against,
 )
+from metisfl.project.listing import Listing, Reasons
+from metisfl.spec import FederationSpec
 from metisfl_driver.submission import SubmissionError
 
 
@@ -34,23 +32,17 @@ class SelectedFiles:
     left_out: dict[str, Reason] = field(default_factory=dict)
 
 
-_Reasons = dict[Path, Reason | None]
-"""Why each file or folder is left out. Files that are sent have None."""
-
-
 def select(
-    folder: Path, include: Sequence[str] = (), data: Sequence[str] = (), *, records: bool = True
+    folder: Path, include: Sequence[str] = (), spec: FederationSpec | None = None, *, records: bool = True
 ) -> SelectedFiles:
     """Divide the files in `folder` into those that are sent and those that are left out.
 
     `include` has paths or glob patterns relative to `folder`, which are also sent; keys and hidden files only by their
-    own paths. `data` has the relative paths of files and folders that are known to hold data. `records` says whether
-    files that look like records are sent without their own paths. Raises SubmissionError and OSError.
+    own paths. `spec` lists further files, and says where data are. `records` says whether files that look like records
+    are sent without their own paths. Raises SubmissionError and OSError.
     """
     folder = folder.resolve()
-    reasons = dict(_walk(folder, folder, ignores_above(folder)))
-    _leave_out_data(reasons, [folder / data_path for data_path in data])
-    _treat_links_as_targets(reasons)
+    reasons = Listing.of(folder, spec).reasons
     _add_included(reasons, folder, include)
     if not records:
         _leave_out_records(reasons, folder, include)
@@ -65,21 +57,7 @@ def select(
     return selection
 
 
-def _leave_out_data(reasons: _Reasons, data: Sequence[Path]) -> None:
-    """Mark the files at or below the paths in `data` as data, except for Python files."""
-    for path, reason in reasons.items():
-        if reason is None and path.suffix != ".py" and any(path.is_relative_to(data_path) for data_path in data):
-            reasons[path] = Reason.DATA
-
-
-def _treat_links_as_targets(reasons: _Reasons) -> None:
-    """Send a link only if the file that it leads to is sent."""
-    for path, reason in reasons.items():
-        if reason is None and path.is_symlink():
-            reasons[path] = reasons.get(path.resolve(), Reason.LINK)
-
-
-def _add_included(reasons: _Reasons, folder: Path, include: Sequence[str]) -> None:
+def _add_included(reasons: Reasons, folder: Path, include: Sequence[str]) -> None:
     """Update `reasons` with the files that the --include patterns name. Raises SubmissionError."""
     included = [entry for pattern in include for entry in _included_files(folder, pattern)]
     left_out: list[tuple[Path, Reason | None]] = [(path, reason) for path, reason in included if reason is not None]
@@ -90,11 +68,11 @@ def _add_included(reasons: _Reasons, folder: Path, include: Sequence[str]) -> No
         reasons[path] = reason
 
 
-def _leave_out_records(reasons: _Reasons, folder: Path, include: Sequence[str]) -> None:
+def _leave_out_records(reasons: Reasons, folder: Path, include: Sequence[str]) -> None:
     """Leave out files that look like records, except Python files and those that `include` names by their own paths."""
     own_paths = {_relative_to_project(folder, pattern) for pattern in include}
     for path, reason in reasons.items():
-        if reason is not None or path.suffix == ".py":
+        if reason not in (None, Reason.NOT_LISTED) or path.suffix == ".py":
             continue
         if path.relative_to(folder) not in own_paths and has_records(path):
             reasons[path] = Reason.RECORDS
@@ -107,29 +85,13 @@ def _relative_to_project(folder: Path, pattern: str) -> Path:
     )
 
 
-def _expand_folders_above(path: Path, reasons: _Reasons) -> None:
+def _expand_folders_above(path: Path, reasons: Reasons) -> None:
     """Replace each left-out folder above `path` by its entries, so that the rest of it remains listed."""
     for parent in reversed(path.parents):
         if reason := reasons.pop(parent, None):
             for entry in sorted(parent.iterdir()):
                 if not is_tool_path(entry) and any(_files_in(entry)):
-                    reasons[entry] = reason
-
-
-def _walk(root: Path, folder: Path, ignores: Ignores) -> Iterator[tuple[Path, Reason | None]]:
-    """Yield each file below `folder`, with the reason why it is left out, or None if it is sent.
-
-    A folder that is left out as a whole is yielded in place of its files.
-    """
-    ignores = [*ignores, *ignores_in(folder)]
-    for path in sorted(folder.iterdir()):
-        if is_tool_path(path):
-            continue
-        reason = reason_against(path, root, ignores)
-        if reason is None and path.is_dir():
-            yield from _walk(root, path, ignores)
-        else:
-            yield path, reason
+                    reasons.setdefault(entry, reason)
 
 
 def _included_files(folder: Path, pattern: str) -> list[tuple[Path, Reason | None]]:

@@ -15,8 +15,8 @@ from typing import Any
 from metisfl import workspace
 from metisfl.display.formatting import size
 from metisfl.federation.source import CONTENT_FIELDS, pinned_name, source_sha256
-from metisfl.project.copying import copy_code
 from metisfl.project.file_rules import has_records
+from metisfl.project.study import kept_from
 from metisfl.text import listed, plural, shortened
 from metisfl_driver.submission import NeedsImageError, SubmissionError, learner_image
 from metisfl_driver.submission.project import Project
@@ -95,7 +95,7 @@ class Submission:
             return ["note: the run keeps no copy of code in an image; keep that code unchanged to use the model"]
         with TemporaryDirectory() as folder:
             Path(folder, workspace.ARCHIVE).write_bytes(base64.b64decode(self.source["binaryData"][workspace.ARCHIVE]))
-            return copy_code(self.project.federation.spec, [Path(folder)]).notes
+            return kept_from(self.project.federation.spec, [Path(folder)])[1]
 
 
 def _source_lines(project: Project, config_map: str) -> Iterator[str]:
@@ -110,7 +110,7 @@ def _source_lines(project: Project, config_map: str) -> Iterator[str]:
         if not project.model_volume or project.folder / name != project.model_volume.file:
             by_reason[reason].append(name)
     if by_reason:
-        yield "not sent, unless named with --include:"
+        yield "not sent, unless in learner.files or --include:"
     for reason, left_out in by_reason.items():
         yield f"  {', '.join(shortened(left_out, _SHOWN_LEFT_OUT))} ({reason})"
     for path in project.data_outside():

@@ -13,7 +13,7 @@ from pathlib import Path, PurePosixPath
 
 from metisfl import workspace
 from metisfl.host.files import TextError, read_text
-from metisfl.project.file_rules import Reason, data_paths, looks_like_path, path_in_pods
+from metisfl.project.file_rules import Reason
 from metisfl.spec import Federation, FederationFile, SpecError
 from metisfl.spec.loading import federation_file
 from metisfl.spec.pods import PodOptions
@@ -51,7 +51,7 @@ class Project:
             controller_source = federation.spec.controller.source_ref
             embedded = contents.source(learner_source.name) if learner_source else {}
             embedded_for_controller = contents.source(controller_source.name) if controller_source else {}
-            selection = select(file.parent, include, data_paths(federation.spec))
+            selection = select(file.parent, include, federation.spec)
             modules = _top_level_modules(selection) if _custom_modules(federation) else {}
             submitted_objects = {f"ConfigMap {source.name}" for source in (learner_source, controller_source) if source}
             other_objects = [name for name in _other_object_names(contents) if name not in submitted_objects]
@@ -61,11 +61,6 @@ class Project:
             raise SubmissionError(f"a Python file in {file.parent} cannot be read: {error}") from error
         except OSError as error:
             raise SubmissionError(f"{error.filename or file} cannot be read: {error.strerror or error}") from error
-
-        if file.name not in include:
-            # The Federation file is not sent, because any edit of it, such as more rounds, would count as changed code.
-            selection.sent.pop(file.name, None)
-            selection.left_out.pop(file.name, None)
 
         modules |= embedded | embedded_for_controller
         controller_needs_files = any(f"{module}.py" in modules for module in _custom_modules(federation))
@@ -87,15 +82,7 @@ class Project:
         cls, folder: Path, federation: Federation, embedded: dict[str, str], include: Sequence[str]
     ) -> Project:
         """Select the files in `folder` for an existing federation's sites. Raises SubmissionError and OSError."""
-        selection = select(folder, include, data_paths(federation.spec), records=False)
-        # Federation files are not sent. They describe the other sites too, and any edit would count as changed code.
-        like_tables = [name for name, reason in selection.left_out.items() if reason is Reason.RECORDS]
-        for name in [*selection.sent, *like_tables]:
-            file = selection.sent.get(name, folder / name)
-            is_unnamed_yaml = file.suffix in (".yaml", ".yml") and name not in include
-            if is_unnamed_yaml and b"metisfl.dev/" in file.read_bytes():
-                selection.sent.pop(name, None)
-                selection.left_out.pop(name, None)
+        selection = select(folder, include, federation.spec, records=False)
         return cls(folder, federation, selection, embedded, controller_files={}, other_objects=[])
 
     @property
@@ -126,7 +113,7 @@ class Project:
         outside = set()
         for group in spec.learner_groups:
             data = {**spec.learner.parameters, **group.parameters}.get("data", "")
-            is_outside = not path_in_pods(data).is_relative_to(workspace.DIRECTORY)
+            is_outside = not _path_in_pods(data).is_relative_to(workspace.DIRECTORY)
             if group.pods and is_outside and not _is_mounted(data, group) and (self.folder / data).exists():
                 outside.add(data)
         return sorted(outside)
@@ -199,14 +186,14 @@ class Project:
 
         The text is the second half of a sentence that names the path.
         """
-        advice = f"mount a volume with it below {workspace.DIRECTORY}, or send it with --include"
-        if looks_like_path(value) and (reason := self._why_not_sent(value)):
-            return f"which is not sent ({reason}); {advice} {value}"
+        if _looks_like_path(value) and (reason := self._why_not_sent(value)):
+            return f"which is not sent ({reason}); {_how_to_send(value, reason)}"
 
         # A learner that reads all files of a folder would train on some of them without an error.
         prefix = f"{posixpath.normpath(value)}/"
-        sent_from_folder = [name for name in self.selection.sent if name.startswith(prefix)]
-        may_name_data = looks_like_path(value) or any(not name.endswith(".py") for name in sent_from_folder)
+        unlisted = [name for name, reason in self.selection.left_out.items() if reason is Reason.NOT_LISTED]
+        in_folder = [name for name in (*self.selection.sent, *unlisted) if name.startswith(prefix)]
+        may_name_data = _looks_like_path(value) or any(not name.endswith(".py") for name in in_folder)
         if not may_name_data:
             return None
         for name, reason in self.selection.left_out.items():
@@ -214,7 +201,7 @@ class Project:
             if is_needed and not _is_mounted(name, group):
                 # Keys and links are only sent if --include has their own paths.
                 to_include = name if reason in (Reason.KEY, Reason.LINK) else value
-                return f"of which {name} is not sent ({reason}); {advice} {to_include}"
+                return f"of which {name} is not sent ({reason}); {_how_to_send(to_include, reason)}"
         return None
 
     def _why_not_sent(self, path: str) -> Reason | None:
@@ -228,6 +215,21 @@ class Project:
             if is_inside_left_out or contains_left_out:
                 return reason
         return None
+
+
+def _looks_like_path(value: str) -> bool:
+    return "/" in value or "." in value
+
+
+def _path_in_pods(path: str) -> PurePosixPath:
+    """Return the absolute path that `path` has in a pod, whose working directory holds the project."""
+    return PurePosixPath(posixpath.normpath(posixpath.join(workspace.DIRECTORY, path)))
+
+
+def _how_to_send(path: str, reason: Reason) -> str:
+    if reason is Reason.NOT_LISTED:
+        return f"add {path} to that list"
+    return f"mount a volume with it below {workspace.DIRECTORY}, or send it with --include {path}"
 
 
 def _custom_modules(federation: Federation) -> list[str]:
@@ -244,7 +246,7 @@ def _top_level_modules(selection: SelectedFiles) -> dict[str, str]:
 
 def _is_mounted(path: str, pods: PodOptions) -> bool:
     """Return whether a path is on one of the volumes that these pods mount."""
-    return any(path_in_pods(path).is_relative_to(str(mount.get("mountPath"))) for mount in pods.volume_mounts)
+    return any(_path_in_pods(path).is_relative_to(str(mount.get("mountPath"))) for mount in pods.volume_mounts)
 
 
 def _other_object_names(file: FederationFile) -> Iterable[str]:

@@ -15,6 +15,7 @@ from metisfl_learner.learner import Learner, LearnerContext, Reusable
 from metisfl_learner.members import check_members
 from metisfl_learner.state.seeds import seed_construction
 from metisfl_learner.tables.contribution import StatisticsNeeded
+from metisfl_learner.user_code import unlisted_files
 from metisfl_reader.errors import TableError
 
 _LEARNER: ClassKind[Learner] = ClassKind(Learner, "metisfl_learner.Learner", "learner", "learner")
@@ -35,6 +36,7 @@ class EntrypointError(FatalError):
 
 def load_class(entrypoint: str, where: str = "") -> type[Learner]:
     """Import the class in an entrypoint. `where`: see `ClassKind.load`. Raises EntrypointError."""
+    unlisted_files.watch()
     try:
         return _LEARNER.load(entrypoint, where)
     except CodeError as error:
@@ -50,6 +52,7 @@ def construct(entrypoint: str, learner_class: Callable[[LearnerContext], Learner
         learner = learner_class(context)
         check_members(learner)
     load_client(entrypoint, learner, context)
+    unlisted_files.warn_if_read(context)
     return learner
 
 

@@ -35,6 +35,7 @@ _FROM_MACHINE_OR_FILES = {
     "BudgetRecordLost",
     "DatasetShared",
     "ExamplesRepeated",  # only between learners on the controller's own machine
+    "FileNotListed",
     "GpuNotUsed",
     "LearnerStateAhead",
     "LearnerStateAtRisk",

@@ -257,7 +257,7 @@ class Coordination:
         continue_before = math.inf if folder.continued.exists() else None
         settings = Settings(folder.federation, folder.root, no_address, no_address, threads)
         return await create_conductor(
-            replace(settings, continue_before=continue_before, code_folders=tuple(self._request.import_paths)),
+            replace(settings, continue_before=continue_before, frozen_code=self._request.frozen_code),
             Configuration(federation, Sources.on_one_machine(scenario.whole.spec, scenario.partitions), digest=""),
             self._request.uid,
             self._clock,

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import glob
 import hashlib
-import json
 import os
-import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from functools import lru_cache
 from pathlib import Path
 from typing import Self
@@ -16,11 +14,9 @@ from pydantic import BaseModel
 
 from metisfl import __version__
 from metisfl.host.files import write_text
-from metisfl.project.copying import copy_code
+from metisfl.project.study import Study
 from metisfl.spec import FederationSpec
 from metisfl.spec.flat import flat_fields
-from metisfl.user_code.code_digest import code_of
-from metisfl_driver.local.definition import Definition
 from metisfl_driver.local.folder.run_folder import CHOOSE_ANOTHER, RunFolder, RunFolderError, new_folder
 from metisfl_driver.local.results.record import SummaryError, read_record
 from metisfl_driver.local.results.rows import LabelledRun
@@ -73,20 +69,10 @@ def set_aside(root: Path, name: str) -> None:
     (root / name).replace(new_folder(root / OUTDATED, name.replace("/", ",")))
 
 
-def digest_of(definition: Definition, population: object, import_paths: Sequence[Path]) -> str:
-    """Return a digest of a run's settings, its code, and the files that its settings name. Raises OSError."""
-    spec = definition.federation.spec
-    folders = [definition.beside, *import_paths]
-    code = copy_code(spec, folders).code
-    # Cloudpickle gives each class a random id.
-    source = {name: re.sub("[0-9a-f]{32}", "", ascii(content)) for name, content in definition.source.items()}
-    parts = [
-        __version__,
-        {path: _content(value) for path, value in flat_fields(spec).items()},
-        [_content(str(population)), code.sha256, code.files, code.settings, source],
-        [code_of(entrypoint, folders).sha256 for entrypoint in spec.controller_entrypoints],
-    ]
-    return hashlib.sha256(json.dumps(parts, sort_keys=True, default=ascii).encode()).hexdigest()
+def digest_of(study: Study, population: object) -> str:
+    """Return a digest of what decides a run's result: the release, the study, and its data files. Raises OSError."""
+    contents = map(_content, [str(population), *flat_fields(study.spec).values()])
+    return hashlib.sha256(ascii([__version__, study.digest, *contents]).encode()).hexdigest()
 
 
 def data_folders(spec: FederationSpec, root: Path) -> list[Path]:

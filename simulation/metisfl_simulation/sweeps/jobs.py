@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from multiprocessing.connection import Connection
 from pathlib import Path
@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 from metisfl.federation.terms import required_capabilities
 from metisfl.host.disks import DiskError
+from metisfl.project.study import Study
 from metisfl.spec import FederationSpec
 from metisfl.wire.capabilities import announced, refusal
 from metisfl_driver.display.interface import Snapshot
@@ -62,7 +63,7 @@ class Train:
     folder: RunFolder
     population: Path | Population | None
     environment: Mapping[str, str]
-    import_paths: Sequence[Path]
+    study: Study
     workers: Mapping[str, Any]
     """The arguments of `launch` that choose the workers."""
 
@@ -70,13 +71,15 @@ class Train:
         os.environ.clear()
         os.environ.update(self.environment)
         definition = self.run.definition
-        options: dict[str, Any] = {"resume": self.folder.root.exists(), "import_paths": self.import_paths}
+        options: dict[str, Any] = {"resume": self.folder.root.exists()}
         try:
             if self.run.obstacle:
-                outcome = definition.run(self.folder, _Relay(user), **options)
+                outcome = definition.run(self.study, self.folder, _Relay(user), **options)
             else:
                 scenario = replace(scenario_of(definition, self.population, training=True), shows_time=False)
-                outcome = launch(definition, scenario, self.folder, _Relay(user), **options, **self.workers).outcome
+                outcome = launch(
+                    definition, self.study, scenario, self.folder, _Relay(user), **options, **self.workers
+                ).outcome
         except DiskError as error:
             return Done(str(error), is_disk_error=True)
         except (InputError, RunFolderError, OSError) as error:

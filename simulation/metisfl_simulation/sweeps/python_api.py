@@ -11,7 +11,6 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any
 
 from rich.console import Console
@@ -28,6 +27,7 @@ from metisfl.time_limits import HANG_SECONDS
 from metisfl.variables import LearnerVariable
 from metisfl_driver.local.definition import RUNS, Definition, DefinitionError
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
+from metisfl_driver.local.frozen_code import frozen_code
 from metisfl_driver.local.inputs.learner_code import LearnerCodeError, program_paths
 from metisfl_driver.local.processes.interrupts import Interrupted, Interrupts
 from metisfl_driver.local.python_api import RunError, definition_of
@@ -128,7 +128,7 @@ class _Sweep:
         self._console = Console(stderr=True, markup=False, highlight=False, emoji=False, soft_wrap=True)
         self._quiet = quiet
         self._stack = stack
-        self._import_paths = program_paths()
+        self._studies = {run.name: run.definition.freeze(program_paths()) for run in runs}
         make_private_folder(root)
         self._lock = os.open(root, os.O_RDONLY)
         stack.callback(os.close, self._lock)
@@ -184,15 +184,13 @@ class _Sweep:
 
     def _checked_server(self, runs: Sequence[Run]) -> Server:
         """Start the server, and let it import the classes of all runs. Raises InputError."""
-        first = runs[0].definition
-        sources = RunFolder(Path(self._stack.enter_context(TemporaryDirectory(prefix="metisfl-sweep-"))))
+        code = self._stack.enter_context(frozen_code(self._studies[runs[0].name], notify=lambda _: None))
         by_learner: dict[str, dict[str, FederationSpec]] = defaultdict(dict)
         for run in runs:
-            sources.write_source(run.definition.source)
             spec = run.definition.federation.spec
             by_learner[spec.learner.entrypoint.partition(":")[0]][", ".join(run.labels.values())] = spec
 
-        environment = environment_of(first.federation, [sources.source, first.beside, *self._import_paths])
+        environment = environment_of(runs[0].definition.federation, code)
         # Libraries of macOS and of GPUs do not survive a fork.
         preloads = len(by_learner) == 1 and sys.platform == "linux" and not visible_gpus(os.environ)
         modules = list(by_learner) if preloads else []
@@ -217,14 +215,17 @@ class _Sweep:
             folder = RunFolder(self._root.absolute() / run.name)
             if not folder.has_model():
                 shutil.rmtree(folder.root, ignore_errors=True)  # It has nothing to resume.
-            jobs[run.name] = Train(run, folder, self._population, dict(os.environ), self._import_paths, workers)
+            jobs[run.name] = Train(run, folder, self._population, dict(os.environ), self._studies[run.name], workers)
 
         for name, problem in train_all(server, list(jobs.values()), at_once, self._console, quiet=self._quiet):
-            if self._digest(jobs[name].run) != self._manifest.digests[name]:
+            edited = jobs[name].study.edited_settings()
+            if edited or self._digest(jobs[name].run) != self._manifest.digests[name]:
                 for unsure in (name, *(running for running, _ in server.running.values())):
                     del self._manifest.digests[unsure]  # It may have read either version.
                 self._manifest.save(self._root)
-                raise InputError("the code or the data has changed while the sweep was running; repeat it")
+                raise InputError(
+                    f"{edited[0] if edited else 'the data'} has changed while the sweep was running; repeat it"
+                )
             self._manifest.problems[name] = problem
             self._manifest.save(self._root)
             if problem:
@@ -256,4 +257,4 @@ class _Sweep:
         return {name: " ".join(map(listed, data_folders(spec, self._root))) for name, spec in specs.items()}
 
     def _digest(self, run: Run) -> str:
-        return digest_of(run.definition, self._population, self._import_paths)
+        return digest_of(self._studies[run.name], self._population)

@@ -14,7 +14,7 @@ class AsynchronousLearner(StepLearner):
 
     def train(self, weights, task):
         if task.round >= float(os.environ.get("STALLS_FROM_ROUND", "inf")):
-            Path(__file__).with_name(f"{self.context.learner_id}.stalled").touch()
+            Path(f"{self.context.learner_id}.stalled").touch()
             time.sleep(600)
         return super().train(weights, task)
 
@@ -25,6 +25,6 @@ class SweptLearner(StepLearner):
     def train(self, weights, task):
         stride = self.context.parameters["stride"]
         if (stride, str(task.round)) == (os.environ.get("STALLS_WITH_STRIDE"), os.environ.get("STALLS_IN_ROUND")):
-            Path(__file__).with_name("stalled").touch()
+            Path("stalled").touch()
             time.sleep(600)
         return TrainingResult({"w": weights["w"] + int(stride) * STEP}, examples=10)

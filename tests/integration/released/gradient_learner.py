@@ -24,6 +24,6 @@ class GradientLearner(TorchLearner):
 
     def evaluate_before_training(self, weights, task):
         if task.round == int(os.environ.get("STALLS_IN_ROUND", 0)):
-            Path(__file__).with_name(f"{self.context.learner_id}.stalled").touch()
+            Path(f"{self.context.learner_id}.stalled").touch()
             time.sleep(600)
         return super().evaluate_before_training(weights, task)

@@ -115,7 +115,7 @@ def stage(tmp_path, monkeypatch):
 def test_a_study_is_copied_run_and_offered_and_a_restart_changes_nothing(stage):
     (stage.project / "rows.csv").write_text("1,2\n")
     printed = stage.start_study("one")
-    assert "not copied or offered, unless named with --include: rows.csv" in printed
+    assert "not offered, unless in learner.files or --include: rows.csv" in printed
     assert "until you start `metisfl coordinator serve`" in printed
     assert "one    pending" in stage.coordinator("list")
     code = (stage.project / "learner.py").read_bytes()
@@ -129,6 +129,17 @@ def test_a_study_is_copied_run_and_offered_and_a_restart_changes_nothing(stage):
     stage.settle()
     assert stage.names_routed() == ["one.fl.example.org"]
     assert stage.received("one") == received
+
+
+@pytest.mark.parametrize("is_of_0_10", [True, False])
+def test_a_study_of_release_0_10_is_still_offered_with_its_settings_files(stage, is_of_0_10):
+    stage.start_study("one")
+    study = stage.folder.study("one")
+    (study.revision(1) / "net.yaml").write_text("width: 8")
+    if is_of_0_10:
+        study.write(Request.model_validate(study.request().model_dump(by_alias=True, exclude={"lists_files"})))
+    stage.settle()
+    assert ("net.yaml" in stage.received("one").offer.files) == is_of_0_10
 
 
 def test_the_same_project_renews_the_offer_and_a_changed_one_continues_the_study(stage, monkeypatch):
@@ -292,7 +303,7 @@ def test_neither_a_long_list_of_sites_nor_an_uninvolved_site_causes_a_warning(st
         (stage.folder.sites / f"{site}.pub").write_text(card.replace("name: a\n", f"name: {site}\n"))
     stage.names = list("abcde")
     (stage.project / "one.yaml").write_text(yaml.safe_dump(stage.federation("one"), default_flow_style=None))
-    assert "not copied" not in stage.coordinator("start", "one.yaml")
+    assert "not offered" not in stage.coordinator("start", "one.yaml")
     stage.settle()
     assert "federation.yaml" not in stage.folder.study("one").log("offer").read_text()
     stage.coordinator("stop", "one")

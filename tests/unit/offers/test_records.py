@@ -118,11 +118,11 @@ def test_records_are_only_offered_by_their_own_paths(staged):
     assert "extra/tried.json" in stage.folder.study("one").offer.files
 
 
-def test_submit_sends_them_with_a_warning(staged):
+def test_submit_sends_included_ones_with_a_warning(staged):
     stage = staged()
     (stage.project / "tried.txt").write_text(dict(forms(0, 30))["0.txt"])
     (stage.project / "federation.yaml").write_text(yaml.safe_dump(stage.federation("one")))
-    request = SubmitArguments(stage.project, (), (), None, None)
+    request = SubmitArguments(stage.project, (), ("tried.txt",), None, None)
     submission = request.submission(request.project(), None, None)
     (warning,) = (line for line in submission.listing() if "look like tables" in line)
     assert "tried.txt" in warning

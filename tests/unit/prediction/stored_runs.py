@@ -12,6 +12,7 @@ from click.testing import CliRunner
 from torch import nn
 
 import metisfl_cli
+from metisfl.project.study import Study
 from metisfl.spec import parse_federation
 from metisfl.spec.reading.documents import yaml_text
 from metisfl.tables.preparation import NumberPreparation, Preparation
@@ -71,9 +72,9 @@ def inputs(frame):
     return torch.tensor(np.column_stack([age, weight, frame.ward == "a", frame.ward == "b"]).astype(np.float32))
 
 
-def federation(parameters=(), command=None, **spec):
+def federation(parameters=(), command=None, files=None, **spec):
     code = {"command": command} if command else {"entrypoint": ENTRYPOINT}
-    learner = {**code, "parameters": {"data": "gone.csv", **dict(parameters)}}
+    learner = {**code, "files": files, "parameters": {"data": "gone.csv", **dict(parameters)}}
     return {
         "apiVersion": "metisfl.dev/v1alpha1",
         "kind": "Federation",
@@ -95,7 +96,8 @@ def train(model, parameters=(), *, classes=(), keeps_code=True, code="project", 
     arrays = {name: tensor.numpy() for name, tensor in model.state_dict().items()}
     layout = Layout.of(arrays)
     names = InputNames({"classes": NameList.of(classes, as_text=True)} if classes else {})
-    with closing(Store(folder, "u-1", "study", checkpoints=True, code_folders=[Path(code)])) as store:
+    kept = Study.freeze(parsed.spec, [Path(code)]).kept
+    with closing(Store(folder, "u-1", "study", checkpoints=True, code=kept)) as store:
         if keeps_code:
             store.code_copies.record(parsed.spec)
         if declared := parsed.spec.derived_table:
@@ -129,11 +131,11 @@ class MyLearner(Learner):
 """
 
 
-def own_run(answer, files=(), parameters=(), name="run"):
+def own_run(answer, files=(), parameters=(), name="run", listed=None):
     Path("project").mkdir(exist_ok=True)
     for file, text in {"learner.py": LEARNER % answer, **dict(files)}.items():
         Path("project", file).write_text(text)
     model = nn.Linear(1, 1, bias=False)
     nn.init.constant_(model.weight, 2)
-    train(model, parameters).rename(name)
+    train(model, parameters, files=listed).rename(name)
     Path("x.txt").write_text("3")

@@ -18,7 +18,7 @@ from torch import nn
 
 import metisfl
 from metisfl.archive.reading import read_code
-from metisfl.project.copying import copy_code
+from metisfl.project.study import kept_from
 from metisfl.spec import parse_federation
 from metisfl.user_code.kept_code import CodeCopy, CodeFiles, CodeHistory
 from metisfl.workspace import ARCHIVE
@@ -42,7 +42,7 @@ def assert_predicts(run, patients, activation, **options):
 
 
 def copied(parameters=(), **spec):
-    return copy_code(parse_federation(federation(parameters, **spec)).spec, [Path()])
+    return kept_from(parse_federation(federation(parameters, **spec)).spec, [Path()])[0]
 
 
 def write(files, folder="."):
@@ -74,7 +74,7 @@ def test_each_version_has_the_code_and_the_options_that_made_it(patients, capsys
 def test_an_archive_has_the_code_of_its_result_and_no_data_or_secrets(patients):
     project()
     Path("project/patients.json").write_text('[{"name": "Ada Lovelace"}]')
-    Path("project/scratch.py").write_text("ROWS = ['Ada Lovelace']")
+    Path("project/scratch.py").write_text(f"ROWS = {[('Ada Lovelace', age) for age in range(30)]}")
     secrets = {"db": "postgres://me:hunter22@db/x", "hf_token": "hunter22", "url": "https://s3/x?signature=hunter22"}
     secrets["source"] = "DSN=ward;UID=me;PWD=hunter22"
     train(
@@ -95,7 +95,7 @@ def test_an_archive_has_the_code_of_its_result_and_no_data_or_secrets(patients):
         first = read_code(file).copies[1]
         assert file.tell() < len(content) / 1.02, "the models are not read"
     assert (list(first.code.files), first.parameters) == (
-        ["learner.py"],
+        ["learner.py", "predict.py"],
         {"site": {"data": "gone.csv", "max_tokens": "512"}},
     )
 
@@ -104,10 +104,15 @@ def test_an_archive_has_the_code_of_its_result_and_no_data_or_secrets(patients):
 
 
 def test_the_code_of_a_submitted_project_is_kept():
-    files = {"learner.py": b"from nets import small", "nets/small.py": b"# caf\xe9", "other.py": b"", "rows.csv": b"1"}
+    files = {
+        "learner.py": b"from nets import small",
+        "nets/small.py": b"# caf\xe9",
+        "net.yaml": b"a: 1",
+        "rows.csv": b"1",
+    }
     Path(ARCHIVE).write_bytes(zipped(files))
-    copy = CodeCopy.of(parse_federation(federation()).spec, copied().code)
-    assert CodeCopy.model_validate_json(copy.to_json()).code.files == {name: files[name] for name in list(files)[:2]}
+    copy = CodeCopy.of(parse_federation(federation()).spec, copied())
+    assert CodeCopy.model_validate_json(copy.to_json()).code.contents == {name: files[name] for name in list(files)[:3]}
 
 
 @pytest.mark.parametrize("name", ["../up.py", "/etc/x.py", "a\\..\\..\\b.py", "C:x.py"])
@@ -157,7 +162,7 @@ def test_without_a_copy_todays_code_is_used_and_a_change_is_a_warning(patients, 
 )
 def test_code_is_only_kept_without_a_secret(line, is_kept):
     Path("learner.py").write_text(line)
-    assert bool(copied().code.files) == is_kept
+    assert bool(copied().files) == is_kept
 
 
 @pytest.mark.parametrize("keeps_code", [True, False])
@@ -179,22 +184,20 @@ def test_the_script_of_a_frameworks_template_is_not_silently_changed_by_an_edit(
 
 
 @pytest.mark.parametrize(
-    ("script", "command", "is_kept"),
+    ("script", "command"),
     [
-        ("train.py", "torchrun --standalone ./train.py", True),
-        ("train.py", "python -m torch.distributed.run train.py", True),
-        ("train.py", "python -m train --config predict.py", True),
-        ("study/train.py", "python -m study.train", True),
-        ("study/__main__.py", "torchrun --module study", True),
-        ("study/train.py", "python study/train.py", True),
-        ("train.py", "python /workspace/train.py", True),
-        ("train.py", "sh start.sh", True),
-        ("train.py", "make train", False),
+        ("train.py", "torchrun --standalone ./train.py"),
+        ("train.py", "python -m torch.distributed.run train.py"),
+        ("train.py", "python -m train --config predict.py"),
+        ("study/train.py", "python -m study.train"),
+        ("study/__main__.py", "torchrun --module study"),
+        ("study/train.py", "python study/train.py"),
+        ("train.py", "python /workspace/train.py"),
+        ("train.py", "sh start.sh"),
+        ("train.py", "make train"),
     ],
 )
-def test_the_model_of_a_training_script_is_not_silently_changed_by_an_edit(
-    script, command, is_kept, capsys, monkeypatch
-):
+def test_the_model_of_a_training_script_is_not_changed_by_an_edit(script, command, capsys, monkeypatch):
     monkeypatch.syspath_prepend(project("script").absolute())
     monkeypatch.setattr(sys, "argv", ["predict.py", "run"])
     Path("project/study").mkdir()
@@ -208,8 +211,7 @@ def test_the_model_of_a_training_script_is_not_silently_changed_by_an_edit(
     predicted = runpy.run_path("project/predict.py")["model"](x)
     sys.modules.pop("network", None)
     said = capsys.readouterr().err
-    assert torch.equal(predicted, model(x)) == is_kept
-    assert ("nothing records which code made this model" in said) != is_kept
+    assert torch.equal(predicted, model(x))
     assert "warning" not in said
 
 
@@ -251,49 +253,6 @@ def test_an_export_uses_the_runs_code_with_the_projects_other_files(patients):
     sys.modules.pop("learner", None)
 
 
-def test_named_modules_and_settings_are_kept_and_data_and_secrets_are_not():
-    names = [
-        "conf",
-        "labels.txt",
-        "rows.json",
-        "login.yaml",
-        "local.yaml",
-        "data/one.yaml",
-        "letters/one.txt",
-        "federation.yaml",
-    ]
-    kept = {
-        "tools/train.py": f"import net, json\nimport_module(f'nets.{{name}}')\nFILES = {names!r}",
-        "tools/net.py": "import helper",
-        "tools/helper.py": "",
-        "nets/small.py": "from . import blocks",
-        "nets/blocks.py": "",
-        "conf/loss/any.yaml": "_target_: losses.Focal",
-        "losses.py": "",
-        "labels.txt": "cat",
-        "my run.toml": "rate = 1",
-    }
-    others = {
-        "nets/large.py": "",
-        "nets/helper.py": "",
-        "backup/net.py": "",
-        "train.json": '{"name": "Ada Lovelace"}',
-        "rows.json": json.dumps([{"age": 40, "ill": 1}] * 9),
-        "login.yaml": "password: hunter22",
-        "local.yaml": "",
-        ".gitignore": "local.yaml",
-        "data/one.yaml": "age: 40",
-        "letters/one.txt": "Dear colleague",
-        "federation.yaml": json.dumps(federation()),
-    }
-    write(kept | others)
-    copy = copied({"net": "small", "data": "letters"}, command=["python", "tools/train.py", "--config=my run.toml"])
-    assert copy.code.contents == {name: text.encode() for name, text in kept.items()}
-    assert copy.notes[0].endswith("these settings files: labels.txt")
-    assert "lacks local.yaml (in .gitignore), login.yaml (may contain a key or password)" in copy.notes[1]
-    assert "keeps no copy of its code, because learner.command names no" in copied(command=["make"]).notes[0]
-
-
 WITH_SETTINGS = """
 from pathlib import Path
 from metisfl_learner import Learner, Predictor
@@ -319,7 +278,7 @@ def test_an_edited_settings_file_changes_no_prediction_unless_it_is_named(file, 
     secret = "" if is_kept else "password: hunter22"
     write({"project/learner.py": WITH_SETTINGS % file, "project/net.yaml": f"scale: 2\n{secret}", "x.txt": "3"})
     parameters = {"settings": str(tmp_path / "project/net.yaml")}
-    train(nn.Linear(1, 1), parameters)
+    train(nn.Linear(1, 1), parameters, files=["net.yaml"])
     edit("project/net.yaml", "scale: 2", "scale: 5")
     monkeypatch.chdir("project")
 
@@ -332,8 +291,12 @@ def test_an_edited_settings_file_changes_no_prediction_unless_it_is_named(file, 
     assert "net.yaml" in capsys.readouterr().err
     monkeypatch.syspath_prepend(Path.cwd())
     with metisfl.open_model(tmp_path / "run"):
-        assert runpy.run_module("learner")["scale"](parameters) == (2 if is_kept else 5)
-    assert "net.yaml" in capsys.readouterr().err
+        scale = runpy.run_module("learner")["scale"](parameters)
+    said = capsys.readouterr().err
+    assert "net.yaml" in said
+    is_absolute = "parameters" in file
+    assert scale == (2 if is_kept and not is_absolute else 5)
+    assert ("which differs from the run's copy" in said) == (is_kept and is_absolute)
     assert Path("net.yaml").read_text().startswith("scale: 5")
     if is_kept:
         monkeypatch.chdir(tmp_path)

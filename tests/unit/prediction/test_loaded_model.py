@@ -117,7 +117,6 @@ def test_each_record_and_each_row_gets_one_answer(patients):
 
 def test_predict_keeps_two_projects_apart_in_threads_and_leaves_the_caller_as_it_is():
     for factor in (1, 10):
-        # The name of this module is not found, so the run has no copy of it.
         own_run("x[0] * __import__('fac' + 'tor').VALUE", {"factor.py": f"VALUE = {factor}"}, name=f"run{factor}")
         Path("project").rename(f"project{factor}")
 
@@ -136,9 +135,9 @@ def test_predict_keeps_two_projects_apart_in_threads_and_leaves_the_caller_as_it
 
 @pytest.mark.parametrize("path", ["'scale.txt'", "'project/scale.txt'", "trained.parameters['scale']"])
 def test_a_library_reads_the_runs_copy_of_an_edited_file(path, tmp_path, monkeypatch, capsys):
-    # os.open stands for compiled code, which no replacement of Python's open reaches.
+    # os.open stands for compiled code.
     code = f"x[0] * np.loadtxt({path}) * float(os.read(os.open({path}, os.O_RDONLY), 9))"
-    own_run(code, {"scale.txt": "2"}, {"scale": str(tmp_path / "project/scale.txt")})
+    own_run(code, {"scale.txt": "2"}, {"scale": str(tmp_path / "project/scale.txt")}, listed=["scale.txt"])
     Path("project/scale.txt").write_text("5")
     options = {"project": tmp_path / "project"}
     if path == "'scale.txt'":
@@ -152,7 +151,15 @@ def test_a_library_reads_the_runs_copy_of_an_edited_file(path, tmp_path, monkeyp
 
     monkeypatch.syspath_prepend(tmp_path / "project")
     with metisfl.open_model(tmp_path / "run"):
-        assert f"these files differ from the run's copy: {tmp_path}/project/scale.txt" in capsys.readouterr().err
+        assert "because these files have changed: scale.txt" in capsys.readouterr().err
+
+
+def test_the_scripts_of_a_virtual_environment_in_the_working_folder_are_no_files_of_the_model(tmp_path, monkeypatch):
+    own_run("x[0] * len(np.fromfile('bin/metisfl', np.uint8, 2))")
+    monkeypatch.chdir(sys.prefix)
+    predicted = command("predict", str(tmp_path / "run"), str(tmp_path / "x.txt"))
+    assert "x.txt: 6" in predicted.stdout
+    assert "bin/metisfl" not in predicted.stderr
 
 
 def test_a_file_that_the_run_has_not_kept_is_named_if_a_library_reads_it():
@@ -176,7 +183,7 @@ def test_a_new_process_warns_again_only_if_a_file_that_the_run_has_not_kept_has_
         with pytest.warns(metisfl.PredictionWarning, match="scale.csv"):
             answer(model)
     shutil.rmtree("project")
-    assert "Name a project that also has this file" in command("predict", "run", "x.txt").stderr
+    assert "Name a project that has it" in command("predict", "run", "x.txt").stderr
 
 
 def test_what_the_code_prints_is_not_shown_and_what_it_warns_of_is(capfd):
@@ -195,7 +202,7 @@ def test_predict_passes_on_what_the_code_prints_to_the_same_streams(capsys):
 
 def test_files_that_the_code_creates_beside_a_settings_file_are_kept(monkeypatch):
     code = "os.mkdir('maps') or np.savetxt('maps/x.txt', x) or np.savetxt('x.txt', x) or np.loadtxt('scale.txt')"
-    own_run(code, {"scale.txt": "2"})
+    own_run(code, {"scale.txt": "2"}, listed=["scale.txt"])
     Path("project/scale.txt").write_text("5")
     monkeypatch.chdir("project")
     assert metisfl.predict("../run", "../x.txt", project=".").columns["prediction"].item() == 2

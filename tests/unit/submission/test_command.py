@@ -112,14 +112,16 @@ def test_a_folder_that_a_parameter_names_is_not_sent_in_part(project: Write, val
     folder = project({"federation.yaml": named, "net/layers.py": "", "net/picture.png": "", **files})
     refused = submit(folder, "--dry-run")
     assert refused.exit_code == 1
-    assert f"names {value}, of which corpus/long.txt is not sent" in refused.stderr
+    assert f"parameter texts of group a names {value}, " in refused.stderr
+    project({"federation.yaml": named.replace("{entrypoint:", "{files: [corpus], entrypoint:")})
+    assert f"names {value}, of which corpus/long.txt is not sent" in submit(folder, "--dry-run").stderr
     assert files.keys() <= files_in(objects(folder, "--include", value)[0]).keys()
 
 
 def test_small_files_are_data_if_a_volume_or_the_parameter_data_says_so(project: Write) -> None:
     groups = "{name: a, volumeMounts: [{mountPath: /workspace/records}]}, "
     groups += "{name: b, external: true, maxLearners: 1, parameters: {data: b.json}}"
-    text = FEDERATION.replace("{name: a}", groups)
+    text = FEDERATION.replace("{name: a}", groups).replace("{entrypoint:", "{files: ['**'], entrypoint:")
     folder = project({"federation.yaml": text, "records/a.json": "[]", "b.json": "[]", "settings.json": "{}"})
     assert files_in(objects(folder)[0]).keys() == {"learner.py", "settings.json"}
 

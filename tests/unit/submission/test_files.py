@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 import subprocess
 
@@ -9,6 +10,7 @@ import pytest
 
 from metisfl.encryption.keys import ModelKey
 from metisfl.project.file_rules import MAX_SETTINGS_BYTES, Reason
+from metisfl.spec import load_federation
 from metisfl_driver.submission import SubmissionError
 from metisfl_driver.submission.files import select
 from metisfl_driver.submission.project import Project
@@ -17,9 +19,14 @@ from tests.unit.submission.conftest import Write
 KEY = "-----BEGIN EC PRIVATE KEY-----"
 
 
-def test_code_and_settings_are_sent_and_data_keys_and_runs_are_not(project: Write) -> None:
+def with_listed(folder, *files):
+    return select(folder, spec=load_federation(folder / "federation.yaml", [f"learner.files={json.dumps(files)}"]).spec)
+
+
+def test_code_and_listed_settings_are_sent_and_data_keys_and_runs_are_not(project: Write) -> None:
     sent = ["settings.json", "clinic/models/linear.py", "data/loader.py", "conf/größe 1.yaml", "tokenizer.json"]
     left_out = {
+        "patient.json": Reason.NOT_LISTED,
         "table.CSV": Reason.DATA,
         "scan.unknown": Reason.DATA,
         "data/patients.json": Reason.DATA,
@@ -32,8 +39,8 @@ def test_code_and_settings_are_sent_and_data_keys_and_runs_are_not(project: Writ
     files = dict.fromkeys([*sent, *left_out, ".env", "env/pyvenv.cfg", "env/a.py", "__pycache__/a.pyc"], "")
     files |= {"large.json": "0" * (MAX_SETTINGS_BYTES + 1), "hospital.yaml": f"key: {KEY}"}
     files |= {"out/.metisfl-run.json": '{"federation": "a", "uid": "1"}', "out/a.json": "", "metisfl-runs/a/b.py": ""}
-    selection = select(project(files | {"fetched/summary.json": "", "fetched/report.html": ""}))
-    assert set(selection.sent) == {*sent, "federation.yaml", "learner.py"}
+    selection = with_listed(project(files | {"fetched/summary.json": "", "fetched/report.html": ""}), *sent)
+    assert set(selection.sent) == {*sent, "learner.py"}
     assert selection.left_out == {**left_out, **dict.fromkeys(["out/", "metisfl-runs/", "fetched/"], Reason.RUN)}
 
 
@@ -41,8 +48,8 @@ def test_the_settings_of_a_data_set_are_sent_and_its_records_are_not(project: Wr
     sent = dict.fromkeys(["configs/data/mnist.yaml", "src/conf/dataset/images/small.yml"], "batch_size: 128")
     data = dict.fromkeys(["data/p1.yaml", "data/config/data/p1.yaml", "configs/data/p1.json"], '{"age": 61}')
     data["configs/data/patients.yaml"] = "- {age: 61, stage: II}\n" * 5
-    selection = select(project(sent | data))
-    assert set(selection.sent) == {*sent, "federation.yaml", "learner.py"}
+    selection = with_listed(project(sent | data), "**")
+    assert set(selection.sent) == {*sent, "learner.py"}
     assert selection.left_out == dict.fromkeys(data, Reason.DATA)
 
 
@@ -50,7 +57,7 @@ def test_the_state_directory_of_a_site_is_not_sent(project: Write) -> None:
     names = ("ledger.jsonl", "privacy.json", "privacy-budget.json", "group-1/settings.json")
     selection = select(project({f"metisfl-sites/study-a/{name}": "{}" for name in names}))
     assert selection.left_out == {"metisfl-sites/study-a/": Reason.SITE}
-    assert set(selection.sent) == {"federation.yaml", "learner.py"}
+    assert set(selection.sent) == {"learner.py"}
 
 
 @pytest.mark.parametrize(
@@ -68,7 +75,7 @@ def test_the_state_directory_of_a_site_is_not_sent(project: Write) -> None:
     ],
 )
 def test_passwords_are_not_sent(project: Write, name: str, text: str, is_sent: bool) -> None:
-    assert select(project({name: text})).left_out == ({} if is_sent else {name: Reason.KEY})
+    assert with_listed(project({name: text}), name).left_out == ({} if is_sent else {name: Reason.KEY})
 
 
 @pytest.mark.skipif(shutil.which("git") is None, reason="git is the oracle")
@@ -86,7 +93,7 @@ def test_gitignore_files_mean_what_they_mean_to_git(project: Write) -> None:
     exclude.write_text("build.py\nlocal_keep.py\n")
     command = ["git", "ls-files", "--others", "--exclude-per-directory=.gitignore", f"--exclude-from={exclude}"]
     listed = subprocess.run(command, cwd=folder, check=True, capture_output=True, text=True).stdout.split()
-    assert set(select(folder).sent) == {name for name in listed if not name.endswith(".gitignore")}
+    assert set(select(folder).sent) == {name for name in listed if name.endswith(".py")}
     (folder.parent / ".gitignore").write_text("clinic/\n")
     assert "a.py" in select(folder).sent, "the project was named, although its repository ignores it"
 
@@ -106,7 +113,7 @@ def test_keys_and_hidden_files_are_only_sent_by_their_own_paths(project: Write) 
     folder = project(dict.fromkeys(names, "") | {"words/site.bin": KEY})
     for patterns in (["words"], ["words/*"], ["**/*.bin"]):
         selection = select(folder, patterns)
-        assert set(selection.sent) == {"federation.yaml", "learner.py", "words/a.bin"}
+        assert set(selection.sent) == {"learner.py", "words/a.bin"}
         assert selection.left_out == dict.fromkeys(["words/site.bin", "words/site.pem"], Reason.KEY)
     assert {"words/site.pem", "words/.env"} <= select(folder, ["words/site.pem", "words", "words/.env"]).sent.keys()
 

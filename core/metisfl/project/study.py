@@ -1,0 +1,229 @@
+"""A study, frozen once: its spec, its files and one digest. Nothing here imports the user's code.
+
+The files are the project's Python files, and the others that `learner.files` lists. Local processes import them from
+an `overlay`, and the controller keeps them, so what ran is what was kept.
+"""
+
+from __future__ import annotations
+
+import re
+import zipfile
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import cached_property
+from itertools import islice, pairwise
+from pathlib import Path, PurePosixPath
+from tempfile import TemporaryDirectory
+
+from metisfl import workspace
+from metisfl.project.file_rules import MAX_BYTES, SETTINGS_SUFFIXES, Reason, describes_packages, has_secret
+from metisfl.project.listing import Listing
+from metisfl.project.records import looks_like_records
+from metisfl.spec import FederationSpec
+from metisfl.text import listed
+from metisfl.user_code.code_digest import INSTALL_FOLDERS, code_of, digest_of, imported_sources, is_built_in
+from metisfl.user_code.kept_code import CodeFiles, unpacked
+
+_MOST_UNLISTED = 100
+_OTHER_IMPORT = re.compile(
+    rb"""\b(?:import_module|__import__)\((?:["'](\w+)[\w.]*["']\))?"""
+    rb"|\b(?:spec_from_file_location|runpy|pydoc|sys\.path)"
+)
+"""An import without an `import` statement. The group has its package, or is empty if that can be any."""
+
+
+@dataclass(frozen=True)
+class Study:
+    """A spec with the files that it runs, as they were at one moment."""
+
+    spec: FederationSpec
+    folders: Sequence[Path]
+    """Where modules are searched, in order."""
+
+    project: Path
+    """The one of `folders` that has the learners' code. The names of files are relative to it."""
+
+    files: Mapping[str, bytes]
+    digest: str
+    """The SHA-256 of the spec and of the files that can affect the result."""
+
+    listing: Listing
+
+    @classmethod
+    def freeze(
+        cls, spec: FederationSpec, folders: Sequence[Path], embedded: Mapping[str, bytes] | None = None
+    ) -> Study:
+        """Read the files in the first of `folders` that has the learners' code. Raises OSError.
+
+        `embedded` has the files of a ConfigMap or a notebook, which replace those of the same names.
+        """
+        embedded = embedded or {}
+        entrypoints = [
+            name for name in (spec.learner.entrypoint, *spec.controller_entrypoints) if not is_built_in(name)
+        ]
+        with_code = (folder for folder in folders if not embedded and _has_code(folder, spec, entrypoints))
+        project = next(with_code, folders[0]).resolve()
+        is_installed = project.name in INSTALL_FOLDERS
+        has_own_code = bool(entrypoints or spec.learner.command) and not is_installed
+        listing = Listing.of(project, spec, is_bounded=True) if has_own_code else Listing()
+        files = {**_contents(project, listing), **embedded}
+
+        def read(name: str) -> bytes | None:
+            if name not in files and (project / name).is_file():
+                files[name] = (project / name).read_bytes()
+            return files.get(name)
+
+        # What the spec names and imports is frozen too, even if git ignores it or it contains a secret.
+        scripts = [name for _, name in script_names(spec, project) if read(name) is not None]
+        modules = [*(each.partition(":")[0] for each in entrypoints), *map(_module_of, scripts)]
+        imported = imported_sources(modules, read, is_installed=is_installed)
+
+        # If all modules are imported by name, the others cannot affect the result, such as one that draws plots.
+        has_settings = any(not name.endswith(".py") for name in files)
+        packages = tuple(name.decode() for source in imported.values() for name in _OTHER_IMPORT.findall(source))
+        may_import_any = has_settings or spec.learner.command or any(name.startswith(packages) for name in files)
+        used = dict(files if may_import_any else imported)
+        for name, content in embedded.items():
+            used[name] = re.sub(rb"[0-9a-f]{32}", b"", content)  # Cloudpickle gives each class a random id.
+        in_other_folders = "".join(code_of(each, folders[1:]).sha256 for each in entrypoints)
+        return cls(spec, folders, project, files, digest_of(spec.model_dump_json() + in_other_folders, used), listing)
+
+    @cached_property
+    def script(self) -> str:
+        """The Python file that the command names, or an empty text."""
+        return next((name for _, name in script_names(self.spec, self.project) if name in self.files), "")
+
+    @cached_property
+    def kept(self) -> CodeFiles:
+        """The copy that a run stores. It has no secrets and no rows, and so lacks the pickled class of a notebook."""
+        learner = self.spec.learner
+        if self._is_built_in:
+            return CodeFiles(sha256=code_of(learner.entrypoint, self.folders).sha256)
+        sha256 = digest_of(learner.entrypoint, self._required) if self._required and not learner.command else ""
+        if self._why_nothing_is_kept:
+            return CodeFiles(sha256=sha256)
+
+        kept = {name: content for name, content in sorted(self.files.items()) if self._may_be_kept(name)}
+        modules = {name: kept[name] for name in kept if name.endswith(".py")}
+        settings = {name: kept[name] for name in kept if name not in modules}
+        sha256 = sha256 or digest_of(self.script, modules)
+        return CodeFiles(sha256=sha256, files=modules, settings=settings, script=self.script)
+
+    def notes(self) -> Iterator[str]:
+        """Yield what the user should know before the training."""
+        if not self._is_built_in and (cause := self._why_nothing_is_kept):
+            yield f"note: the run keeps no copy of its code, because {cause}; keep that code unchanged to use the model"
+        yield from self.file_notes()
+
+    def file_notes(self) -> Iterator[str]:
+        """Yield the notes on single files that the run does not keep."""
+        reasons = {self._name(path): self.listing.reasons[path] or Reason.TOO_LARGE for path in self.listing.listed}
+        if left_out := [f"{name} ({reason})" for name, reason in reasons.items() if name not in self.files]:
+            yield f"note: the run keeps no copy of {listed(left_out)}"
+        # A learner's class reports which files it reads, but a script runs in processes of its own.
+        settings = (name for name in self.unlisted if name.endswith(SETTINGS_SUFFIXES))
+        if self.spec.learner.command and (names := [name for name in settings if not describes_packages(Path(name))]):
+            yield f"note: the run keeps no copy of {listed(names)}; list those that the model needs in learner.files"
+
+    @cached_property
+    def unlisted(self) -> list[str]:
+        """The names of the project's files that a model could need, but that the run does not keep."""
+        names = map(self._name, islice(self.listing.unlisted(self.project, self.spec), _MOST_UNLISTED))
+        return [name for name in names if name not in self.files] if self.kept.files else []
+
+    def edited_settings(self) -> list[str]:
+        """Return the names of the listed files that have changed since. Code can read them by the project's paths."""
+        edited = []
+        for path in self.listing.listed:
+            with suppress(OSError, KeyError):
+                if path.suffix != ".py" and self.files[self._name(path)] != path.read_bytes():
+                    edited.append(self._name(path))
+        return edited
+
+    def _may_be_kept(self, name: str) -> bool:
+        if name in self._required or self.listing.is_listed(self.project / name):
+            return True
+        content = self.files[name]
+        is_text = name.endswith((".py", *SETTINGS_SUFFIXES))
+        return is_text and not has_secret(name, content) and not looks_like_records(name, content)
+
+    def _name(self, path: Path) -> str:
+        return path.relative_to(self.project).as_posix()
+
+    @property
+    def _is_built_in(self) -> bool:
+        return not self.spec.learner.command and is_built_in(self.spec.learner.entrypoint)
+
+    @cached_property
+    def _required(self) -> Mapping[str, bytes]:
+        """The modules without which the learners cannot start, as learners read them for their digest."""
+        learner = self.spec.learner
+        if learner.command and not self.script:  # A shell script or a Makefile may start any of them.
+            return {name: content for name, content in self.files.items() if name.endswith(".py")}
+        module = _module_of(self.script) if learner.command else learner.entrypoint.partition(":")[0]
+        return imported_sources([module], self.files.get)
+
+    @cached_property
+    def _why_nothing_is_kept(self) -> str:
+        if not self._required:
+            return f"learner.{'command' if self.spec.learner.command else 'entrypoint'} names no file of the project"
+        if secrets := [name for name, content in self._required.items() if has_secret(name, content)]:
+            return f"{secrets[0]} {Reason.KEY}"
+        if sum(map(len, self._required.values())) > MAX_BYTES:
+            return f"it is larger than {MAX_BYTES >> 20} MiB"
+        return ""
+
+
+def kept_from(spec: FederationSpec, folders: Sequence[Path]) -> tuple[CodeFiles, list[str]]:
+    """Return the copy of the code that a controller or a site has in `folders`, and the study's notes.
+
+    A folder may have the archive of `metisfl submit` in place of the files.
+    """
+    try:
+        with TemporaryDirectory() as scratch:
+            # Kubernetes has the files of a ConfigMap in the folder ..data, and only links beside it.
+            mounted = [folder / "..data" if (folder / "..data").is_dir() else folder for folder in folders]
+            places = [unpacked(folder, Path(scratch)) for folder in mounted] or [Path(scratch)]
+            if not set(places) <= set(folders):
+                # Somebody has chosen all that was sent, also with --include or with an earlier release.
+                learner = spec.learner.model_copy(update={"files": [*(spec.learner.files or ()), "*"]})
+                spec = spec.model_copy(update={"learner": learner})
+            study = Study.freeze(spec, places)
+            return study.kept, list(study.notes())
+    except (OSError, zipfile.BadZipFile) as error:
+        return CodeFiles(), [f"note: the run keeps no copy of its code, because it cannot be read ({error})"]
+
+
+def script_names(spec: FederationSpec, project: Path) -> Iterator[tuple[str, str]]:
+    """Yield each word of the command that may name a Python file of the project, and the name of that file."""
+    for before, word in pairwise(["", *(spec.learner.command or ())]):
+        if before in ("-m", "--module"):
+            stem = word.replace(".", "/")
+            yield from ((word, name) for name in (f"{stem}/__main__.py", f"{stem}.py"))
+        elif word.endswith(".py"):
+            path = PurePosixPath(word.removeprefix(f"{workspace.DIRECTORY}/").removeprefix(f"{project}/"))
+            if not path.is_absolute() and ".." not in path.parts:
+                yield word, str(path)
+
+
+def _has_code(folder: Path, spec: FederationSpec, entrypoints: Sequence[str]) -> bool:
+    if spec.learner.command:
+        return any((folder / name).is_file() for _, name in script_names(spec, folder.resolve()))
+    return bool(entrypoints and code_of(entrypoints[0], [folder]).files)
+
+
+def _contents(project: Path, listing: Listing) -> dict[str, bytes]:
+    """Read the listed files, and then the modules that still fit. Raises OSError."""
+    modules = [path for path in listing.reasons if path.suffix == ".py"]
+    contents = {}
+    room = MAX_BYTES
+    for path in dict.fromkeys([*listing.listed, *modules]):
+        if listing.reasons[path] is None and (size := path.stat().st_size) <= room:
+            contents[path.relative_to(project).as_posix()] = path.read_bytes()
+            room -= size
+    return contents
+
+
+def _module_of(file: str) -> str:
+    return file.removesuffix(".py").replace("/", ".")
