@@ -18,6 +18,7 @@ from metisfl.host.disks import DiskError, disk_errors
 from metisfl.host.files import write_text
 from metisfl.host.platforms import usable_processors
 from metisfl.project.study import Study
+from metisfl.launcher.interrupts import Interrupted, Interrupts
 from metisfl.spec import Federation
 from metisfl.variables import LearnerVariable
 from metisfl_driver.local.definition import Definition
@@ -27,7 +28,6 @@ from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
 from metisfl_driver.local.frozen_code import FrozenCode, frozen_code
 from metisfl_driver.local.inputs.seed import with_seed
 from metisfl_driver.local.plan import HostSettings, learners_environment
-from metisfl_driver.local.processes.interrupts import Interrupted, Interrupts
 from metisfl_driver.local.results.outcome import FailedProcess, Outcome, result_lines
 from metisfl_simulation.children import Child, start
 from metisfl_simulation.messages import Ended, Note, SimulationRequest, Status

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import json
 import os
-import sys
 import time
 from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from metisfl_driver.local.processes.group import Launch, ProcessGroup, last_lines
-from metisfl_driver.local.processes.restarts import signal_name
+from metisfl.launcher.endings import last_lines, signal_name
+from metisfl.launcher.parent import Launcher, python_module
 
 _GRACE_SECONDS = 20
 _DISK_FAILED = 3
@@ -27,10 +26,10 @@ class Command:
         self._deadline: float | None = None
         with suppress(FileNotFoundError):
             log.replace(log.with_suffix(".previous.log"))
-        # With -P, a study's files cannot replace modules of the command line.
-        launch = Launch(log.stem, (sys.executable, "-P", "-m", "metisfl", *arguments), os.environ, directory=directory)
+        self._log = log
         with ExitStack() as stack:
-            self._process = stack.enter_context(ProcessGroup(log.parent)).start(launch)
+            launcher = stack.enter_context(Launcher())
+            self._process = launcher.start(python_module("metisfl", *arguments), os.environ, log, directory=directory)
             self._stack = stack.pop_all()
 
     @property
@@ -47,7 +46,7 @@ class Command:
         """Return the exit status, or None while the command runs. After its end, none of its processes is left."""
         if self._deadline is not None and time.monotonic() > self._deadline:
             self._process.kill()
-        status = self._process.exit_code()
+        status = self._process.poll()
         if status is not None:
             self._stack.close()
         return status
@@ -58,7 +57,7 @@ class Command:
             return f"it was killed by {signal_name(-status)}"
         lines = []
         with suppress(OSError):
-            lines = last_lines(self._process.log, _SEARCHED_LINES)
+            lines = last_lines(self._log, _SEARCHED_LINES)
         for line in reversed(lines):
             if line.startswith("Error: "):
                 return line.removeprefix("Error: ")

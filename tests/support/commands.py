@@ -116,7 +116,7 @@ def become_command(
     if not _is_replaced("metisfl_learner", environment):
         plan, run = (importlib.import_module(f"metisfl_driver.local.{name}") for name in ("plan", "run"))
         asked = plan.preloaded_modules
-        plan.preloaded_modules = run.preloaded_modules = lambda *given: asked(*given) or ["numpy"]
+        plan.preloaded_modules = run.preloaded_modules = lambda *given: asked(*given) or ["metisfl_learner.__main__"]
     os.execve = lambda _, argv, environment: _run_module(argv, environment)
     _run_module([*_PYTHON_M, module, *arguments], environment)
 
@@ -211,7 +211,7 @@ def _run_module(argv: Sequence[str], environment: Mapping[str, str]) -> NoReturn
     sys.argv, status = list(map(str, argv[3:])), 1
     sys.modules.pop(f"{argv[3]}.__main__", None)
     try:
-        if argv[3] == "metisfl_learner.fork_server":
+        if argv[3] == "metisfl.launcher.fork_server":
             _import_frameworks(environment["METISFL_ENTRYPOINT"])
         if argv[3] == "metisfl_controller" and DEADLINES_VARIABLE in environment:
             Deadlines(Path(environment[DEADLINES_VARIABLE])).install()

@@ -5,7 +5,7 @@ import importlib
 import os
 
 from metisfl_controller.libraries import configure_libraries
-from metisfl_learner.fork_server import _FOR_TABLES
+from metisfl_driver.local.plan import TABLE_MODULES
 
 configure_libraries(os.environ)
 # A process with threads cannot fork safely.
@@ -32,7 +32,7 @@ for name in (
     "metisfl_simulation.workers.runner",
     "tests.combinations.commands",
     "tests.faults.learner",
-    *_FOR_TABLES,
+    *TABLE_MODULES,
 ):
     importlib.import_module(name)
 importlib.import_module("metisfl_controller.aggregation.registry").rule_classes()

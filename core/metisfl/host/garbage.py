@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import gc
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 _RARE = 100_000
@@ -33,6 +33,12 @@ def skip_collections_at_exit() -> None:
 
 
 def may_have_open_file() -> bool:
-    """Return False if this process is known to have no regular file open, apart from its standard streams."""
+    """Return False if this process is known to have no file open, apart from standard streams and nameless files."""
     descriptors = Path("/proc/self/fd")
-    return not descriptors.is_dir() or any(link.is_file() for link in descriptors.iterdir() if int(link.name) > 2)
+    if not descriptors.is_dir():
+        return True
+    for link in descriptors.iterdir():
+        with suppress(FileNotFoundError):  # It has been closed meanwhile, like the descriptor of this listing.
+            if int(link.name) > 2 and link.is_file() and link.stat().st_nlink:
+                return True
+    return False

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import os
 import re
-import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -14,6 +13,7 @@ from metisfl.federation.groups import ENTRYPOINT as AGGREGATOR_ENTRYPOINT
 from metisfl.host.gpus import VISIBLE_GPUS
 from metisfl.host.library_defaults import LIBRARY_DEFAULTS
 from metisfl.host.search_path import python_path
+from metisfl.launcher.parent import python_module
 from metisfl.spec import Federation, LearnerGroup
 from metisfl.user_code.code_digest import code_of
 from metisfl.user_code.script_command import Command
@@ -21,7 +21,7 @@ from metisfl.variables import ControllerVariable, LearnerVariable, inherited
 from metisfl_driver.local.folder.address import from_this_machine
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.frozen_code import FrozenCode
-from metisfl_driver.local.processes.group import Launch
+from metisfl_driver.local.processes.supervisor import Launch
 
 CONTROLLER = "controller"
 LOOPBACK = "127.0.0.1"
@@ -36,6 +36,16 @@ THREAD_VARIABLES = (
     "TF_NUM_INTEROP_THREADS",
     "NPROC",
 )
+TABLE_MODULES = (
+    "metisfl_learner.privacy.analyses",
+    "metisfl_learner.privacy.questions",
+    "metisfl_learner.tables.analysed_rows",
+    "metisfl_learner.tables.site_rows",
+    "metisfl_learner.tables.table",
+    "metisfl_reader.reading",
+)
+"""What a learner imports, with pandas and Pydantic, once it knows that the federation has a table."""
+
 # METISFL_* variables of the user's environment that also apply to a local run.
 _INHERITED_VARIABLES = (ControllerVariable.LOG_LEVEL, LearnerVariable.LOG_LEVEL)
 
@@ -123,7 +133,7 @@ def controller_launch(
         settings[ControllerVariable.FROZEN_CODE] = str(host.code.kept)
     if entrypoints := federation.spec.controller_entrypoints:
         settings["PYTHONPATH"] = python_path(host.import_paths, host.environment.get("PYTHONPATH"), entrypoints[0])
-    return Launch(name, _module_command("metisfl_controller"), _base_environment(host) | settings)
+    return Launch(name, python_module("metisfl_controller"), _base_environment(host) | settings)
 
 
 def learners_environment(federation: Federation, host: HostSettings) -> dict[str, str]:
@@ -206,7 +216,7 @@ def learner_launches(
             launches.append(
                 Launch(
                     name=f"{prefix}{name}",
-                    argv=_module_command("metisfl_learner"),
+                    argv=python_module("metisfl_learner"),
                     environment=group_environment | learner_variables,
                     forkable=forkable,
                 )
@@ -221,9 +231,13 @@ def preloaded_modules(federation: Federation, host: HostSettings) -> list[str]:
     has_custom_analysis = any(analysis.entrypoint for analysis in spec.analyses or ())
     # Built-in learners import no code of the user. A script runs in a process of its own.
     if module.startswith("metisfl_learner.") and not has_custom_analysis:
-        return [module]
+        libraries = [module]
     # A library may initialise CUDA when it is imported, and a fork cannot use the GPU after that.
-    return [] if host.gpus else spec.learner.preload or []
+    elif spec.learner.preload and not host.gpus:
+        libraries = spec.learner.preload
+    else:
+        return []
+    return ["metisfl_learner.__main__", *(TABLE_MODULES if spec.table else ()), *libraries]
 
 
 def group_variables(group: LearnerGroup, environment: Mapping[str, str]) -> dict[str, str]:
@@ -253,11 +267,6 @@ def _gpu_variables(gpus: Sequence[str], turn: int) -> dict[str, str]:
         return {}
     first = turn % len(gpus)
     return {VISIBLE_GPUS: ",".join([*gpus[first:], *gpus[:first]]), LearnerVariable.FIRST_GPU: "true"}
-
-
-def _module_command(name: str) -> tuple[str, ...]:
-    # -P: the folder the user happens to be in must not shadow modules.
-    return (sys.executable, "-P", "-m", name)
 
 
 def _base_environment(host: HostSettings) -> dict[str, str]:

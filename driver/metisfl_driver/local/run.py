@@ -20,14 +20,14 @@ from metisfl.exits import LearnerExit
 from metisfl.faults import needs_new_run
 from metisfl.host.disks import DiskError
 from metisfl.host.files import write_text
+from metisfl.launcher.interrupts import Interrupted, Interrupts
+from metisfl.launcher.parent import Launcher
 from metisfl.spec import Federation
 from metisfl_driver.display.interface import Display
 from metisfl_driver.local.folder.origin import continuing_command
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.plan import HostSettings, learners_environment, preloaded_modules
-from metisfl_driver.local.processes.group import Launch, ProcessGroup
-from metisfl_driver.local.processes.interrupts import Interrupted, Interrupts
-from metisfl_driver.local.processes.supervisor import ProcessFailedError, Supervisor
+from metisfl_driver.local.processes.supervisor import Launch, ProcessFailedError, Supervisor
 from metisfl_driver.local.results.gains import with_gains
 from metisfl_driver.local.results.outcome import SCRIPT_UNFINISHED, FailedProcess, Outcome
 from metisfl_driver.local.results.publication import publication_of_run, write_publication
@@ -74,13 +74,9 @@ def run_federation(
     with Interrupts() as interrupts, closing(display):
         try:
             display.open(federation, str(folder.root))
-            with ProcessGroup(folder.logs) as group:
-                has_local_learners = any(learner_group.pods for learner_group in federation.spec.learner_groups)
-                if has_local_learners and (modules := preloaded_modules(federation, host)):
-                    folders = [str(path.absolute()) for path in host.import_paths]
-                    wanted = {"modules": modules, "folders": folders, "tables": bool(federation.spec.table)}
-                    group.prepare_to_fork(learners_environment(federation, host), wanted)
-                supervisor = Supervisor(group, display.note)
+            with Launcher() as launcher:
+                _preload(launcher, federation, host, display)
+                supervisor = Supervisor(launcher, folder.logs, display.note)
                 session = Session(
                     federation=federation,
                     folder=folder,
@@ -106,7 +102,7 @@ def run_federation(
                 finally:
                     session.close()
                     restarts = _add_restarts(folder, supervisor.restarts())
-                    group.stop(limits.stop, lambda: interrupts.impatient)
+                    launcher.stop(limits.stop, lambda: interrupts.impatient)
 
             seconds = time.monotonic() - began
             outcome = conclude(folder, record, session.saved, failure, restarts, seconds, write_report, session.unsaved)
@@ -114,6 +110,18 @@ def run_federation(
             return replace(outcome, failed_process=failed, refused_by=refused_by, shown_warnings=session.warnings.shown)
         except Interrupted as interrupt:
             return _conclude_interrupted(session, folder, f"stopped by {interrupt}", time.monotonic() - began)
+
+
+def _preload(launcher: Launcher, federation: Federation, host: HostSettings, display: Display) -> None:
+    """Begin to import the libraries of the local learners, while the controller starts."""
+
+    def note_failure(reason: str) -> None:
+        if federation.spec.learner.preload:
+            display.note(f"learner.preload is not used, so each learner imports its libraries: {reason}")
+
+    modules = preloaded_modules(federation, host)
+    if modules and any(group.pods for group in federation.spec.learner_groups):
+        launcher.preload(modules, learners_environment(federation, host), host.import_paths, note_failure)
 
 
 def _ending_document(

@@ -45,9 +45,8 @@ from metisfl_driver.local.folder.bundles import write_bundles
 from metisfl_driver.local.folder.preparation import prepare_groups
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.plan import CONTROLLER, Endpoints, HostSettings, controller_launch, learner_launches
-from metisfl_driver.local.processes.group import Launch
 from metisfl_driver.local.processes.restarts import decide_controller, decide_evaluator, decide_learner
-from metisfl_driver.local.processes.supervisor import Supervisor
+from metisfl_driver.local.processes.supervisor import Launch, Supervisor
 from metisfl_driver.local.results.outcome import shown_path
 from metisfl_driver.local.results.record import RunRecord, collect_record
 

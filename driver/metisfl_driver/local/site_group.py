@@ -15,6 +15,7 @@ from metisfl.exits import POLICY_REFUSAL
 from metisfl.federation.group_terms import OUTDATED_FILE, GroupTerms
 from metisfl.federation.groups import ENTRYPOINT, LEARNERS
 from metisfl.host.platforms import usable_processors
+from metisfl.launcher.parent import python_module
 from metisfl.spec import Federation, LearnerGroup
 from metisfl.user_code.code_digest import code_of
 from metisfl.user_code.script_command import Command
@@ -24,7 +25,7 @@ from metisfl_driver.local.folder.marker import RunIdentity
 from metisfl_driver.local.folder.preparation import prepare_run, renew_identity
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.plan import HostSettings
-from metisfl_driver.local.processes.group import Launch
+from metisfl_driver.local.processes.supervisor import Launch
 from metisfl_driver.local.results.outcome import FailedProcess, Outcome
 from metisfl_driver.local.run import run_federation
 from metisfl_driver.local.session import Limits
@@ -36,7 +37,7 @@ _UNCHECKED_ROWS = (
     "the policy's limits hold only if the group's learners have no examples in common, which cannot be checked without "
     "spec.table: each learner must load only the share in context.partition_of(), or data of its own"
 )
-_TERMS_COMMAND = (sys.executable, "-P", "-m", "metisfl_learner.aggregator.terms")
+_TERMS_COMMAND = python_module("metisfl_learner.aggregator.terms")
 
 
 class TermsError(Exception):
@@ -155,7 +156,7 @@ def _aggregator_launch(terms: GroupTerms, folder: RunFolder, variables: Mapping[
         LearnerVariable.PARK_AFTER_STOP: "false",
     }
     name = f"{terms.parent.group}-{terms.parent.ordinal}"
-    return Launch(name, (sys.executable, "-P", "-m", "metisfl_learner"), environment)
+    return Launch(name, python_module("metisfl_learner"), environment)
 
 
 def _refusal_of(process: FailedProcess) -> str:

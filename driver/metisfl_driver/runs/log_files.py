@@ -8,9 +8,9 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+from metisfl.launcher.endings import last_lines
 from metisfl.text import listed
 from metisfl_driver.local.plan import CONTROLLER
-from metisfl_driver.local.processes.group import last_lines
 
 _POLL_SECONDS = 0.2
 _LAST_LINES = 20

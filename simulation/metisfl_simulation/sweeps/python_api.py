@@ -21,6 +21,7 @@ from metisfl.host.files import make_private_folder
 from metisfl.host.gpus import visible_gpus
 from metisfl.host.locks import try_lock
 from metisfl.host.platforms import usable_processors
+from metisfl.launcher.interrupts import Interrupted, Interrupts
 from metisfl.spec import FederationSpec
 from metisfl.text import plural
 from metisfl.time_limits import HANG_SECONDS
@@ -29,7 +30,6 @@ from metisfl_driver.local.definition import RUNS, Definition, DefinitionError
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
 from metisfl_driver.local.frozen_code import frozen_code
 from metisfl_driver.local.inputs.learner_code import LearnerCodeError, program_paths
-from metisfl_driver.local.processes.interrupts import Interrupted, Interrupts
 from metisfl_driver.local.python_api import RunError, definition_of
 from metisfl_driver.local.results.result import as_data_frame
 from metisfl_driver.local.results.rows import table_lines, table_of

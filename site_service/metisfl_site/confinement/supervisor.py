@@ -20,6 +20,7 @@ from pathlib import Path
 from metisfl.exits import LearnerExit
 from metisfl.host.files import regular_file, remove_left_overs, replacing, write_private
 from metisfl.host.library_defaults import LIBRARY_DEFAULTS
+from metisfl.launcher import watchdog
 from metisfl.sites import ledger
 from metisfl.sites.outcome import (
     BEST_FILE,
@@ -39,7 +40,6 @@ from metisfl.sites.record import Record
 from metisfl.spec.fields import SpecModel
 from metisfl.variables import LearnerVariable
 from metisfl.wire.model_files import PERSONAL_FILE, PUBLISHED_FOLDER
-from metisfl_driver.local.processes import watchdog
 from metisfl_site.confinement import kernel, system
 from metisfl_site.confinement.gaps import ConfinementError, Gap, check_accepted, described
 from metisfl_site.confinement.ledger_server import LedgerServer

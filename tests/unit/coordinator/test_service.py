@@ -43,7 +43,7 @@ class Stage(ServedConsortium):
         super().__init__(root, ["a"], "fl.example.org:443")
         self.edit("a", lambda spec: spec.update(inbox=str(self.folder.inbox)))
         self.runs, self.failing, self.services = [], {}, []
-        monkeypatch.setattr(command, "ProcessGroup", lambda logs: Processes(self, logs))
+        monkeypatch.setattr(command, "Launcher", lambda: Processes(self))
         monkeypatch.setattr(attempts, "_RETRIES", Backoff(first=1e-9, longest=1e-9))
         monkeypatch.setattr(problems, "_LASTING_POLLS", 0)
         monkeypatch.setattr(service, "InboxServer", lambda *_: self.inbox)
@@ -69,8 +69,8 @@ class Stage(ServedConsortium):
 
 
 class Processes:
-    def __init__(self, stage, logs):
-        self.stage, self.logs, self.status = stage, logs, None
+    def __init__(self, stage):
+        self.stage, self.status = stage, None
 
     def __enter__(self):
         return self
@@ -78,10 +78,10 @@ class Processes:
     def __exit__(self, *_):
         pass
 
-    def start(self, launch):
-        self.log, arguments = self.logs / f"{launch.name}.log", launch.argv[4:]
-        with chdir(launch.directory):
-            if launch.name == "offer":
+    def start(self, command, environment, log, directory):
+        self.log, self.logs, arguments = log, log.parent, command[4:]
+        with chdir(directory):
+            if log.stem == "offer":
                 result = CliRunner().invoke(main, arguments, catch_exceptions=False)
                 self.status, output = result.exit_code, result.output
             else:
@@ -100,7 +100,7 @@ class Processes:
         SiteAddress(options["listen"], options["endpoint"]).save(folder)
         return None, ""
 
-    def exit_code(self):
+    def poll(self):
         return self.status
 
     def terminate(self):

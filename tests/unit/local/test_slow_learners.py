@@ -9,7 +9,7 @@ import pytest
 
 from metisfl.sites.outcome import FINISHING_FILE
 from metisfl.variables import LearnerVariable
-from metisfl_driver.local.processes.group import Launch
+from metisfl_driver.local.processes.supervisor import Launch
 from metisfl_driver.local.session import Limits, RunFailedError, Session
 
 

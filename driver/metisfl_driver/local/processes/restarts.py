@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import signal
 from dataclasses import dataclass
 
 from metisfl.backoff import Backoff
 from metisfl.exits import ControllerExit, ExitStatus, LearnerExit
+from metisfl.launcher.endings import signal_name
 
 MAX_RESTARTS = 5
 BACKOFF = Backoff(first=1.0, longest=30.0)
@@ -71,10 +71,3 @@ def _exit_reason(exit_code: int, statuses: type[ExitStatus]) -> str:
     if exit_code >= 0:
         return f"{statuses(exit_code).meaning} (exit status {exit_code})"
     return f"it was killed by {signal_name(-exit_code)}"
-
-
-def signal_name(number: int) -> str:
-    try:
-        return signal.Signals(number).name
-    except ValueError:
-        return f"signal {number}"

@@ -15,13 +15,13 @@ from pathlib import Path
 
 from metisfl.exits import POLICY_REFUSAL, LearnerExit
 from metisfl.host.files import write_private, write_text
+from metisfl.launcher.endings import last_lines, signal_name
+from metisfl.launcher.parent import Launcher
 from metisfl.sites.outcome import LEAVING_FILE, OUTCOME_FILE, TOLD, UNREACHABLE_FILE, JoinOutcome, read_outcome
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec.reading.documents import yaml_text
 from metisfl.variables import LearnerVariable
 from metisfl_driver.bundle import write_bundle
-from metisfl_driver.local.processes.group import Launch, ProcessGroup, last_lines
-from metisfl_driver.local.processes.restarts import signal_name
 from metisfl_site.confinement.ledger_server import protect_ledger
 from metisfl_site.offers import OfferError, allowed_columns, confining, environments, journal, working_folder
 from metisfl_site.offers.folder import SiteFolder
@@ -233,8 +233,8 @@ class JoinProcess:
             # In a pod, people look for the output in `kubectl logs`.
             in_pod = LearnerVariable.POD_NAME in os.environ
             self._output = stack.enter_context((place / LOG).open("a+b")) if in_pod else None
-            group = stack.enter_context(ProcessGroup(place))
-            self._process = group.start(Launch(Path(LOG).stem, plan.command, environment, directory=directory))
+            launcher = stack.enter_context(Launcher())
+            self._process = launcher.start(plan.command, environment, place / LOG, directory=directory)
             self._group = os.getpgid(self._process.pid)
             self._stack = stack.pop_all()
 
@@ -284,7 +284,7 @@ class JoinProcess:
 
     def ending(self) -> JoinEnding | None:
         """Return how the learner has ended, or None while it runs. After its end, none of its processes is left."""
-        status = self._process.exit_code()
+        status = self._process.poll()
         self._show_output()
         if self._deadline is None or time.monotonic() < self._deadline:
             # A launcher may end at once, while the learner still tells the controller that it leaves.
@@ -323,7 +323,7 @@ class JoinProcess:
         """
         was_killed = status is not None and (status < 0 or 128 < status < 128 + signal.NSIG)
         if status is None or not was_killed:
-            return "".join(last_lines(self._process.log, 1))
+            return "".join(last_lines(self._state_dir.with_name(LOG), 1))
         number = -status if status < 0 else status - 128
         advice = ", probably for lack of memory; raise the site's memory limit" if number == signal.SIGKILL else ""
         return f"the learner was killed by {signal_name(number)}{advice}"

@@ -1,0 +1,193 @@
+"""The parent's side: starts children in one process group, and ends them."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import ExitStack, suppress
+from multiprocessing.connection import Connection
+from pathlib import Path
+from tempfile import TemporaryFile
+from typing import IO, Self
+
+from metisfl.launcher import child, watchdog
+from metisfl.launcher.endings import last_line
+from metisfl.launcher.forks import Fork, Request
+
+Child = subprocess.Popen[bytes] | Fork
+
+Log = Path | IO[bytes]
+"""The file to which a child appends its standard output and error."""
+
+_POLL_SECONDS = 0.01
+_KILL_SECONDS = 10.0
+
+_WITHOUT_THREADS = {
+    # Each learner sets the number again for itself.
+    "OPENBLAS_NUM_THREADS": "1",
+    # pandas imports PyArrow, and NumExpr if that is installed.
+    "JE_ARROW_MALLOC_CONF": "background_thread:false",
+    "NUMEXPR_NUM_THREADS": "1",
+}
+"""These libraries would start threads when they are loaded, and a process with threads must not fork."""
+
+
+def python_module(name: str, *arguments: str, python: Path | None = None) -> tuple[str, ...]:
+    """Return the command that runs a module, by default with this process's interpreter."""
+    # With -P, files in the current folder do not shadow modules.
+    return (str(python or _own_python()), "-P", "-m", name, *arguments)
+
+
+def _own_python() -> Path:
+    # A server that embeds Python, such as uWSGI, names its own program as the executable.
+    is_python = Path(sys.executable).name.lower().startswith("python")
+    return Path(sys.executable) if is_python else Path(sys.exec_prefix, "bin", "python3")
+
+
+class Launcher:
+    """Starts children. They and their descendants end with `close` or a `with` block, and if this process is killed.
+
+    In that last case, they get `grace_seconds` between SIGTERM and SIGKILL. Ctrl-C in a terminal does not reach them,
+    so that their parent can stop them in order. Starting anything raises OSError.
+    """
+
+    def __init__(self, grace_seconds: float = 0) -> None:
+        self._children: list[Child] = []
+        self._fork_server = child.fork_server
+        self._give_up_server: Callable[[], None] = lambda: None
+        self._cleanup = ExitStack()
+        self._watchdog = subprocess.Popen(
+            [_own_python(), "-I", "-S", watchdog.__file__, str(grace_seconds)],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            process_group=0,
+        )
+        self._cleanup.callback(self._kill_group)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    @property
+    def can_fork(self) -> bool:
+        """Whether there is a fork server: that of `preload`, or the one from which this process was forked."""
+        return self._fork_server is not None
+
+    def preload(
+        self,
+        modules: Sequence[str],
+        environment: Mapping[str, str],
+        user_folders: Iterable[Path],
+        on_failure: Callable[[str], None] = lambda reason: None,
+    ) -> None:
+        """Begin to import modules in a server, from which children can be forked. Only Linux does that safely.
+
+        The server fails if an import raises, starts a thread, or needs a module in the `user_folders`. Children are
+        then started separately, and `on_failure` gets the reason.
+        """
+        if sys.platform != "linux":
+            return
+        folders = [str(folder.absolute()) for folder in user_folders]
+        command = python_module("metisfl.launcher.fork_server", json.dumps([modules, folders]))
+        output = self._cleanup.enter_context(TemporaryFile())  # noqa: SIM115
+        own_end, server_end = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        self._fork_server = self._cleanup.enter_context(own_end)
+        with server_end:
+            server = self._spawn(command, {**environment, **_WITHOUT_THREADS}, server_end.fileno(), output, None)
+        self._cleanup.callback(end_child, server)
+
+        def give_up() -> None:
+            end_child(server)  # It must not still handle the request.
+            on_failure(last_line(output) or "the import has crashed, or takes too long")
+
+        self._give_up_server = give_up
+
+    def start(
+        self,
+        command: Sequence[str],
+        environment: Mapping[str, str],
+        log: Log,
+        *,
+        directory: Path | None = None,
+        fork: bool = False,
+        stdin: int | None = None,
+    ) -> Child:
+        """Start a child. With `fork`, which needs a command of `python_module`, it comes from the server if it can."""
+        with ExitStack() as files:
+            output = files.enter_context(log.open("ab")) if isinstance(log, Path) else log
+            if stdin is None:
+                stdin = files.enter_context(Path(os.devnull).open("rb")).fileno()
+            started: Child | None = None
+            if fork and self._fork_server is not None:
+                request = Request(command[3:], dict(environment), (directory or Path()).absolute(), self._watchdog.pid)
+                try:
+                    started = Fork(self._fork_server, request, stdin, output.fileno())
+                except OSError:
+                    self._fork_server = None
+                    self._give_up_server()
+            started = started or self._spawn(command, environment, stdin, output, directory)
+        self._children = [*self._running(), started]
+        return started
+
+    def connect(
+        self, command: Sequence[str], environment: Mapping[str, str], log: Log, *, fork: bool = False
+    ) -> tuple[Child, Connection]:
+        """Start a child that calls `connection_to_parent`, and return it with the other end of that connection."""
+        own_end, child_end = socket.socketpair()
+        with own_end, child_end:
+            for each in (own_end, child_end):
+                os.set_blocking(each.fileno(), True)  # The sockets of gevent do not block.
+            started = self.start(command, environment, log, fork=fork, stdin=child_end.fileno())
+            return started, Connection(own_end.detach())
+
+    def stop(self, grace_seconds: float, impatient: Callable[[], bool] = lambda: False) -> None:
+        """Send SIGTERM to all children, and kill those left after `grace_seconds` or once `impatient` is true."""
+        for running in self._running():
+            running.terminate()
+        deadline = time.monotonic() + grace_seconds
+        while self._running() and time.monotonic() < deadline and not impatient():
+            time.sleep(_POLL_SECONDS)
+        for running in self._running():
+            end_child(running)
+
+    def close(self) -> None:
+        """Kill all processes that are left. This can be called repeatedly."""
+        with self._cleanup:
+            for running in self._running():
+                end_child(running)
+
+    def _running(self) -> list[Child]:
+        return [each for each in self._children if each.poll() is None]
+
+    def _spawn(
+        self, command: Sequence[str], environment: Mapping[str, str], stdin: int, output: IO[bytes], cwd: Path | None
+    ) -> Child:
+        group = self._watchdog.pid
+        return subprocess.Popen(
+            command, env=dict(environment), cwd=cwd, stdin=stdin, stdout=output, stderr=output, process_group=group
+        )
+
+    def _kill_group(self) -> None:
+        with suppress(ProcessLookupError, PermissionError):
+            os.killpg(self._watchdog.pid, signal.SIGKILL)
+        self._watchdog.communicate()
+
+
+def end_child(process: Child, seconds: float = 0) -> int | None:
+    """Give a child `seconds` to exit by itself, and then kill it. Returns its exit status, or None if it cannot be
+    killed, because it belongs to another user or waits for a disk."""
+    with suppress(subprocess.TimeoutExpired):
+        return process.wait(seconds)
+    with suppress(subprocess.TimeoutExpired, PermissionError):
+        process.kill()
+        process.wait(_KILL_SECONDS)
+    return process.poll()
